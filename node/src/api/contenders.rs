@@ -76,7 +76,7 @@ impl Api {
             success: vec![put(&key, value, lease)],
             failure: vec![Op::Range(get)],
         };
-        let (header, succeeded, existing) = self.change(txn).await?;
+        let (header, succeeded, existing) = self.change(txn, TraceId(0)).await?;
         let (created, value) = match existing {
             Some(record) => (record.created(), Some(record.value_bytes())),
             None => (Revision(header.revision), None),
@@ -93,25 +93,30 @@ impl Api {
     }
 
     /// Puts another value for a contender. Returns `None` if its key is gone.
-    pub async fn replace_value(&self, contender: &Contender, value: Bytes) -> Result<Option<ResponseHeader>, Status> {
+    pub async fn replace_value(
+        &self,
+        contender: &Contender,
+        value: Bytes,
+        trace: TraceId,
+    ) -> Result<Option<ResponseHeader>, Status> {
         let Contender { key, created, lease } = contender;
         let compare = vec![created_at(key, *created)];
         let (header, succeeded, _) =
-            self.change(Txn { compare, success: vec![put(key, value, *lease)], failure: Vec::new() }).await?;
+            self.change(Txn { compare, success: vec![put(key, value, *lease)], failure: Vec::new() }, trace).await?;
         Ok(succeeded.then_some(header))
     }
 
     /// Deletes the contender's key, unless that is gone.
-    pub async fn leave(&self, key: &Bytes, created: Revision) -> Result<ResponseHeader, Status> {
+    pub async fn leave(&self, key: &Bytes, created: Revision, trace: TraceId) -> Result<ResponseHeader, Status> {
         let delete = Op::Delete(Delete { range: KeyRange::single(key.clone()), previous: false });
         let txn = Txn { compare: vec![created_at(key, created)], success: vec![delete], failure: Vec::new() };
-        Ok(self.change(txn).await?.0)
+        Ok(self.change(txn, trace).await?.0)
     }
 
     /// Returns the header, whether the compare held, and the record that the transaction read.
-    async fn change(&self, txn: Txn) -> Result<(ResponseHeader, bool, Option<Record>), Status> {
+    async fn change(&self, txn: Txn, trace: TraceId) -> Result<(ResponseHeader, bool, Option<Record>), Status> {
         self.check_space(cost_of_txn(&txn)).await?;
-        let (header, outcome) = self.apply(Command::Txn(txn), TraceId(0)).await.map_err(status)?;
+        let (header, outcome) = self.apply(Command::Txn(txn), trace).await.map_err(status)?;
         let Outcome::Txn { succeeded, responses } = outcome else { unreachable!("not the outcome of a transaction") };
         let record = responses.into_iter().find_map(|response| match response.response {
             Outcome::Range { result, .. } => result.records.into_iter().next(),
@@ -128,20 +133,27 @@ impl Api {
         contender: &Contender,
         interruption: BoxFuture<'static, RequestError>,
     ) -> Result<Turn, Status> {
-        let mut turn = Turn { has_waited: false, leaving: Some((self.clone(), contender.clone())) };
-        let waiting = self.older_contenders_gone(keys_below(name), contender.created);
+        let mut turn = Turn { held_at: None, leaving: Some((self.clone(), contender.clone())) };
+        let waiting = self.older_contenders_gone(keys_below(name), contender);
         let waited = match select(pin!(waiting), interruption).await {
             Either::Left((waited, _)) => waited,
             Either::Right((error, _)) => Err(error),
         };
-        turn.has_waited = waited.map_err(status)?;
+        turn.held_at = waited.map_err(status)?;
         Ok(turn)
     }
 
-    async fn older_contenders_gone(&self, keys: KeyRange, created: Revision) -> Result<bool, RequestError> {
-        let mut has_waited = false;
+    /// Returns [`Turn::held_at`].
+    async fn older_contenders_gone(
+        &self,
+        keys: KeyRange,
+        contender: &Contender,
+    ) -> Result<Option<Revision>, RequestError> {
+        let created = contender.created;
         loop {
             let (view, range) = (self.handle.read().await?, keys.clone());
+            // Another call with the same lease may have created the key anew, behind other contenders.
+            let has_key = view.store.get(&contender.key).is_some_and(|record| record.created() == created);
             // On another thread, because there may be very many keys below a short name.
             let (last, now) = background::run(move || {
                 let older = view.store.live(&range).filter(|record| record.created() < created);
@@ -149,8 +161,7 @@ impl Api {
                 (last, view.store.revision())
             })
             .await;
-            let Some(last) = last else { return Ok(has_waited) };
-            has_waited = true;
+            let Some(last) = last else { return Ok(has_key.then_some(now)) };
             let deletions = Filter { no_puts: true, no_deletes: false };
             // If the deletion was compacted, the next round sees that the key is gone.
             Subscription::open(&self.handle, KeyRange::single(last), Revision(now.0 + 1), deletions).next().await;
@@ -170,8 +181,8 @@ fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
 /// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise those behind it would wait until
 /// its lease expires.
 pub struct Turn {
-    /// Whether there were older keys.
-    pub has_waited: bool,
+    /// A revision at which the contender's key was the oldest. `None` if that key is gone, too.
+    pub held_at: Option<Revision>,
     leaving: Option<(Api, Contender)>,
 }
 
@@ -186,7 +197,7 @@ impl Drop for Turn {
     fn drop(&mut self) {
         if let Some((api, Contender { key, created, .. })) = self.leaving.take() {
             // If it fails, the key goes with its lease.
-            tasks::spawn(async move { drop(api.leave(&key, created).await) });
+            tasks::spawn(async move { drop(api.leave(&key, created, TraceId(0)).await) });
         }
     }
 }

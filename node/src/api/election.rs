@@ -3,7 +3,7 @@ use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
     mvcc::{KeyRange, Record},
-    types::Revision,
+    types::{Revision, TraceId},
     watch::Filter,
 };
 use futures::{
@@ -18,6 +18,7 @@ use super::{
     contenders::{Contender, Entry, keys_below, without_code},
     status::status,
     subscription::Subscription,
+    trace,
 };
 use crate::{
     background,
@@ -48,10 +49,10 @@ impl Election for Api {
         let entry = self.enter(&name, lease, value.clone()).await.map_err(without_code)?;
         let Entry { contender, header, value: before } = entry;
         if before.is_some_and(|before| before != value) {
-            let replaced = self.replace_value(&contender, value).await.map_err(without_code);
+            let replaced = self.replace_value(&contender, value, TraceId(0)).await.map_err(without_code);
             if let Err(error) = replaced.and_then(|replaced| replaced.ok_or_else(not_leader)) {
                 // The client takes no part, so its key must not keep others waiting.
-                let _ = self.leave(&contender.key, contender.created).await;
+                let _ = self.leave(&contender.key, contender.created, TraceId(0)).await;
                 return Err(error);
             }
         }
@@ -63,11 +64,13 @@ impl Election for Api {
 
     async fn proclaim(&self, request: Request<ProclaimRequest>) -> Result<Response<ProclaimResponse>, Status> {
         self.check_leader(request.metadata()).await?;
+        let trace = trace(request.metadata());
         let ProclaimRequest { leader, value } = request.into_inner();
         let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing_leader)?;
         let lease = self.lease_or_new(lease).await.map_err(without_code)?;
         let contender = Contender { key, created: Revision(rev), lease };
-        let header = self.replace_value(&contender, value).await.map_err(without_code)?.ok_or_else(not_leader)?;
+        let header =
+            self.replace_value(&contender, value, trace).await.map_err(without_code)?.ok_or_else(not_leader)?;
         Ok(Response::new(ProclaimResponse { header: Some(header) }))
     }
 
@@ -103,8 +106,9 @@ impl Election for Api {
 
     async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
         self.check_leader(request.metadata()).await?;
+        let trace = trace(request.metadata());
         let LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(missing_leader)?;
-        let header = self.leave(&key, Revision(rev)).await.map_err(without_code)?;
+        let header = self.leave(&key, Revision(rev), trace).await.map_err(without_code)?;
         Ok(Response::new(ResignResponse { header: Some(header) }))
     }
 }

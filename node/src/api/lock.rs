@@ -51,19 +51,11 @@ impl Api {
         lease: i64,
         interruption: BoxFuture<'static, RequestError>,
     ) -> Result<(Contender, ResponseHeader), Status> {
-        let Entry { contender, header, .. } = self.enter(name, lease, Bytes::new()).await?;
+        let Entry { contender, .. } = self.enter(name, lease, Bytes::new()).await?;
         let turn = self.wait_for_turn(name, &contender, interruption).await?;
-        if !turn.has_waited {
-            turn.take();
-            return Ok((contender, header));
-        }
-        let view = self.handle.read().await.map_err(status)?;
-        match view.store.get(&contender.key) {
-            Some(_) => {
-                turn.take();
-                Ok((contender, self.header_at(view.store.revision())))
-            }
-            None => Err(Status::unknown("mutex: session is expired")),
-        }
+        // Clients use this revision as a fencing token. When the contender entered, another one may have held the lock.
+        let revision = turn.held_at.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
+        turn.take();
+        Ok((contender, self.header_at(revision)))
     }
 }
