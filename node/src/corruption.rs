@@ -71,7 +71,8 @@ impl Checker {
 
     /// Checks the hashes of the last compactions again and again, while this member leads.
     pub async fn run_for_compactions(self, interval: Duration) {
-        let mut checked = Revision(i64::MIN);
+        // A compaction at revision 0 cannot be compared, because to a peer that number means its present revision.
+        let mut checked = Revision(0);
         loop {
             self.host.clock.sleep(interval).await;
             if !self.leads() {
@@ -165,9 +166,9 @@ fn log_equal(own: HistoryHash, answers: &Answers) {
     }
 }
 
-/// Whether two hashes show that the data is not the same.
-fn differ(one: HistoryHash, other: HistoryHash) -> bool {
-    one.compacted == other.compacted && one.hash != other.hash
+/// Whether two hashes show that the data is not the same. Only this member's own one has its alternative.
+fn differ(own: HistoryHash, other: HistoryHash) -> bool {
+    own.compacted == other.compacted && own.hash != other.hash && own.alternative != Some(other.hash)
 }
 
 /// The members whose hash of a compaction is not that of the majority. If no hash has a majority, that is member 0, which stands for
@@ -176,7 +177,8 @@ fn corrupt_members(leader: MemberId, own: HistoryHash, answers: &Answers) -> Vec
     let mut by_hash = BTreeMap::from([(own.hash, vec![leader])]);
     for (member, answer) in answers {
         if let Some(answer) = answer.filter(|answer| answer.hash.compacted == own.compacted) {
-            by_hash.entry(answer.hash.hash).or_default().push(*member);
+            let hash = if differ(own, answer.hash) { answer.hash.hash } else { own.hash };
+            by_hash.entry(hash).or_default().push(*member);
         }
     }
     if by_hash.len() == 1 {
@@ -194,11 +196,44 @@ fn corrupt_members(leader: MemberId, own: HistoryHash, answers: &Answers) -> Vec
 
 #[cfg(test)]
 mod tests {
+    use detcd_core::{
+        mvcc::{KeyRange, Store},
+        types::LeaseId,
+    };
+
     use super::*;
 
     #[test]
+    fn a_member_that_has_not_yet_compacted_a_store_without_keys_is_not_corrupt() {
+        let mut store = Store::default();
+        let mut writer = store.write();
+        writer.put(b"a", b"1", LeaseId(0));
+        writer.finish();
+        store.compact(Revision(2)).unwrap();
+        let mut writer = store.write();
+        writer.delete(&KeyRange::single("a".into()));
+        writer.finish();
+        let before = store.hash(Revision(3)).unwrap();
+        store.compact(Revision(3)).unwrap();
+        let after = store.hash_compaction(Revision(2));
+        assert_ne!(before.hash, after.hash, "as in etcd");
+        for (own, other) in [(before, after), (after, before)] {
+            let hash = HistoryHash { alternative: None, ..other };
+            assert!(!differ(own, hash));
+            assert!(differ(own, HistoryHash { hash: hash.hash ^ 1, ..hash }));
+            let answers = vec![(MemberId(2), Some(PeerHash { hash, present: Revision(3) }))];
+            assert_eq!(corrupt_members(MemberId(1), own, &answers), []);
+        }
+    }
+
+    #[test]
     fn the_minority_is_corrupt() {
-        let hash = |hash, compacted| HistoryHash { hash, compacted: Revision(compacted), revision: Revision(9) };
+        let hash = |hash, compacted| HistoryHash {
+            hash,
+            alternative: None,
+            compacted: Revision(compacted),
+            revision: Revision(9),
+        };
         let answer = |of| Some(PeerHash { hash: of, present: Revision(9) });
         let corrupt = |peers: &[Option<PeerHash>]| {
             let answers = peers.iter().zip(2..).map(|(answer, member)| (MemberId(member), *answer)).collect();

@@ -142,7 +142,7 @@ impl Maintenance for Api {
             Some(hash) => (Some(self.present_header()), Ok(hash)),
             None => self.read_aside(move |view| view.store.hash(asked)).await?,
         };
-        let HistoryHash { hash, compacted, revision } = hash.map_err(status)?;
+        let HistoryHash { hash, compacted, revision, .. } = hash.map_err(status)?;
         let (compact_revision, hash_revision) = (compacted.0, revision.0);
         Ok(Response::new(HashKvResponse { header, hash, compact_revision, hash_revision }))
     }

@@ -59,7 +59,7 @@ where
     let Question { revision } =
         serde_json::from_slice(&body).map_err(|_| rejected("error unmarshalling request".into()))?;
     let hash = handle.hash(&*host.threads, Revision(revision)).await;
-    let HistoryHash { hash, compacted, revision } = hash.map_err(|error| rejected(error.to_string()))?;
+    let HistoryHash { hash, compacted, revision, .. } = hash.map_err(|error| rejected(error.to_string()))?;
     let answer = Answer {
         header: Header { revision: handle.status().revision.0 },
         hash,
@@ -90,7 +90,7 @@ pub async fn ask(
         serde_json::from_slice(answer.body()).map_err(|error| format!("its answer cannot be read: {error}"))?;
     let (compacted, revision) = (Revision(answer.compact_revision), Revision(answer.hash_revision));
     Ok(PeerHash {
-        hash: HistoryHash { hash: answer.hash, compacted, revision },
+        hash: HistoryHash { hash: answer.hash, alternative: None, compacted, revision },
         present: Revision(answer.header.revision),
     })
 }

@@ -12,6 +12,9 @@ const HASHED_FIRST: &[u8] = b"key";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryHash {
     pub hash: u32,
+    /// If no key is left at `revision`, etcd hashes other rows during a compaction there than on request. So a member with the same data
+    /// may tell this hash instead.
+    pub alternative: Option<u32>,
     /// The compaction before which only the rows that it left were hashed.
     pub compacted: Revision,
     /// The last revision that was hashed.
@@ -89,17 +92,24 @@ impl Store {
     pub fn hash(&self, revision: Revision) -> Result<HistoryHash, RequestError> {
         self.check_revision(revision)?;
         let revision = if revision.0 == 0 { self.revision } else { revision };
-        let hash =
-            if revision.0 < 0 { crc32c::crc32c(HASHED_FIRST) } else { self.hash_rows(self.compacted, revision, false) };
-        Ok(HistoryHash { hash, compacted: self.compacted, revision })
+        if revision.0 < 0 {
+            let hash = crc32c::crc32c(HASHED_FIRST);
+            return Ok(HistoryHash { hash, alternative: None, compacted: self.compacted, revision });
+        }
+        Ok(self.hash_both_ways(self.compacted, revision, false))
     }
 
     /// Hashes what the last compaction found. The one before it was at `previous`. To be called before [`Store::remove_obsolete`].
     ///
     /// etcd keeps this hash, and so members can compare their data even after they have removed it.
     pub fn hash_compaction(&self, previous: Revision) -> HistoryHash {
-        let hash = self.hash_rows(previous, self.compacted, true);
-        HistoryHash { hash, compacted: previous, revision: self.compacted }
+        self.hash_both_ways(previous, self.compacted, true)
+    }
+
+    fn hash_both_ways(&self, compacted: Revision, revision: Revision, keeps_tombstones: bool) -> HistoryHash {
+        let hash = self.hash_rows(compacted, revision, keeps_tombstones);
+        let alternative = (!self.any_live_at(revision)).then(|| self.hash_rows(compacted, revision, !keeps_tombstones));
+        HistoryHash { hash, alternative, compacted, revision }
     }
 
     /// A compaction keeps tombstones at its own revision, `last`.
