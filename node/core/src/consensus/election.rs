@@ -43,6 +43,10 @@ impl ElectionTimer {
             self.last_term_and_role = role;
             self.draws += 1;
         }
+        if raft.state == StateRole::Candidate {
+            let rank = raft.prs().conf().voters().ids().iter().filter(|id| *id < self.id.0).count();
+            return raft.set_randomized_election_timeout(candidate_timeout(self.min_timeout, raft.term, rank));
+        }
         // Seed and id are hashed one after the other. With a plain XOR, two members whose seeds differ by the same bits
         // as their ids would always draw the same timeout.
         let random = mix(mix(self.seed ^ mix(self.id.0)) ^ mix(raft.term) ^ self.draws);
@@ -50,9 +54,36 @@ impl ElectionTimer {
     }
 }
 
+/// Candidates that split the vote have begun at the same time. With equal timeouts they would split it again, and there are
+/// only as many timeouts as `min_timeout` has ticks. So all members put them into the same random order, and each takes the
+/// one at its rank among the voters.
+fn candidate_timeout(min_timeout: usize, term: u64, rank: usize) -> usize {
+    let mut timeouts: Vec<_> = (min_timeout..2 * min_timeout).collect();
+    timeouts.sort_by_key(|timeout| mix(mix(term) ^ *timeout as u64));
+    timeouts[rank % min_timeout]
+}
+
 /// SplitMix64's finaliser.
 fn mix(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     x ^ (x >> 31)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn candidates_of_one_term_have_different_timeouts_and_none_is_always_first() {
+        let all = BTreeSet::from_iter(5..10);
+        for term in 1..100 {
+            assert_eq!(BTreeSet::from_iter((0..5).map(|rank| candidate_timeout(5, term, rank))), all);
+        }
+        for rank in 0..7 {
+            assert_eq!(BTreeSet::from_iter((1..100).map(|term| candidate_timeout(5, term, rank))), all);
+        }
+    }
 }
