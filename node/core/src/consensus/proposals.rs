@@ -42,6 +42,11 @@ impl Consensus {
         raft.leader_id != 0 && raft.lead_transferee.is_none() && self.has_room_for_proposals()
     }
 
+    /// Whether deferred proposals wait for room in this leader's log.
+    pub fn is_congested(&self) -> bool {
+        !self.deferred.is_empty() && !self.has_room_for_proposals()
+    }
+
     /// Whether the uncommitted entries of this leader leave room for more. Always true on a follower, for which raft-rs
     /// still reports the size from its last term as leader.
     fn has_room_for_proposals(&self) -> bool {

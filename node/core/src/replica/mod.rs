@@ -279,13 +279,7 @@ impl Replica {
     /// Handles everything that the previous inputs have made possible.
     fn inbox_empty(&mut self, out: &mut Vec<Output>) {
         self.transfer_before_stop();
-        self.publish_attributes();
-        // Before the clients' requests, which could leave no room.
-        self.lead_leases(out);
-        if self.can_propose() {
-            let bytes_max = self.config.limits.append_bytes_max as usize;
-            self.consensus.propose(self.proposals.take_queued(self.consensus.term(), bytes_max));
-        }
+        self.propose_own(out);
         self.process_readies(out);
         self.apply_committed(out);
         if self.has_ended {
@@ -314,10 +308,22 @@ impl Replica {
         self.end_if_due(out);
     }
 
+    /// Proposes what this member and its clients want to write.
+    fn propose_own(&mut self, out: &mut Vec<Output>) {
+        self.publish_attributes();
+        // Before the clients' requests, which could leave no room.
+        self.lead_leases(out);
+        if self.can_propose() {
+            let bytes_max = self.config.limits.append_bytes_max as usize;
+            self.consensus.propose(self.proposals.take_queued(self.consensus.term(), bytes_max));
+        }
+    }
+
     /// Processes the readies of consensus, up to a limit. The first one is always processed, so everything that raft had to
     /// write before this call is being written after it.
     fn process_readies(&mut self, out: &mut Vec<Output>) {
         for _ in 0..limits::READIES_MAX {
+            let was_congested = self.consensus.is_congested();
             let ready = self.consensus.next_ready(&mut self.effects);
             self.emit_effects(out);
             let Some(ReadyWork { reads, snapshots }) = ready else {
@@ -333,6 +339,11 @@ impl Replica {
             for (round, index) in reads {
                 self.reads.confirm(round, index, self.consensus.term(), out);
                 self.leadership_confirmed(round, out);
+            }
+            // Only a ready makes room, and the next one gives it to what followers have forwarded. If they forward enough,
+            // this is the only moment at which leases can expire and the leader's own clients get into the queue.
+            if was_congested && self.consensus.can_propose() {
+                self.propose_own(out);
             }
         }
         self.has_readies = true;

@@ -13,6 +13,7 @@ use crate::{
     types::{Index, LeaseId, Term, TraceId},
 };
 
+mod congestion;
 mod leases;
 mod long_commands;
 mod read_index;
