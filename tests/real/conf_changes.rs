@@ -84,7 +84,8 @@ pub async fn add(sites: &[Site], url: &str, is_learner: bool) -> Result<Vec<Memb
 /// earlier request with an unknown outcome may have promoted it.
 pub async fn promote(sites: &[Site], id: u64) -> Result<(), Status> {
     let once = async |site: &Site| match cluster(site).await?.member_promote(MemberPromoteRequest { id }).await {
-        Err(status) if !status.message().contains("can only promote a learner") => Err(status),
+        // The error for a learner that has not caught up begins with the same words.
+        Err(status) if !status.message().ends_with("can only promote a learner member") => Err(status),
         _ => Ok(()),
     };
     until_done(sites, once).await

@@ -19,6 +19,15 @@ pub static HISTORIES: [History; 4] = [
 /// The log of each member begins with the cluster.
 pub static LEFT_BEHIND: History = History { name: "left-behind", initial: 3, run: left_behind };
 
+/// Only for etcd 3.4, whose `etcdctl` leaves the members of the old cluster in the backend.
+pub static RESTORED: History = History { name: "restored", initial: 3, run: restored };
+
+fn restored(etcd: &mut Original) {
+    etcd.put(6);
+    etcd.restore("m1");
+    etcd.put(12);
+}
+
 /// One member lacks the last writes.
 fn left_behind(etcd: &mut Original) {
     etcd.put(30);

@@ -13,7 +13,7 @@ mod versions;
 
 use self::{
     expected::Expected,
-    histories::{HISTORIES, History, LEFT_BEHIND},
+    histories::{HISTORIES, History, LEFT_BEHIND, RESTORED},
     original::{Original, Settings},
     versions::DETCD,
 };
@@ -69,8 +69,9 @@ fn one_run_of_each_history() -> Vec<(&'static History, Settings)> {
 fn directories_of_a_release_are_taken_over_and_given_back() {
     let from = env::var_os("DETCD_FROM").expect("DETCD_FROM is the path of the etcd to take over from");
     let to = env::var_os("DETCD_TO").expect("DETCD_TO is the path of the etcd that gets the directories back");
+    let restored = Path::new(&from).with_file_name("etcdctl").is_file().then_some(&RESTORED);
     for settings in SETTINGS {
-        let runs = HISTORIES.iter().map(|history| (history, settings)).collect();
+        let runs = HISTORIES.iter().chain(restored).map(|history| (history, settings)).collect();
         in_parallel(runs, |(history, settings)| take_over(Path::new(&from), Path::new(&to), history, *settings));
     }
     let (history, settings) = WITHOUT_SNAP_FILES;

@@ -5,7 +5,13 @@ use super::super::{
 };
 use super::expected::{Expected, keys};
 use detcd_tests::harness::{Addresses, Cluster, cluster::Member, files, http::Site};
-use std::{collections::BTreeMap, fs, path::Path, slice};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    slice,
+};
 use tonic::Status;
 
 pub struct Original {
@@ -15,6 +21,7 @@ pub struct Original {
     /// The URLs of every member that there may ever be: m0, m1 and so on.
     addresses: Addresses,
     settings: Settings,
+    etcd: PathBuf,
     /// The names of the voters that run.
     running: Vec<String>,
 }
@@ -39,7 +46,7 @@ impl Original {
         cluster.start_all();
         let running = initial.members.into_iter().map(|address| address.name).collect();
         let expected = Expected { members: Vec::new(), keys: BTreeMap::new() };
-        Original { cluster, expected, addresses, settings, running }
+        Original { cluster, expected, addresses, settings, etcd: etcd.to_owned(), running }
     }
 
     fn sites(&mut self) -> Vec<Site> {
@@ -141,6 +148,36 @@ impl Original {
         member.restart();
         let kept = runtime().block_on(until_done(&[member.site()], async |site| keys(site, false).await));
         self.expected.keys = kept.expect("the member serves alone");
+    }
+
+    /// Saves a backup, and goes on with a new cluster of this one member. Needs an `etcdctl` that can restore, beside `etcd`.
+    pub fn restore(&mut self, name: &str) {
+        let etcdctl = |args: &[&str]| {
+            let output = Command::new(self.etcd.with_file_name("etcdctl")).args(args).output().expect("etcdctl starts");
+            assert!(output.status.success(), "etcdctl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+        };
+        let member = self.cluster.named(name);
+        let backup = member.data_dir.with_extension("backup").display().to_string();
+        // After a linearizable read, this member has all writes.
+        runtime().block_on(until_done(&[member.site()], async |site| keys(site, false).await)).expect("it serves");
+        etcdctl(&["snapshot", "save", &backup, &format!("--endpoints={}", member.address.client)]);
+        self.cluster.members.iter_mut().for_each(|member| _ = member.stop_with(self.settings.signal));
+        self.cluster.members.retain(|member| member.address.name == name);
+        self.running = vec![name.to_owned()];
+        let member = self.cluster.named(name);
+        fs::remove_dir_all(&member.data_dir).expect("the directory can be removed");
+        let url = member.address.peer_url();
+        etcdctl(&[
+            "snapshot",
+            "restore",
+            &backup,
+            "--initial-cluster-token=restored",
+            &format!("--name={name}"),
+            &format!("--data-dir={}", member.data_dir.display()),
+            &format!("--initial-cluster={name}={url}"),
+            &format!("--initial-advertise-peer-urls={url}"),
+        ]);
+        member.restart();
     }
 
     /// Stops all members. Returns their directories with what etcd served last.
