@@ -35,8 +35,14 @@ impl Pairs {
         match (call("read"), call("cas")) {
             (Some(read), _) => Pairs::around(read.value, |form| edn::pair(form).is_none()),
             (None, Some(cas)) => Pairs::around(cas.value, is_cas),
-            // Any order explains writes that no client has read.
-            (None, None) => Pairs::default(),
+            // Any order explains writes that no client has read. The pairs matter only if answers add a version.
+            (None, None) => {
+                let value = call("write").and_then(|write| write.value);
+                let lacks_version =
+                    |form: Excerpt<'_>| edn::pair(form).is_some_and(|[version, _]| version.text == "nil");
+                let with_key = value.and_then(edn::pair).is_some_and(|[_, inner]| lacks_version(inner));
+                Pairs { with_key, with_version: with_key || value.is_some_and(lacks_version) }
+            }
         }
     }
 
@@ -52,7 +58,9 @@ impl Pairs {
     /// The operation of a call or an answer.
     fn operation(self, event: &Event) -> Result<RegisterOp, ParseError> {
         let is_answer = event.phase == Phase::Ok;
-        let (mut key, mut version, mut value) = (None, None, event.value);
+        let mut key = None;
+        let mut version = None;
+        let mut value = event.value;
         if self.with_key {
             let pair = value.and_then(edn::pair);
             let pair = pair.ok_or_else(|| event.excerpt.expected("a pair `[key value]`, as other calls have"))?;
@@ -62,7 +70,7 @@ impl Pairs {
         if self.with_version {
             let pair = value.and_then(edn::pair);
             let pair = pair.ok_or_else(|| event.excerpt.expected("a pair `[version value]`, as other calls have"))?;
-            version = version_of(event, pair[0])?;
+            version = version_of(event, pair[0])?.filter(|_| is_answer);
             value = Some(pair[1]);
         }
         let action = match event.function {

@@ -108,6 +108,15 @@ fn verdict(text: &str, initial: Option<&str>) -> &'static str {
 }
 
 #[test]
+fn a_history_with_versions_may_lack_reads_or_have_results_in_its_calls() {
+    let write = "0 :invoke :write [7 [nil 3]]\n0 :ok :write [7 [1 3]]\n";
+    assert_eq!(verdict(write, None), "linearizable");
+    let with_read = |value| format!("{write}0 :invoke :read [7 [1 {value}]]\n0 :ok :read [7 [1 {value}]]\n");
+    assert_eq!(verdict(&with_read(3), None), "linearizable");
+    assert_eq!(verdict(&with_read(4), None), "violation");
+}
+
+#[test]
 fn a_failed_compare_and_set_says_nothing_about_the_value() {
     let history = "0 :invoke :write 1\n0 :ok :write 1\n0 :invoke :cas [1 2]\n0 :fail :cas [1 2]\n0 :invoke :read nil\n";
     assert_eq!(verdict(&format!("{history}0 :ok :read 1\n"), None), "linearizable");
