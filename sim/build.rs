@@ -4,7 +4,7 @@ use std::{env, fmt::Write, fs, io, path::Path};
 fn main() -> io::Result<()> {
     let folder = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("../scenarios");
     println!("cargo::rerun-if-changed=build.rs");
-    // In a checkout the files are read when the program runs. So a changed scenario need not build a program for tests again.
+    // Only a release build is redone when a scenario changes, because in a checkout the program reads the files.
     if env::var("PROFILE").expect("cargo sets it") == "release" {
         println!("cargo::rerun-if-changed={}", folder.display());
     }
@@ -16,6 +16,9 @@ fn main() -> io::Result<()> {
         }
         for file in fs::read_dir(family.path())? {
             let path = file?.path();
+            if path.extension().is_none_or(|extension| extension != "toml") {
+                continue;
+            }
             let name = path.strip_prefix(&folder).expect("it is in this folder").with_extension("");
             scenarios.push((name.display().to_string(), fs::read_to_string(&path)?));
         }

@@ -1,3 +1,3 @@
-//! All tests of this package, in one binary.
+//! All tests of this package but that of the model, in one binary.
 mod real;
 mod tidy;

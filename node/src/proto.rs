@@ -2,6 +2,9 @@
 #![allow(clippy::all)]
 pub use detcd_core::proto::{authpb, mvccpb};
 
+/// All messages and methods, as an encoded `FileDescriptorSet`.
+pub const DESCRIPTORS: &[u8] = include_bytes!("proto/types.bin");
+
 pub mod etcdserverpb {
     pub use detcd_core::proto::etcdserverpb::*;
     include!("proto/etcdserverpb.rs");

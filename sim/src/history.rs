@@ -4,15 +4,21 @@
 //! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. Requests and
 //! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
 //! checks.
+mod contest;
+mod maintenance;
 mod request;
 
 use std::{fmt, sync::Arc};
 
 use detcd_core::event::NodeEvent;
 
-pub use self::request::{
-    Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
-    SortOrder, Txn,
+pub use self::{
+    contest::{Contender, Contest},
+    maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
+    request::{
+        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
+        SortOrder, TimeToLive, Txn,
+    },
 };
 pub use crate::world::{
     addresses::{Host, NodeNumber},
@@ -82,6 +88,12 @@ pub struct KeyValue {
     pub lease: i64,
 }
 
+impl KeyValue {
+    pub fn is_deletion(&self) -> bool {
+        self.version == 0
+    }
+}
+
 /// A hash of a set of versions of keys. It does not depend on their order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Content(pub u64);
@@ -98,7 +110,8 @@ impl Content {
     }
 }
 
-/// A successful response: the id of the member that responded, its store's revision, its term, and the result.
+/// A successful response: the id of the member that responded, its store's revision, its term, and the result. What the
+/// response does not tell is 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     pub member: u64,
@@ -107,6 +120,7 @@ pub struct Answer {
     pub body: Body,
 }
 
+/// Lists that etcd returns in no particular order are sorted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     Put {
@@ -128,6 +142,7 @@ pub enum Body {
     },
     Grant {
         lease: i64,
+        ttl: i64,
     },
     Revoke,
     Compact,
@@ -135,6 +150,64 @@ pub enum Body {
     Renew {
         ttl: i64,
     },
+    /// In seconds. If there is no such lease, `granted` is 0 and `left` is -1.
+    TimeToLive {
+        granted: i64,
+        left: i64,
+        keys: Vec<Text>,
+    },
+    Leases(Vec<i64>),
+    /// The client holds the lock.
+    Lock {
+        key: Text,
+    },
+    /// The client leads.
+    Campaign {
+        contender: Contender,
+        key: Text,
+        created: i64,
+    },
+    Leader(KeyValue),
+    /// Leaders, each with the revision of its header.
+    Observed(Vec<(i64, KeyValue)>),
+    Status {
+        raft: RaftStatus,
+        is_learner: bool,
+        errors: Vec<String>,
+    },
+    Members {
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+    Alarms(Vec<Alarm>),
+    HashKv {
+        hash: u32,
+        compacted: i64,
+        revision: i64,
+    },
+    /// What is in a backup. Each lease has its time to live.
+    Snapshot {
+        revision: i64,
+        content: Content,
+        leases: Vec<(i64, i64)>,
+        alarms: Vec<Alarm>,
+    },
+    Page {
+        status: u16,
+        lines: Vec<String>,
+    },
+    /// The answer has nothing else that can be checked.
+    Done,
+    /// An answer that no correct member gives, for this reason.
+    Malformed(String),
+}
+
+impl Body {
+    pub fn page(status: u16, text: &str) -> Body {
+        let mut lines: Vec<_> = text.trim_end().lines().map(str::to_owned).collect();
+        lines.sort();
+        Body::Page { status, lines }
+    }
 }
 
 /// The answer to one operation of a transaction, with the revision of the store after it.
@@ -146,6 +219,8 @@ pub struct OperationAnswer {
 
 /// The client's reason for giving up a call.
 pub const NO_ANSWER: &str = "no answer in time";
+/// How the error of a call begins that has waited for its turn as long as its client wanted.
+pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
 /// How the error of a call begins that was not sent, because the client could not connect.
 pub const NO_CONNECTION: &str = "no connection";
 
@@ -279,6 +354,13 @@ pub enum Event {
         node: NodeNumber,
         event: NodeEvent,
     },
+    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm. `request`
+    /// is its id in the log.
+    OwnWrite {
+        node: NodeNumber,
+        request: u64,
+        write: Request,
+    },
     /// A node's process was started, as the member with this id.
     Started {
         node: NodeNumber,
@@ -369,6 +451,7 @@ impl Event {
             Event::Return { .. } => "return",
             Event::Watch { .. } => "watch",
             Event::Node { event, .. } => event.name(),
+            Event::OwnWrite { .. } => "own_write",
             Event::Started { .. } => "started",
             Event::Killed { .. } => "killed",
             Event::Exited { .. } => "exited",

@@ -4,8 +4,8 @@
 //! - `world` simulates disks, network, clocks and processes. It does not know that it is part of a test.
 //! - `scenario` reads what is to happen, `schedule` plans the `faults`, `injector` injects them, `workload` has the
 //!   clients.
-//! - `recording` keeps the `history` of a run and its hash. `checkers` check the history while the run goes on.
-//!   `report` shows the result, and `sweeps` adds up those of many runs.
+//! - `recording` keeps the `history` of a run and its hash. `checkers` check the history while the run goes on,
+//!   against the `model` of the API. `report` shows the result, and `sweeps` adds up those of many runs.
 //! - `linearizability` checks any history of a register or a key-value store, also from a file.
 //! - `serve` runs a cluster for programs outside of the simulator, at real ports.
 //! - `runner` combines all this into one run. `commands` has the commands, and `cli` parses the command line.
@@ -29,9 +29,11 @@ pub mod injector;
 pub mod linearizability;
 pub mod memory;
 pub mod minimise;
+pub mod model;
 mod moment;
 mod names;
 pub mod outcome;
+mod own_write;
 mod program;
 pub mod recording;
 pub mod report;
@@ -42,6 +44,7 @@ pub mod schedule;
 pub mod seed;
 #[cfg(feature = "commands")]
 pub mod serve;
+mod store_content;
 mod store_observer;
 #[cfg(feature = "commands")]
 pub mod sweeps;

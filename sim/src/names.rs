@@ -21,6 +21,8 @@ pub struct Names {
     legend: Vec<String>,
     /// How many members have run on each machine.
     counts: BTreeMap<NodeNumber, u64>,
+    /// How many writes members have made by themselves. The seventh is `n3#7` if n3 made it.
+    own_writes: u64,
 }
 
 impl Names {
@@ -40,7 +42,11 @@ impl Names {
                 self.legend.push(format!("{name} is {member:x}"));
                 self.names.extend([(format!("{member:x}"), name.clone()), (member.to_string(), name)]);
             }
-            Event::Node { event: NodeEvent::Proposed { trace, request }, .. } => {
+            Event::OwnWrite { node, request, .. } => {
+                self.own_writes += 1;
+                self.names.insert(format!("{request:x}"), format!("{node}#{}", self.own_writes));
+            }
+            Event::Node { event: NodeEvent::Proposed { trace, request }, .. } if trace.0 != 0 => {
                 self.names.insert(format!("{:x}", request.0), describe::trace(*trace));
             }
             _ => {}

@@ -158,9 +158,12 @@ mod tests {
     use super::*;
     use crate::{
         failure::Failure,
-        history::{Compare, Delete, Field, Keys, NO_END, Put, Range, Relation, Request, Txn},
+        history::{
+            Answer, Body, Compare, Delete, Field, Grant, Keys, NO_END, Outcome, Put, Range, Relation, Request, Txn,
+        },
         injected_bugs::InjectedBug,
         scenario::tests::all_scenarios,
+        workload::{Known, draw_request},
     };
 
     fn found(seed: u64) -> Found {
@@ -179,7 +182,7 @@ mod tests {
         let keys = |start: &str, end: Option<&str>| Keys { start: start.into(), end: end.map(Into::into) };
         let compare = Compare { keys: keys("k1", None), relation: Relation::Less, field: Field::Version(3) };
         let requests = [
-            Request::Put(Put { key: "k1".into(), value: Some("a\n\"".into()), previous: true, lease: 0 }),
+            Request::Put(Put { key: "k1".into(), value: Some("a\n\"".into()), previous: true, ..Put::default() }),
             Request::Range(Range { limit: 2, modified: [0, 7], ..Range::new(keys("k1", Some(NO_END))) }),
             Request::Delete(Delete { keys: keys("k1", Some("k5")), previous: false }),
             Request::Txn(Txn { compares: vec![compare], ..Txn::compare_and_set(&"k2".into(), None, "b".into()) }),
@@ -190,6 +193,20 @@ mod tests {
         let repro = Repro::new(&scenario, found(1)).to_string();
         let again = Scenario::parse("repro.toml", &repro).unwrap_or_else(|error| panic!("{error}\n{repro}"));
         assert_eq!(again.calls, Some(calls));
+    }
+
+    #[test]
+    fn every_kind_of_call_can_stand_in_a_repro_file() {
+        let text = "claim = 'It holds.'\nworkload.mix = { contest = 99, maintenance = 99, alarm = 9, rare = 50 }";
+        let scenario = Scenario::parse("test", text).unwrap();
+        let mut known = Known::default();
+        let granted = Answer { member: 1, revision: 9, term: 2, body: Body::Grant { lease: 5, ttl: 2 } };
+        known.learn(&Request::Grant(Grant { lease: 5, ttl: 2 }), &Outcome::Ok(granted));
+        let request = |number| draw_request(Seed(number), "value".into(), &scenario.workload, &known);
+        let call = |number| PlannedCall { at_us: number, client: 4, call: number, node: 1, request: request(number) };
+        let calls = Some((1..1_000).map(call).collect::<Vec<_>>());
+        let repro = Repro::new(&Scenario { calls: calls.clone(), ..scenario }, found(1)).to_string();
+        assert_eq!(Scenario::parse("repro.toml", &repro).unwrap().calls, calls);
     }
 
     #[test]

@@ -6,12 +6,13 @@ use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 
 use crate::{
-    checkers::{self, CheckerConfig, Checkers, Verdict, is_refusal},
+    checkers::{self, CheckerConfig, Checkers, Verdict},
     coverage::Coverage,
     executor::{self, SimTime},
     history::{Event, NodeNumber, Outcome, Phase, Stamped, WATCH_CLIENTS_FROM},
     injected_bugs::InjectedBug,
     injector::{self, FaultStats, FaultStatsMap, Injector, InjectorOptions},
+    model::is_refusal,
     recording::Recorder,
     scenario::{Link, Network, Scenario},
     schedule::Schedule,
@@ -245,7 +246,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     };
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let wrap = store_observer::wrap(&recorder, InjectedBug::wrap(plan.bug, seed));
+    let wrap = store_observer::wrap(&recorder, InjectedBug::wrap(plan.bug, seed), plan.program.is_none());
     let cluster = Cluster::start(&cluster_options(&scenario), seed, Arc::new(recorder.clone()), wrap);
     let clients = client_addresses(&plan);
     let operator = client_ip(OPERATOR_NUMBER);
@@ -339,7 +340,7 @@ pub(crate) fn start_clients(cluster: &Cluster, common: &Common, calls: Option<&[
     }
 }
 
-pub(crate) fn checker_config(scenario: &Scenario) -> CheckerConfig {
+pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
     CheckerConfig {
         nodes: scenario.cluster.nodes,
         recovery_bound_ms: scenario.bounds.recovery_ms,
@@ -348,6 +349,13 @@ pub(crate) fn checker_config(scenario: &Scenario) -> CheckerConfig {
         request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
         peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
         election_ms: scenario.cluster.election_ms,
+        heartbeat_ms: scenario.cluster.heartbeat_ms,
+        retention: scenario.cluster.upkeep.retention,
+        has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
+        has_contests: match &scenario.calls {
+            Some(calls) => calls.iter().any(|call| call.request.waits()),
+            None => scenario.workload.mix.contest > 0,
+        },
         expected_outcome: scenario.expect.outcome,
     }
 }
@@ -371,6 +379,7 @@ pub(crate) fn cluster_options(scenario: &Scenario) -> ClusterOptions {
         drift_ppm_max: scenario.clock.drift_ppm_max,
         turn: Delay::new(0, scenario.cluster.turn_us_mean),
         computation: Duration::from_micros(scenario.cluster.computation_us),
+        upkeep: scenario.cluster.upkeep,
         advertised: Vec::new(),
     }
 }

@@ -5,12 +5,12 @@ use parking_lot::Mutex;
 
 use crate::world::World;
 
-/// Orders, payments or messages, each of which may take effect once. Clones are the same things.
+/// Orders, payments or messages, each of which may take effect once. Clones share their state.
 #[derive(Clone)]
 pub struct Applied {
     world: World,
     name: Arc<str>,
-    /// Who applied each, and when.
+    /// For each, the program that applied it and the time.
     done: Arc<Mutex<BTreeMap<String, (String, Duration)>>>,
 }
 
@@ -24,7 +24,9 @@ impl World {
 impl Applied {
     /// Call it where the thing takes effect. Fails the run if it has taken effect before.
     pub fn apply(&self, who: impl Display, what: impl Display) {
-        let (who, what, now) = (who.to_string(), what.to_string(), self.world.now());
+        let who = who.to_string();
+        let what = what.to_string();
+        let now = self.world.now();
         self.world.note(&who, format_args!("applies {} {what}", self.name));
         let before = self.done.lock().insert(what.clone(), (who.clone(), now));
         if let Some((other, at)) = before {

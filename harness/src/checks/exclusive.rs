@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 
 use crate::world::World;
 
-/// Something that only one program may do at a time, such as to lead. Clones are the same thing.
+/// Something that only one program may do at a time, such as to lead. Clones share their state.
 #[derive(Clone)]
 pub struct Exclusive {
     world: World,
@@ -40,7 +40,8 @@ impl World {
 impl Exclusive {
     /// Fails the run if another program is inside.
     pub fn enter(&self, who: impl Display) -> Inside {
-        let (who, now) = (who.to_string(), self.world.now());
+        let who = who.to_string();
+        let now = self.world.now();
         self.world.note(&who, format_args!("enters {}", self.name));
         let mut state = self.state.lock();
         if let Some((other, since)) = state.inside.values().next() {

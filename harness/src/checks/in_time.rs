@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use crate::world::World;
 
 impl World {
-    /// Makes a call, and fails the run if it takes longer than `limit`. An error is an end as well.
+    /// Awaits `call` and returns its result, even an error. After `limit` it fails the run, and never returns.
     ///
     /// Time goes on while a program is paused. So do not pause one that makes such a call.
     pub async fn in_time<T>(&self, what: impl Display, limit: Duration, call: impl Future<Output = T>) -> T {

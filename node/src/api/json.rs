@@ -9,11 +9,11 @@ use prost_reflect::{
 use serde_json::{Deserializer, Serializer};
 use serde_path_to_error::{Deserializer as PathDeserializer, Track};
 
+use crate::proto::DESCRIPTORS;
+
 /// All messages and methods of `node/proto`.
-static TYPES: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let types = include_bytes!("../proto/types.bin");
-    DescriptorPool::decode(&types[..]).expect("the build script has written them")
-});
+static TYPES: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("the build script has written them"));
 
 /// `path`: such as `etcdserverpb.KV/Range`.
 pub fn method(path: &str) -> Option<MethodDescriptor> {

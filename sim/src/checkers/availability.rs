@@ -24,10 +24,12 @@ use super::{
         healthy::Healthy,
         latest_config::LatestConfig,
         per_node::PerNode,
-        store_model,
     },
 };
-use crate::history::{Event, Nanos, NodeNumber, OpId, Outcome, Stamped};
+use crate::{
+    history::{Event, Nanos, NodeNumber, OpId, Outcome, Stamped},
+    model,
+};
 
 const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
@@ -181,7 +183,7 @@ impl Availability {
     fn returned(&mut self, at: Nanos, op: OpId, outcome: &Outcome) -> Finding {
         let Some((node, called_at)) = self.writes.remove(&op) else { return Ok(NOTHING) };
         match outcome.trouble() {
-            Some(error) if !store_model::is_refusal(error) => {}
+            Some(error) if !model::is_refusal(error) => {}
             _ => {
                 (self.served_at, self.failed_writes) = (at, None);
                 return Ok(CHECKED);

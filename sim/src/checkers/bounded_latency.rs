@@ -13,6 +13,9 @@
 //! call needs does not count ([`NetworkDelays`]). If a client gives up before the rest exceeds the bound, the call is
 //! undecided.
 //!
+//! Neither does time count in which the call rightly waits: for its turn in a lock or an election, or for the end of an
+//! expired lease, which no leader can revoke during the alarm CORRUPT.
+//!
 //! What it does not see: delays during elections and shortly after faults (see `availability` and `recovery`), those of
 //! watches (see `watch`), and writes at a member that receives a snapshot meanwhile.
 use std::collections::{BTreeMap, VecDeque};
@@ -25,14 +28,17 @@ use super::{
         finding::{CHECKED, Checker, Finding, NOTHING, Stop, UNDECIDED, Violation},
         healthy::Healthy,
         latest_config::LatestConfig,
+        log_replay::LogReplay,
         network_delays::NetworkDelays,
         per_node::PerNode,
-        store_model,
     },
 };
 use crate::{
     describe,
-    history::{Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped},
+    history::{
+        AlarmKind, Contest, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped, WAITED_ENOUGH,
+    },
+    model::{self, Model, contest},
 };
 
 const SETTLED: u64 = 5;
@@ -48,6 +54,7 @@ pub struct BoundedLatency {
     healthy: Healthy,
     latest_config: LatestConfig,
     delays: NetworkDelays,
+    replay: LogReplay,
     /// When each node last started.
     started_at: PerNode<Nanos>,
     /// When each client last got an answer.
@@ -81,6 +88,7 @@ impl BoundedLatency {
             healthy: Healthy::default(),
             latest_config: LatestConfig::default(),
             delays: NetworkDelays::default(),
+            replay: LogReplay::default(),
             started_at: PerNode::default(),
             answered_at: BTreeMap::new(),
             calls: VecDeque::new(),
@@ -97,6 +105,7 @@ impl Checker for BoundedLatency {
         self.healthy.observe(event);
         self.latest_config.observe(event);
         self.delays.observe(event);
+        let _ = self.replay.observe(event); // `strict_serializability` reports what is wrong with the log
         finding
     }
 }
@@ -112,7 +121,7 @@ impl BoundedLatency {
                 let is_disconnected =
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
                 let is_settled = unaffected_since.is_some_and(|since| since.0 + self.settled_ns <= event.at.0);
-                if is_settled && !is_disconnected {
+                if is_settled && !is_disconnected && !request.waits() {
                     self.unaffected_calls.insert(*op, (*node, event.at));
                 }
                 let serves_since = self.healthy.serves_since(*node, &self.latest_config);
@@ -144,12 +153,18 @@ impl BoundedLatency {
             }
             // The entries of these writes may be in the snapshot. Then the member never learns their answers.
             Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } } => {
-                self.calls.retain(|call| call.node != *node || !call.request.writes());
+                self.calls
+                    .retain(|call| call.node != *node || !call.request.writes() && call.request.entrant().is_none());
             }
             // These change which delays count. The time until now is measured by the old ones.
             Event::Delayed { .. }
             | Event::Healthy { .. }
             | Event::Node { event: NodeEvent::ConfChangeApplied { .. }, .. } => {
+                self.measure(event.at);
+            }
+            Event::Node { event: NodeEvent::Applied { .. }, .. }
+                if self.calls.iter().any(|call| must_wait(&self.replay.model, &call.request)) =>
+            {
                 self.measure(event.at);
             }
             _ => {}
@@ -159,7 +174,7 @@ impl BoundedLatency {
 
     /// Brings the latency of each call up to now.
     fn measure(&mut self, now: Nanos) {
-        let BoundedLatency { calls, delays, latest_config, healthy, settled_ns, .. } = self;
+        let BoundedLatency { calls, delays, latest_config, healthy, settled_ns, replay, .. } = self;
         // The others are excused, because their member, the leader or the quorum is no longer the one that was healthy.
         calls.retain(|call| {
             let serves_since = healthy.serves_since(call.node, latest_config);
@@ -167,7 +182,9 @@ impl BoundedLatency {
         });
         for call in calls {
             let delayed_until = delays.end_for_request(call.client, call.node, &call.request, healthy, latest_config);
-            call.latency_ns += now.0.saturating_sub(delayed_until.max(call.measured_at).0);
+            if !must_wait(&replay.model, &call.request) {
+                call.latency_ns += now.0.saturating_sub(delayed_until.max(call.measured_at).0);
+            }
             call.measured_at = now;
         }
     }
@@ -178,7 +195,9 @@ impl BoundedLatency {
             return Ok(());
         }
         self.measure(now);
-        match self.calls.iter().find(|call| call.latency_ns > self.bound_ns) {
+        // An observer returns at a time of its own. It was served too late only if it has heard nothing by then.
+        let observes = |call: &Call| matches!(call.request, Request::Contest(Contest::Observe { .. }));
+        match self.calls.iter().find(|call| call.latency_ns > self.bound_ns && !observes(call)) {
             Some(call) => self
                 .violation(call, format!("none within {} ms, until {now}", (now.0 - call.called_at.0) / 1_000_000))
                 .report(),
@@ -203,14 +222,19 @@ impl BoundedLatency {
         match outcome.trouble() {
             None => Ok(CHECKED),
             Some(error) if self.is_right_error(call, error) => Ok(CHECKED),
+            Some(error)
+                if call.request.waits() && error.starts_with(WAITED_ENOUGH) && call.latency_ns <= self.bound_ns =>
+            {
+                Ok(if must_wait(&self.replay.model, &call.request) { CHECKED } else { UNDECIDED })
+            }
             Some(NO_ANSWER) if call.latency_ns < self.bound_ns => Ok(UNDECIDED),
             Some(error) => self.violation(call, format!("the error {error:?}")).report(),
         }
     }
 
     fn is_right_error(&self, call: &Call, error: &str) -> bool {
-        // `strict_serializability` checks that these are right.
-        let is_refusal = store_model::is_refusal(error);
+        // Other checkers check that these are right.
+        let is_refusal = model::is_refusal(error);
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(call.called_at.0.saturating_sub(self.bound_ns));
         let is_learners_error = self.latest_config.is_learners_error(call.node, since, error);
@@ -225,5 +249,16 @@ impl BoundedLatency {
             format!("success within {} ms, as no fault affects this member and the leader", self.bound_ns / 1_000_000);
         let got = format!("{got}, after {} ms without the network's own delays", latency_ns / 1_000_000);
         Violation::new(subject, expected, got).about_call(*op)
+    }
+}
+
+/// Whether no correct member could answer in the model's present state.
+fn must_wait(model: &Model, request: &Request) -> bool {
+    let state = model.state();
+    let first = |name: &str| contest::first(&model.store, name, state.revision);
+    match request {
+        Request::Contest(Contest::Observe { name, .. }) => first(name).is_none(),
+        _ if let Some(own) = request.entrant() => first(&own.name).is_some_and(|first| first.key != own.key()),
+        _ => request.is_about_lease_time() && state.has_alarm(AlarmKind::Corrupt),
     }
 }

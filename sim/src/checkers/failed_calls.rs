@@ -1,16 +1,16 @@
 //! No more calls fail than the scenario allows. So a scenario can claim that members stop without failing a call.
 //!
 //! How it checks: it counts the calls that end with an error, or without an answer. Some errors do not count:
-//! - refusals of a correct store, such as "key not found";
+//! - refusals of a correct store, such as "key not found", and the end of a client's wait for a lock;
 //! - "no connection": the client had not sent the call. etcd's clients then use another connection;
 //! - Unavailable as the answer to a read, as after a change of the leader. etcd's clients repeat such reads.
 use std::collections::BTreeSet;
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-    store_model,
+use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};
+use crate::{
+    history::{Event, NO_CONNECTION, OpId, Stamped, WAITED_ENOUGH},
+    model,
 };
-use crate::history::{Event, NO_CONNECTION, OpId, Stamped};
 
 pub struct FailedCalls {
     allowed: u64,
@@ -38,7 +38,7 @@ impl Checker for FailedCalls {
         let is_write = self.writes.remove(op);
         let failed = |error: &&str| {
             let client_tries_again = error.starts_with(NO_CONNECTION) || !is_write && error.starts_with("Unavailable");
-            !client_tries_again && !store_model::is_refusal(error)
+            !client_tries_again && !model::is_refusal(error) && !error.starts_with(WAITED_ENOUGH)
         };
         let Some(error) = outcome.trouble().filter(failed) else { return Ok(CHECKED) };
         self.failed += 1;

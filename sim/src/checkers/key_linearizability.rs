@@ -10,7 +10,8 @@
 //! The search is exponential in the number of concurrent calls, and nearly linear in the length of a history. It tries
 //! the order in which nodes applied the writes first. If a search exceeds its budget, the checker is undecided.
 //!
-//! What it does not see: wrong relations between keys, such as reads of a range that mixes two revisions.
+//! What it does not see: wrong relations between keys, such as reads of a range that mixes two revisions; the keys of
+//! locks and elections.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
@@ -21,7 +22,8 @@ use super::shared::{
 };
 use crate::{
     history::{
-        Body, Compare, Event, Field, KeyValue, Lease, OpId, Outcome, Range, Relation, Request, Stamped, Text, Txn,
+        Body, Compare, Event, Field, KeyValue, Lease, Maintenance, OpId, Outcome, Range, Relation, Request, Stamped,
+        Text, Txn,
     },
     linearizability::{self, Budget, Operation, check_history},
 };
@@ -45,6 +47,10 @@ pub struct KeyLinearizability {
     requests: BTreeMap<u64, OpId>,
     /// The keys that clients wanted to attach to each lease.
     leases: BTreeMap<i64, BTreeSet<Text>>,
+    /// Whether an alarm may have been raised so far. Then any write may be refused.
+    may_have_alarm: bool,
+    /// The keys that members write for contenders. No call says when.
+    contenders: BTreeSet<Text>,
     /// The history of each key.
     keys: BTreeMap<Text, Vec<Operation<KeyOp>>>,
 }
@@ -59,6 +65,10 @@ struct Call {
 
 impl Checker for KeyLinearizability {
     fn observe(&mut self, event: &Stamped) -> Finding {
+        if let Event::Call { request, .. } | Event::OwnWrite { write: request, .. } = &event.event {
+            self.may_have_alarm |= matches!(request, Request::Maintenance(Maintenance::Raise(_)));
+            self.contenders.extend(request.entrant().map(|contender| contender.key()));
+        }
         match &event.event {
             Event::Call { op, client, request, .. } if !request.is_serializable() => {
                 let (client, called_at, request) = (*client, event.sequence, request.clone());
@@ -94,7 +104,7 @@ impl Checker for KeyLinearizability {
             self.returned(u64::MAX, op, call, &Outcome::Unknown("the run ended first".into()));
         }
         let (mut counts, mut undecided) = (NOTHING, None);
-        for (key, history) in &self.keys {
+        for (key, history) in self.keys.iter().filter(|(key, _)| !self.contenders.contains(*key)) {
             match check_key(key, history) {
                 Ok(checked) => counts += checked,
                 Err(Stop::Undecided(why)) => undecided = undecided.or(Some(why)),
@@ -153,6 +163,7 @@ impl KeyLinearizability {
                     if is_candidate { vec![vec![DELETED], Vec::new()] } else { vec![Vec::new()] }
                 }
                 Some(body) => vec![answered(request, body, key)],
+                None if self.may_have_alarm => [unanswered(request, key), vec![Vec::new()]].concat(),
                 None => unanswered(request, key),
             };
             if alternatives.iter().any(|steps| !steps.is_empty()) {
@@ -245,7 +256,7 @@ fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
     match request {
         Request::Put(put) if put.key == *key => {
             let mut alternatives = vec![vec![Step::Put { value: put.value.clone(), previous: None }]];
-            if put.value.is_none() || put.lease != 0 {
+            if put.needs_key() || put.lease != 0 {
                 alternatives.push(Vec::new()); // it is refused if the key or the lease does not exist
             }
             alternatives

@@ -5,13 +5,20 @@
 //! request. The checker compares this moment with the calls of clients. Which keys a revocation deletes, and that they go in one
 //! revision, is checked by `strict_serializability`.
 //!
-//! Clocks of nodes run fast or slow, so a lease may end earlier or later by a quarter of its time.
+//! Clocks of nodes run fast or slow, so a lease may end earlier or later by a quarter of its time. The same goes for the time
+//! that it is said to have left. No lease ends during the alarm CORRUPT.
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
 
-use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};
-use crate::history::{Body, Event, Grant, Lease, Nanos, OpId, Outcome, Phase, Request, Stamped};
+use super::shared::{
+    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+    log_replay::LogReplay,
+};
+use crate::history::{
+    AlarmKind, Answer, Body, Event, Grant, Lease, Nanos, OpId, Outcome, Phase, Request, Stamped, TimeToLive,
+};
+use crate::model::Model;
 
 /// A healthy cluster revokes a lease at most five election timeouts and this after its time to live.
 const LATE_MS: u64 = 3_000;
@@ -20,6 +27,9 @@ pub struct Leases {
     election_ms: u64,
     /// Whether the cluster is healthy in the recovery phase.
     recovers: bool,
+    replay: LogReplay,
+    /// Open questions about the time that a lease has left, with its last renewal before them.
+    questions: BTreeMap<OpId, (i64, Stamp)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
     leases: BTreeMap<i64, State>,
@@ -27,7 +37,7 @@ pub struct Leases {
     revocations: BTreeMap<u64, (i64, bool)>,
     /// Clients' revoke calls that no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
-    /// When all faults had ended.
+    /// When all faults had ended, or the alarm CORRUPT after them.
     recovery: Option<Nanos>,
     last: Nanos,
 }
@@ -57,10 +67,12 @@ struct State {
 }
 
 impl Leases {
-    pub fn new(election_ms: u64, recovers: bool) -> Leases {
+    pub fn new(model: Model, election_ms: u64, recovers: bool) -> Leases {
         Leases {
             election_ms,
             recovers,
+            replay: LogReplay::new(model),
+            questions: BTreeMap::new(),
             calls: BTreeMap::new(),
             leases: BTreeMap::new(),
             revocations: BTreeMap::new(),
@@ -71,8 +83,11 @@ impl Leases {
     }
 
     fn returned(&mut self, op: OpId, outcome: &Outcome, now: Stamp) -> Finding {
+        if let Some((lease, renewed)) = self.questions.remove(&op) {
+            return self.check_time_left(op, lease, renewed, outcome);
+        }
         let Some(Call { lease, called, existed }) = self.calls.remove(&op) else { return Ok(NOTHING) };
-        let state = self.leases.get_mut(&lease).expect("it was granted by a call");
+        let Some(state) = self.leases.get_mut(&lease) else { return Ok(NOTHING) };
         state.touched = now.at;
         match outcome {
             Outcome::Ok(answer) if answer.body == (Body::Renew { ttl: 0 }) => {
@@ -99,6 +114,29 @@ impl Leases {
             }
             Outcome::Failed(_) | Outcome::Unknown(_) => Ok(NOTHING),
         }
+    }
+
+    /// A new leader lets each lease live an election timeout longer. Only whole seconds are told.
+    fn check_time_left(&self, op: OpId, lease: i64, renewed: Stamp, outcome: &Outcome) -> Finding {
+        let &Outcome::Ok(Answer { body: Body::TimeToLive { granted: granted @ 1.., left, .. }, .. }) = outcome else {
+            return Ok(NOTHING);
+        };
+        let passed_ms = (self.last.0 - renewed.at.0) / 1_000_000;
+        let least = granted - 1 - (passed_ms * 5 / 4 / 1_000) as i64;
+        let most = granted + self.election_ms.div_ceil(1_000) as i64;
+        if (least..=most).contains(&left) {
+            return Ok(CHECKED);
+        }
+        let subject = format!("call {op}: time to live of lease {lease:x}");
+        let expected = format!("{least} to {most} s, as it was renewed for {granted} s by a call of {}", renewed.at);
+        Violation::new(subject, expected, format!("{left} s")).about_lease(lease).about_call(op).report()
+    }
+
+    /// Other open calls may be about an earlier lease with this id.
+    fn granted(&mut self, grant: OpId, lease: i64, ttl: i64) {
+        self.calls.retain(|op, call| *op == grant || call.lease != lease);
+        self.questions.retain(|_, (other, _)| *other != lease);
+        self.leases.insert(lease, State { ttl_ms: ttl as u64 * 1_000, renewed: None, touched: self.last, ended: None });
     }
 
     fn revoked(&mut self, request: u64, now: Stamp) -> Finding {
@@ -130,10 +168,17 @@ impl Checker for Leases {
     fn observe(&mut self, stamped: &Stamped) -> Finding {
         let now = Stamp { at: stamped.at, event: stamped.sequence };
         self.last = now.at;
+        // `strict_serializability` reports what is wrong with the log.
+        let write = self.replay.observe(stamped).ok().flatten().and_then(|entry| entry.write);
+        if self.recovery.is_some() && self.replay.model.state().has_alarm(AlarmKind::Corrupt) {
+            self.recovery = Some(now.at);
+        }
         match &stamped.event {
-            Event::Call { op, request: Request::Grant(Grant { lease, ttl }), .. } => {
-                let state = State { ttl_ms: *ttl as u64 * 1_000, renewed: None, touched: now.at, ended: None };
-                self.leases.insert(*lease, state);
+            Event::Call { op, request: Request::TimeToLive(TimeToLive { lease, .. }), .. } => {
+                let renewed = self.leases.get(lease).and_then(|state| state.renewed);
+                self.questions.extend(renewed.map(|renewed| (*op, (*lease, renewed))));
+            }
+            Event::Call { op, request: Request::Grant(Grant { lease, .. }), .. } => {
                 self.calls.insert(*op, Call { lease: *lease, called: now, existed: false });
             }
             Event::Call { op, request: Request::Renew(Lease { lease }), .. } => {
@@ -156,6 +201,11 @@ impl Checker for Leases {
                 self.revocations.insert(request.0, (lease.0, true));
             }
             Event::Node { event: NodeEvent::Applied { request, .. }, .. } if request.0 != 0 => {
+                match write.map(|write| (write.op, write.answer)) {
+                    Some((op, Ok(Body::Grant { lease, ttl }))) => self.granted(op, lease, ttl),
+                    Some((_, Err(_))) => drop(self.revocations.remove(&request.0)),
+                    _ => {}
+                }
                 return self.revoked(request.0, now);
             }
             Event::Phase(Phase::Recovery) => self.recovery = Some(now.at),

@@ -1,17 +1,20 @@
 //! The checkers: each one checks a guarantee of the store against the history of a run.
 //!
 //! Each file here is one checker and has its name. `shared/` has what several checkers need: what a checker is and what
-//! it can find, a model of the store, the logs of the members, the current membership.
+//! it can find, the replay of the log on the model, the logs of the members, the current membership.
 //!
-//! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`.
+//! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
+//!   `contests`, `answers`.
 //! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
-//!   `log_matching`, `election_safety`, `raft_rules`, `membership`.
+//!   `log_matching`, `election_safety`, `raft_rules`, `membership`, `own_writes`.
 //! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
 //!
 //! Checkers share no logic with the node, so that a bug there cannot hide itself. The tests prove of each checker that
 //! it can fail: they change one event of a good history and expect a violation.
+mod answers;
 mod availability;
 mod bounded_latency;
+mod contests;
 mod durability;
 mod election_safety;
 mod expected_outage;
@@ -20,6 +23,7 @@ mod key_linearizability;
 mod leases;
 mod log_matching;
 mod membership;
+mod own_writes;
 mod raft_rules;
 mod recovery;
 mod serializable_reads;
@@ -30,15 +34,14 @@ mod strict_serializability;
 mod tests;
 mod watch;
 
+use detcd_node::config::Retention;
+
 use self::shared::finding::{Counts, Finding, NOTHING, Stop};
-#[cfg(test)]
-pub(crate) use self::shared::validity;
 pub use self::shared::{
     finding::{Checker, Verdict, Violation},
     log_replay::{AppliedEntry, AppliedWrite, LogReplay},
-    store_model::is_refusal,
 };
-use crate::{history::Stamped, outcome::ExpectedOutcome};
+use crate::{history::Stamped, model::Model, outcome::ExpectedOutcome};
 
 /// What checkers must know of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,8 +59,21 @@ pub struct CheckerConfig {
     /// The silence after which a member opens the stream of a peer again.
     pub peer_read_timeout_ms: u64,
     pub election_ms: u64,
+    pub heartbeat_ms: u64,
+    /// How much history the leader keeps, if it compacts.
+    pub retention: Option<Retention>,
+    /// Whether the data may reach the quota.
+    pub has_quota: bool,
+    /// Whether clients take locks, or campaign.
+    pub has_contests: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
+}
+
+impl CheckerConfig {
+    fn model(&self) -> Model {
+        Model::new(self.heartbeat_ms, self.election_ms)
+    }
 }
 
 /// Makes a checker, or `None` if the scenario does not expect its guarantee to hold.
@@ -67,15 +83,18 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 ///
 /// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
 /// correct store returns. Contradictions in the log, which only an expert can judge, come later.
-pub const CHECKERS: [(&str, Make); 16] = [
+pub const CHECKERS: [(&str, Make); 19] = [
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
-    ("strict_serializability", |_| make(strict_serializability::StrictSerializability::default())),
+    ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("serializable_reads", |_| make(serializable_reads::SerializableReads::default())),
     ("leases", |config| {
         let recovers = config.expected_outcome == ExpectedOutcome::Converges;
-        make(leases::Leases::new(config.election_ms, recovers))
+        make(leases::Leases::new(config.model(), config.election_ms, recovers))
     }),
     ("watch", |config| make(watch::Watch::new(config.latency_bound_ms))),
+    ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
+    ("answers", |config| make(answers::Answers::new(config))),
+    ("own_writes", |config| make(own_writes::OwnWrites::new(config))),
     ("durability", |_| make(durability::Durability::default())),
     ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
     ("log_matching", |_| make(log_matching::LogMatching::default())),

@@ -17,11 +17,11 @@ use super::shared::{
     log_replay::LogReplay,
     newest_answer::NewestAnswer,
     per_node::PerNode,
-    store_model::FUTURE_REVISION,
 };
 use crate::{
     describe,
     history::{Answer, Event, NodeNumber, OpId, Outcome, Request, Stamped},
+    model::{Refusal, State},
 };
 
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Checker for SerializableReads {
         match &event.event {
             Event::Call { op, node, request, .. } => {
                 let (node, member) = (*node, &mut self.members[*node]);
-                let read = request.is_serializable().then(|| request.clone());
+                let read = (request.reads_keys() && request.is_serializable()).then(|| request.clone());
                 self.calls.insert(*op, Call { node, starts: member.starts, newest_before: member.newest, read });
             }
             Event::Return { op, outcome } => {
@@ -122,20 +122,23 @@ impl SerializableReads {
                 format!("revision {} or later, as call {} had got it from this member", newest.revision, newest.op);
             return violation(expected, describe::answer(answer));
         }
-        match self.replay.store.read(read, answer.revision) {
+        match self.replay.model.read_keys(read, &State::at(answer.revision)) {
             Ok(right) if right == answer.body => Ok(()),
             Ok(right) => {
                 let (expected, got) = describe::difference(&right, &answer.body);
                 violation(format!("{expected}, at revision {}", answer.revision), got)
             }
-            Err(refusal) => violation(format!("the error {refusal:?}"), describe::answer(answer)),
+            Err(refusal) => violation(refusal.to_string(), describe::answer(answer)),
         }
     }
 
     fn failed(&self, op: OpId, call: &Call, error: &str) -> Finding {
         let Some(read) = &call.read else { return Ok(NOTHING) };
         let (newest, revision) = (call.newest_before, read.latest_revision());
-        if !self.has_restarted_since(call) && revision <= newest.revision && error.contains(FUTURE_REVISION) {
+        if !self.has_restarted_since(call)
+            && revision <= newest.revision
+            && Refusal::of(error) == Some(Refusal::FutureRevision)
+        {
             let expected = format!("a value, as call {} had got revision {} from it", newest.op, newest.revision);
             return violation(op, call.node, read, expected, error.into()).at_revision(revision).report();
         }

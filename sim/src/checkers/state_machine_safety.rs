@@ -82,18 +82,19 @@ impl StateMachineSafety {
     }
 
     fn store(&mut self, node: NodeNumber, revision: i64, compacted: i64, content: Content) -> Finding {
-        let (subject, now) = (format!("the store of {node} at revision {revision}"), self.replay.store.revision());
+        let (subject, now) =
+            (format!("the store of {node} at revision {revision}"), self.replay.model.store.revision());
         let violation =
             |expected: String, got: String| Violation::new(subject, expected, got).at_revision(revision).report();
         if revision > now {
             let expected = format!("revision {now} or earlier, as no member has applied more");
             return violation(expected, format!("revision {revision}"));
         }
-        let newest = self.replay.store.compacted();
+        let newest = self.replay.model.state().compacted;
         if compacted > newest {
             return violation(format!("a compaction at {newest} or earlier"), format!("one at {compacted}"));
         }
-        let expected = self.replay.store.content(revision, compacted);
+        let expected = self.replay.model.store.content(revision, compacted);
         if content != expected {
             let expected = format!("the versions that the log produces (hash {:x})", expected.0);
             return violation(expected, format!("other versions (hash {:x})", content.0));

@@ -18,21 +18,24 @@ use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Stop, Violation},
-    log_replay::{AppliedWrite, LogReplay},
-    newest_answer::NewestAnswer,
-    per_node::PerNode,
-    store_model::{COMPACTED, FUTURE_REVISION},
-    validity::{self, DUPLICATE_KEY, EMPTY_KEY, Refusal},
+use super::{
+    CheckerConfig,
+    shared::{
+        finding::{CHECKED, Checker, Finding, NOTHING, Stop, Violation},
+        log_replay::{AppliedWrite, LogReplay},
+        newest_answer::NewestAnswer,
+        per_node::PerNode,
+    },
 };
 use crate::{
     describe,
     history::{Answer, Body, Event, NodeNumber, OpId, Outcome, Request, Stamped},
+    model::{Refusal, State, validity},
 };
 
 #[derive(Default)]
 pub struct StrictSerializability {
+    has_quota: bool,
     replay: LogReplay,
     /// Calls that may still return or take effect, and writes that must not take effect any more.
     calls: BTreeMap<OpId, Call>,
@@ -84,10 +87,18 @@ impl Checker for StrictSerializability {
 }
 
 impl StrictSerializability {
+    pub fn new(config: &CheckerConfig) -> StrictSerializability {
+        StrictSerializability {
+            has_quota: config.has_quota,
+            replay: LogReplay::new(config.model()),
+            ..Default::default()
+        }
+    }
+
     fn update(&mut self, event: &Stamped) -> Finding {
         match &event.event {
             Event::Call { op, node, request, .. } => {
-                if !request.is_serializable() && request.is_about_the_store() {
+                if request.writes() || request.reads_keys() && !request.is_serializable() {
                     let (node, request, newest_before) = (*node, request.clone(), self.newest);
                     let compacted_before = self.compacted;
                     let call = Call { node, request, newest_before, compacted_before, applied: None, failed: None };
@@ -124,7 +135,7 @@ impl StrictSerializability {
     /// A write took effect.
     fn applied(&mut self, index: u64, write: AppliedWrite) -> Finding {
         let AppliedWrite { op, answer } = write;
-        let revision = self.replay.store.revision();
+        let revision = self.replay.model.store.revision();
         let Some(call) = self.calls.get_mut(&op) else { return Ok(NOTHING) };
         call.applied = Some(Applied { index, revision, answer });
         match call.failed.clone() {
@@ -154,7 +165,7 @@ impl StrictSerializability {
 
     fn check_read(&mut self, event: u64, op: OpId, call: &Call, answer: &Answer) -> Result<(), Stop> {
         let violation = |expected, got| violation(op, call, expected, got).at_revision(answer.revision);
-        let now = self.replay.store.revision();
+        let now = self.replay.model.store.revision();
         if answer.revision > now {
             let expected = format!("revision {now} or earlier, as no member has applied more");
             return violation(expected, format!("revision {}", answer.revision)).report();
@@ -164,17 +175,15 @@ impl StrictSerializability {
             let since =
                 format!("as call {} had returned revision {} before this call began", newest.op, newest.revision);
             let got = describe::answer(answer);
-            let right = self.replay.store.read(&call.request, newest.revision);
+            let right = self.replay.model.read_keys(&call.request, &State::at(newest.revision));
             if right.as_ref() == Ok(&answer.body) {
                 let expected = format!("revision {} or later, {since}", newest.revision);
                 let got = format!("{got} (the value is right, but only because it has not changed since then)");
                 self.old_revision.get_or_insert_with(|| violation(expected, got).at_event(event));
                 return Ok(());
             }
-            let right = right.map_or_else(
-                |refusal| format!("the error {refusal:?}"),
-                |right| describe::difference(&right, &answer.body).0,
-            );
+            let right =
+                right.map_or_else(|refusal| refusal.to_string(), |right| describe::difference(&right, &answer.body).0);
             return violation(format!("{right}, or newer, {since}"), format!("an old value: {got}")).report();
         }
         let executed = match (&call.request, &answer.body) {
@@ -189,24 +198,27 @@ impl StrictSerializability {
         };
         let earliest = executed.iter().filter_map(Request::earliest_revision).min();
         if earliest.is_some_and(|revision| revision < call.compacted_before) {
-            let expected = format!("the error {COMPACTED:?}, as the store was compacted at {}", call.compacted_before);
+            let expected = format!("{}, as the store was compacted at {}", Refusal::Compacted, call.compacted_before);
             return violation(expected, describe::answer(answer)).report();
         }
-        match self.replay.store.read(&call.request, answer.revision) {
+        match self.replay.model.read_keys(&call.request, &State::at(answer.revision)) {
             Ok(right) if right == answer.body => Ok(()),
             Ok(right) => {
                 let (expected, got) = describe::difference(&right, &answer.body);
                 violation(format!("{expected}, at revision {}", answer.revision), got).report()
             }
-            Err(refusal) => violation(format!("the error {refusal:?}"), describe::answer(answer)).report(),
+            Err(refusal) => violation(refusal.to_string(), describe::answer(answer)).report(),
         }
     }
 
     fn failed(&mut self, op: OpId, error: &str) -> Finding {
         let Some(call) = self.calls.get(&op) else { return Ok(NOTHING) };
-        let is_for = |refusal: &&Refusal| error.contains(**refusal);
-        if let Some(refusal) = [EMPTY_KEY, DUPLICATE_KEY].iter().find(is_for)
+        // Without an entry, a member refuses a write only if it is invalid or exceeds the quota.
+        if let Some(refusal) = Refusal::of(error)
+            && call.request.writes()
+            && call.applied.is_none()
             && validity::check(&call.request) != Err(refusal)
+            && !(refusal == Refusal::NoSpace && self.has_quota && call.request.adds_data())
         {
             return violation(op, call, "no such error, because the request is valid".into(), error.into()).report();
         }
@@ -214,15 +226,17 @@ impl StrictSerializability {
             return self.must_not_apply(op, format!("it failed with {error:?}"));
         }
         let (newest, revision) = (call.newest_before, call.request.latest_revision());
-        if revision <= newest.revision && error.contains(FUTURE_REVISION) {
+        if revision <= newest.revision && Refusal::of(error) == Some(Refusal::FutureRevision) {
             let expected = format!(
                 "a value, as call {} had returned revision {} before this call began",
                 newest.op, newest.revision
             );
             return violation(op, call, expected, error.into()).at_revision(revision).report();
         }
-        let compacted = self.replay.store.compacted();
-        if error.contains(COMPACTED) && call.request.earliest_revision().is_none_or(|revision| revision >= compacted) {
+        let compacted = self.replay.model.state().compacted;
+        if Refusal::of(error) == Some(Refusal::Compacted)
+            && call.request.earliest_revision().is_none_or(|revision| revision >= compacted)
+        {
             let expected = format!("a value, as the last compaction was at revision {compacted}");
             return violation(op, call, expected, error.into()).report();
         }
@@ -254,8 +268,8 @@ impl Call {
     fn check_failure(&self, op: OpId, why: &str) -> Finding {
         let Some(Applied { index, revision, answer }) = &self.applied else { return Ok(NOTHING) };
         let expected = match answer {
-            Err(refusal) if why.contains(refusal) => return Ok(CHECKED),
-            Err(refusal) => format!("the error {refusal:?}"),
+            Err(refusal) if Refusal::of(why) == Some(*refusal) => return Ok(CHECKED),
+            Err(refusal) => refusal.to_string(),
             Ok(_) => "no effect".to_owned(),
         };
         let got = format!("it is applied at index {index}, and {why}");
@@ -270,7 +284,7 @@ fn check_write(op: OpId, call: &Call, answer: &Answer) -> Result<(), Stop> {
         return violation(op, call, expected, got).at_revision(answer.revision).report();
     };
     if (answer.revision, Ok(&answer.body)) != (applied.revision, applied.answer.as_ref()) {
-        let right = applied.answer.as_ref().map_or_else(|refusal| format!("the error {refusal:?}"), describe::body);
+        let right = describe::result(&applied.answer);
         let expected = format!("{right} at revision {}", applied.revision);
         let violation = violation(op, call, expected, describe::answer(answer));
         return violation.at_index(applied.index).at_revision(applied.revision).report();

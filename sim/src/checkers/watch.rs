@@ -22,7 +22,6 @@ use super::shared::{
     log_replay::LogReplay,
     network_delays::NetworkDelays,
     per_node::PerNode,
-    store_model::Change,
 };
 use crate::{
     describe,
@@ -161,7 +160,7 @@ impl Watch {
             Watched::Ended { reason, wanted, compacted } => {
                 let (_, watch) = self.watches.swap_remove(at);
                 if *compacted != 0 {
-                    let newest = self.replay.store.compacted();
+                    let newest = self.replay.model.state().compacted;
                     if *compacted <= newest && watch.next < *compacted {
                         return Ok(CHECKED);
                     }
@@ -245,7 +244,7 @@ impl OpenWatch {
     }
 
     fn check_header(&mut self, watcher: WatcherId, replay: &LogReplay, revision: i64) -> Result<(), Stop> {
-        let (before, now) = (self.header, replay.store.revision());
+        let (before, now) = (self.header, replay.model.store.revision());
         if revision < before || revision > now {
             let expected =
                 format!("a header with a revision from {before}, as before, to {now}, the newest one applied");
@@ -275,19 +274,7 @@ impl OpenWatch {
                 return violation(self, expected);
             }
             self.skip_to(watcher, replay, revision)?;
-            let got = |change: &Change| {
-                events.iter().any(|event| (&event.kv, event.deleted) == (&change.kv(), change.is_deletion()))
-            };
-            let is_expected = |change: &Change| !replay.store.may_be_compacted(change, revision) || got(change);
-            let changes = replay.store.changes(revision).filter(|change| self.wants(change) && is_expected(change));
-            let right: Vec<_> = changes.map(|change| self.event(replay, &change, revision)).collect();
-            // The versions before a compaction are lost, perhaps also for an event that is still to be sent.
-            let is_right = |(right, got): (&WatchedEvent, &WatchedEvent)| {
-                let lacks_previous = got.previous.is_none() && revision <= replay.store.compacted();
-                (&right.kv, right.deleted) == (&got.kv, got.deleted)
-                    && (lacks_previous || right.previous == got.previous)
-            };
-            if right.len() != events.len() || !right.iter().zip(events).all(is_right) {
+            if let Err(right) = replay.model.check_events(&self.asked, revision, events) {
                 return violation(self, format!("for revision {revision}, complete: {}", show(&right)));
             }
             self.next = revision + 1;
@@ -311,24 +298,6 @@ impl OpenWatch {
         if self.next == 0 {
             return None;
         }
-        (self.next..before).find_map(|revision| {
-            let is_due = |change: &Change| self.wants(change) && !replay.store.may_be_compacted(change, revision);
-            let change = replay.store.changes(revision).find(is_due)?;
-            Some((revision, &**change.key))
-        })
-    }
-
-    /// Whether the watch is to deliver this change.
-    fn wants(&self, change: &Change) -> bool {
-        let is_filtered = if change.is_deletion() { self.asked.no_deletes } else { self.asked.no_puts };
-        self.asked.keys.contains(change.key) && !is_filtered
-    }
-
-    /// The right event for a change at this revision. Its previous version is that of an earlier revision, also if this
-    /// one has changed the key before. If the change creates the key anew, there is none.
-    fn event(&self, replay: &LogReplay, change: &Change, revision: i64) -> WatchedEvent {
-        let (kv, deleted) = (change.kv(), change.is_deletion());
-        let has_previous = self.asked.previous && (deleted || kv.created < revision);
-        WatchedEvent { previous: replay.store.get(change.key, revision - 1).filter(|_| has_previous), kv, deleted }
+        (self.next..before).find_map(|revision| Some((revision, &*replay.model.first_due(&self.asked, revision)?.key)))
     }
 }

@@ -26,6 +26,7 @@ pub fn find_similar(
     if summary.failed_with(&found.failure).is_some() {
         return Ok(None);
     }
+    eprintln!("This run does not fail as it did. Trying up to {} similar ones.", 2 * TRIES);
     let interleavings = (0..=TRIES).filter(|number| *number != plan.interleaving);
     let interleavings = interleavings.map(|number| vec!["--interleaving".to_owned(), number.to_string()]);
     let latencies =

@@ -70,7 +70,7 @@ pub struct Args {
     /// How many runs are executed in parallel. The default is one for each core
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
-    /// Begin no more runs after this time, such as 90s or 5m
+    /// Stop shrinking after this time, such as 90s or 5m. The result is then tried with other interleavings
     #[arg(long, default_value = "100s", value_name = "TIME", value_parser = parse_time)]
     time: Duration,
 }

@@ -1,7 +1,10 @@
 //! Requests and answers in words, for reports: `get k0..k9 limit=2`, `k0="a" (created 2, modified 5, version 3)`.
-use crate::history::{
-    Answer, Body, Compact, Compare, Delete, Field, Grant, KeyValue, Keys, Lease, NO_END, Put, Range, Relation, Request,
-    Sort, Text, Txn, WatchedEvent,
+use crate::{
+    history::{
+        Alarm, Answer, Body, Compact, Compare, Contest, Delete, Field, Grant, KeyValue, Keys, Lease, Maintenance,
+        NO_END, Put, RaftStatus, Range, Relation, Request, Sort, Text, TimeToLive, Txn, WatchedEvent,
+    },
+    model::Refusal,
 };
 
 /// Longer values are cut off.
@@ -10,10 +13,10 @@ const VALUE_SHOWN: usize = 40;
 /// A request, in the style of `etcdctl`.
 pub fn request(request: &Request) -> String {
     match request {
-        Request::Put(Put { key, value, lease, previous }) => {
+        Request::Put(Put { key, value, lease, keeps_lease, previous }) => {
             let value = value.as_ref().map_or("ignore-value".into(), self::value);
             let lease = if *lease == 0 { String::new() } else { format!(" lease={lease:x}") };
-            format!("put {key} {value}{lease}{}", flag(*previous, "prev-kv"))
+            format!("put {key} {value}{lease}{}{}", flag(*keeps_lease, "ignore-lease"), flag(*previous, "prev-kv"))
         }
         Request::Range(range) => self::range(range),
         Request::Delete(Delete { keys, previous }) => {
@@ -26,16 +29,57 @@ pub fn request(request: &Request) -> String {
             }
             None => self::txn(txn),
         },
-        Request::Compact(Compact { revision }) => format!("compact at revision {revision}"),
+        Request::Compact(Compact { revision, physical }) => {
+            format!("compact at revision {revision}{}", flag(*physical, "physical"))
+        }
         Request::Grant(Grant { lease, ttl }) => format!("grant lease {lease:x} for {ttl} s"),
         Request::Revoke(Lease { lease }) => format!("revoke lease {lease:x}"),
         Request::Renew(Lease { lease }) => format!("renew lease {lease:x}"),
+        Request::TimeToLive(TimeToLive { lease, keys }) => {
+            format!("time to live of lease {lease:x}{}", flag(*keys, "keys"))
+        }
+        Request::Leases => "list leases".into(),
+        Request::Contest(request) => contest(request),
+        Request::Maintenance(request) => maintenance(*request),
+    }
+}
+
+fn contest(request: &Contest) -> String {
+    match request {
+        Contest::Lock { contender, wait_ms } => format!("lock as {} within {wait_ms} ms", contender.key()),
+        Contest::Unlock { contender } => format!("unlock {}", contender.key()),
+        Contest::Campaign { contender, value: text, wait_ms } => {
+            format!("campaign as {} with {} within {wait_ms} ms", contender.key(), value(text))
+        }
+        Contest::Proclaim { contender, created, value: text } => {
+            format!("proclaim {} as {} (created {created})", value(text), contender.key())
+        }
+        Contest::Resign { contender, created } => format!("resign as {} (created {created})", contender.key()),
+        Contest::Leader { name } => format!("leader of {name}"),
+        Contest::Observe { name, wait_ms } => format!("observe {name} for {wait_ms} ms"),
+    }
+}
+
+fn maintenance(request: Maintenance) -> String {
+    match request {
+        Maintenance::Status => "status".into(),
+        Maintenance::Members { linearizable } => format!("list members{}", flag(!linearizable, "serializable")),
+        Maintenance::Alarms { kind: None } => "list alarms".into(),
+        Maintenance::Alarms { kind: Some(kind) } => format!("list alarms {}", kind.name()),
+        Maintenance::Raise(raised) => format!("raise alarm {}", alarm(&raised)),
+        Maintenance::Disarm(raised) => format!("disarm alarm {}", alarm(&raised)),
+        Maintenance::HashKv { revision } => format!("hashkv revision={revision}"),
+        Maintenance::Hash => "hash".into(),
+        Maintenance::Defragment => "defragment".into(),
+        Maintenance::Snapshot => "save snapshot".into(),
+        Maintenance::Serving => "check gRPC health".into(),
+        Maintenance::Page(page) => format!("GET {}", page.path()),
     }
 }
 
 fn range(range: &Range) -> String {
     let Range { keys, revision, limit, serializable, keys_only, count_only, sort, modified, created } = range;
-    let number = |name: &str, number: i64| if number > 0 { format!(" {name}={number}") } else { String::new() };
+    let number = |name: &str, number: i64| if number != 0 { format!(" {name}={number}") } else { String::new() };
     let numbers = [
         ("revision", *revision),
         ("limit", *limit),
@@ -65,6 +109,7 @@ fn txn(txn: &Txn) -> String {
             Field::Version(than) => ("version", than.to_string()),
             Field::Created(than) => ("created", than.to_string()),
             Field::Modified(than) => ("modified", than.to_string()),
+            Field::Lease(than) => ("lease", format!("{than:x}")),
         };
         format!("{} {name} {relation} {than}", self::keys(keys))
     };
@@ -89,18 +134,27 @@ fn flag(is_set: bool, name: &str) -> String {
 pub fn keys(keys: &Keys) -> String {
     match keys.end.as_deref() {
         None => keys.start.to_string(),
+        Some(NO_END) if &*keys.start == NO_END => "all keys".into(),
         Some(NO_END) => format!("{} and later", keys.start),
         Some(end) => format!("{}..{end}", keys.start),
     }
 }
 
 pub fn answer(answer: &Answer) -> String {
-    format!("{} at revision {}", body(&answer.body), answer.revision)
+    match answer.revision {
+        0 => body(&answer.body),
+        revision => format!("{} at revision {revision}", body(&answer.body)),
+    }
+}
+
+/// What the model answers.
+pub fn result(result: &Result<Body, Refusal>) -> String {
+    result.as_ref().map_or_else(Refusal::to_string, body)
 }
 
 pub fn body(body: &Body) -> String {
     match body {
-        Body::Put { previous: None } => "done".into(),
+        Body::Put { previous: None } | Body::Done => "done".into(),
         Body::Put { previous: Some(previous) } => format!("done, before it {}", key_value(previous)),
         Body::Range { kvs, count, more } => {
             let count = if *count == kvs.len() as i64 { String::new() } else { format!(", {count} keys in all") };
@@ -112,12 +166,44 @@ pub fn body(body: &Body) -> String {
             let responses = responses.iter().map(|response| self::body(&response.body)).collect::<Vec<_>>().join("; ");
             format!("{} [{responses}]", if *succeeded { "then" } else { "else" })
         }
-        Body::Grant { lease } => format!("granted {lease:x}"),
+        Body::Grant { lease, ttl } => format!("granted {lease:x} for {ttl} s"),
         Body::Compact => "compacted".into(),
         Body::Revoke => "revoked".into(),
         Body::Renew { ttl: 0 } => "there is no such lease".into(),
         Body::Renew { ttl } => format!("renewed for {ttl} s"),
+        Body::TimeToLive { granted, left, keys } => format!("{left} of {granted} s left, keys {keys:?}"),
+        Body::Leases(leases) => format!("leases {leases:x?}"),
+        Body::Lock { key } => format!("locked as {key}"),
+        Body::Campaign { key, created, .. } => format!("elected as {key} (created {created})"),
+        Body::Leader(kv) => key_value(kv),
+        Body::Observed(leaders) => list(leaders, |(revision, kv)| format!("{} at revision {revision}", key_value(kv))),
+        Body::Status { raft: RaftStatus { term, leader, committed, applied }, is_learner, errors } => {
+            let role = if *is_learner { "learner" } else { "voter" };
+            let leader = leader.map_or("no leader".into(), |leader| format!("leader {leader:x}"));
+            format!("{role} in term {term}, {leader}, committed {committed}, applied {applied}, errors {errors:?}")
+        }
+        Body::Members { voters, learners } => format!("voters {voters:x?}, learners {learners:x?}"),
+        Body::Alarms(alarms) => format!("alarms {}", list(alarms, alarm)),
+        Body::HashKv { hash, compacted, revision } => format!("hash {hash} of the revisions {compacted} to {revision}"),
+        Body::Snapshot { revision, content, leases, alarms } => {
+            let leases = list(leases, |(lease, ttl)| format!("{lease:x} for {ttl} s"));
+            format!(
+                "a backup of revision {revision} (hash {:x}), leases {leases}, alarms {}",
+                content.0,
+                list(alarms, alarm)
+            )
+        }
+        Body::Page { status, lines } => format!("{status} {}", lines.join("; ")),
+        Body::Malformed(why) => format!("a malformed answer: {why}"),
     }
+}
+
+fn alarm(alarm: &Alarm) -> String {
+    format!("{} of member {:x}", alarm.kind.name(), alarm.member)
+}
+
+fn list<T>(things: &[T], describe: impl Fn(&T) -> String) -> String {
+    format!("[{}]", things.iter().map(describe).collect::<Vec<_>>().join(", "))
 }
 
 fn key_values(kvs: &[KeyValue]) -> String {
@@ -178,7 +264,7 @@ mod tests {
         assert_eq!(request(&Request::Txn(swap.clone())), "compare-and-set a from no value to \"x\"");
         let txn = Txn { failure: vec![], ..swap };
         assert_eq!(request(&Request::Txn(txn)), "txn [a version = 0] then {put a \"x\"} else {}");
-        let long = Put { key: "a".into(), value: Some("x".repeat(50).into()), previous: false, lease: 0 };
+        let long = Put { key: "a".into(), value: Some("x".repeat(50).into()), ..Put::default() };
         assert_eq!(request(&Request::Put(long)), format!("put a {:?} and 10 bytes more", "x".repeat(40)));
     }
 

@@ -51,6 +51,9 @@ pub fn event(event: &Event) -> (Subject, String) {
         }
         Event::Return { op, outcome } => (Subject::Client(op.client()), format!("{op} {}", self::outcome(outcome))),
         Event::Watch { watcher, what } => (Subject::Client(watcher.client()), watch(*watcher, what)),
+        Event::OwnWrite { node, request, write } => {
+            (Subject::Node(*node), format!("writes by itself, as request {request:x}: {}", calls::request(write)))
+        }
         Event::Started { node, member } => (Subject::Node(*node), format!("starts as member {member:x}")),
         Event::Killed { node, power_loss: true } => (Subject::Node(*node), "loses power".into()),
         Event::Killed { node, power_loss: false } => (Subject::Node(*node), "is killed".into()),
@@ -265,6 +268,7 @@ fn list(nodes: &[NodeNumber]) -> String {
 
 fn outcome(outcome: &Outcome) -> String {
     match outcome {
+        Outcome::Ok(answer) if answer.member == 0 => format!("returns: {}", calls::answer(answer)),
         Outcome::Ok(answer) => format!("returns: {}, from {:x}", calls::answer(answer), answer.member),
         Outcome::Failed(why) => format!("fails: {why}"),
         Outcome::Unknown(why) => format!("may have taken effect, or not: {why}"),

@@ -1,7 +1,7 @@
 //! Requests to the store, as clients make them and repro files have them.
 use serde::{Deserialize, Serialize};
 
-use super::Text;
+use super::{Contender, Contest, Maintenance, Text};
 
 /// The keys from `start` up to, but without, `end`. Without an `end`, only the key `start`. The end [`NO_END`] stands for
 /// all keys from `start` on.
@@ -47,6 +47,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 pub const NO_END: &str = "\0";
 
 impl Keys {
+    pub fn one(key: Text) -> Keys {
+        Keys { start: key, end: None }
+    }
+
+    pub fn all() -> Keys {
+        Keys { start: NO_END.into(), end: Some(NO_END.into()) }
+    }
+
     pub fn contains(&self, key: &str) -> bool {
         match self.end.as_deref() {
             None => key == &*self.start,
@@ -71,12 +79,29 @@ pub enum Request {
     Renew(Lease),
     /// Makes reads of earlier revisions fail.
     Compact(Compact),
+    TimeToLive(TimeToLive),
+    /// Lists the leases.
+    Leases,
+    Contest(Contest),
+    Maintenance(Maintenance),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compact {
     pub revision: i64,
+    /// Whether the answer waits until the old versions are removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub physical: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TimeToLive {
+    pub lease: i64,
+    /// Whether the answer has the keys that are attached to the lease.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keys: bool,
 }
 
 /// Creates a lease that lives for `ttl` seconds.
@@ -103,6 +128,9 @@ pub struct Put {
     /// The lease that the key is attached to; 0 for none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lease: i64,
+    /// Whether the key keeps the lease that it has. It must exist then.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keeps_lease: bool,
     /// Whether the answer has the previous version.
     #[serde(default, skip_serializing_if = "is_default")]
     pub previous: bool,
@@ -209,6 +237,14 @@ pub enum Field {
     Version(i64),
     Created(i64),
     Modified(i64),
+    Lease(i64),
+}
+
+impl Put {
+    /// Whether it keeps something that the key has.
+    pub fn needs_key(&self) -> bool {
+        self.value.is_none() || self.keeps_lease
+    }
 }
 
 impl Range {
@@ -271,19 +307,65 @@ impl Txn {
 }
 
 impl Request {
-    /// Whether the request becomes an entry of the log. Only such a request can change the store.
+    /// Whether the request becomes one entry of the log.
     pub fn writes(&self) -> bool {
         match self {
             Request::Put(_) | Request::Delete(_) | Request::Compact(_) => true,
             Request::Grant(_) | Request::Revoke(_) => true,
-            Request::Range(_) | Request::Renew(_) => false,
+            Request::Range(_) | Request::Renew(_) | Request::TimeToLive(_) | Request::Leases => false,
             Request::Txn(txn) => !txn.only_reads(),
+            Request::Contest(it) => {
+                matches!(it, Contest::Unlock { .. } | Contest::Proclaim { .. } | Contest::Resign { .. })
+            }
+            Request::Maintenance(it) => matches!(it, Maintenance::Raise(_) | Maintenance::Disarm(_)),
         }
+    }
+
+    /// Whether it may need more space, in either branch of a transaction.
+    pub fn adds_data(&self) -> bool {
+        match self {
+            Request::Put(_) | Request::Grant(_) | Request::Contest(Contest::Proclaim { .. }) => true,
+            Request::Txn(txn) => txn.operations().any(Request::adds_data),
+            _ => self.entrant().is_some(),
+        }
+    }
+
+    /// The contender that enters a contest with this request. Its member writes for it.
+    pub fn entrant(&self) -> Option<&Contender> {
+        match self {
+            Request::Contest(Contest::Lock { contender, .. } | Contest::Campaign { contender, .. }) => Some(contender),
+            _ => None,
+        }
+    }
+
+    /// Whether the answer waits for what other clients do.
+    pub fn waits(&self) -> bool {
+        self.entrant().is_some() || matches!(self, Request::Contest(Contest::Observe { .. }))
+    }
+
+    /// Whether the answer tells its member and term.
+    pub fn has_header(&self) -> bool {
+        use Maintenance::{Defragment, Page, Serving, Snapshot};
+        !matches!(
+            self,
+            Request::Maintenance(Defragment | Snapshot | Serving | Page(_)) | Request::Contest(Contest::Observe { .. })
+        )
+    }
+
+    /// Whether only the leader knows the answer, because it has the clock of the leases.
+    pub fn is_about_lease_time(&self) -> bool {
+        matches!(self, Request::Renew(_) | Request::TimeToLive(_))
     }
 
     /// Whether a learner answers the request. It rejects every transaction, as in etcd.
     pub fn is_for_learners(&self) -> bool {
-        matches!(self, Request::Range(range) if range.serializable)
+        match self {
+            Request::Range(range) => range.serializable,
+            Request::Maintenance(it) => {
+                matches!(it, Maintenance::Status | Maintenance::Snapshot | Maintenance::Page(_))
+            }
+            _ => false,
+        }
     }
 
     /// Whether a member answers the request alone, without the leader.
@@ -292,13 +374,15 @@ impl Request {
             Request::Range(range) => range.serializable,
             // One without operations is serializable, too.
             Request::Txn(txn) => txn.only_reads() && txn.operations().all(Request::is_serializable),
+            Request::Leases => true,
+            Request::Maintenance(request) => request.is_serializable(),
             _ => false,
         }
     }
 
-    /// Whether the answer depends on the store, and not on time.
-    pub fn is_about_the_store(&self) -> bool {
-        !matches!(self, Request::Renew(_))
+    /// Whether it is a range, or a transaction that only has ranges.
+    pub fn reads_keys(&self) -> bool {
+        matches!(self, Request::Range(_) | Request::Txn(_)) && !self.writes()
     }
 
     /// The lowest past revision that the request asks to read, if it reads one.

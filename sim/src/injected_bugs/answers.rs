@@ -1,4 +1,4 @@
-//! Bugs in the answers to range requests, as the service would have them.
+//! Bugs in answers, as the services would have them.
 use super::InjectedBug as Bug;
 use crate::history::{Answer, Body, Request, SortOrder};
 
@@ -7,6 +7,11 @@ impl Bug {
     pub fn alter_answer(self, request: &Request, answer: &mut Answer) {
         if !self.strikes_in(answer.term) {
             return;
+        }
+        match (self, &mut answer.body) {
+            (Bug::EarlyLock, Body::Lock { .. }) => answer.revision -= 1,
+            (Bug::UncompactedHash, Body::HashKv { compacted, .. }) => *compacted = -1,
+            _ => {}
         }
         let (Request::Range(range), Body::Range { kvs, count, more }) = (request, &mut answer.body) else { return };
         match self {

@@ -150,6 +150,10 @@ pub enum InjectedBug {
     IgnoredOrder,
     /// A range has the number of the keys that it returns, and not of all.
     WrongCount,
+    /// The answer to a lock has the revision before its own, at which the client may not have held it.
+    EarlyLock,
+    /// The hash of the history names no compaction.
+    UncompactedHash,
     /// A member that is asked to stop ends at once, with requests that it has not answered.
     AbruptStop,
     /// After some time one member does not hear its clients any more.
@@ -231,7 +235,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 34] = [
+pub const DETECTIONS: [Detection; 37] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -259,6 +263,14 @@ pub const DETECTIONS: [Detection; 34] = [
     checker(InjectedBug::BlockingCommand, "availability", "", LONG_COMMANDS),
     checker(InjectedBug::AbruptStop, "failed_calls", "", &["scenarios/crash/rolling-stop.toml"]),
     checker(InjectedBug::LostSnapshotReport, "recovery", "apply index", DAMAGED_SNAPSHOTS),
+    checker(InjectedBug::EarlyLock, "contests", "", &["scenarios/api/locks-and-elections.toml"]),
+    checker(InjectedBug::UncompactedHash, "answers", "hashkv", SWARM),
+    checker(
+        InjectedBug::AlteredEntry,
+        "own_writes",
+        "CORRUPT",
+        &["scenarios/compaction/members-compare-their-data.toml"],
+    ),
     abort(InjectedBug::StuckConfChange, "incomplete", REPLACE_ALL),
     abort(InjectedBug::SecondCluster, "panic", &["scenarios/membership/added-with-flags-of-new-cluster.toml"]),
     abort(InjectedBug::Panic, "panic", &[CALM]),

@@ -82,8 +82,8 @@ fn deletions_of_lease(replay: &mut LogReplay, event: &Stamped) -> Vec<Request> {
         let keys = Keys { start: key.clone(), end: None };
         Request::Delete(Delete { keys, previous: false })
     };
-    let revisions = revision_before + 1..=replay.store.revision();
-    revisions.flat_map(|revision| replay.store.changes(revision)).map(|change| deletion(change.key)).collect()
+    let revisions = revision_before + 1..=replay.model.store.revision();
+    revisions.flat_map(|revision| replay.model.store.changes(revision)).map(|change| deletion(&change.key)).collect()
 }
 
 /// Writes the calls in the simulator's own format, which `cargo sim check-history` reads.
@@ -152,8 +152,9 @@ fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -
             let delete = |key: &Text| Delete { keys: Keys { start: key.clone(), end: None }, previous: false };
             deleted.map(|key| (Request::Delete(delete(key)), body)).collect()
         }
-        // The format knows neither leases nor compactions.
+        // The format knows only keys.
         Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) => Vec::new(),
+        Request::TimeToLive(_) | Request::Leases | Request::Contest(_) | Request::Maintenance(_) => Vec::new(),
         Request::Txn(txn) if txn.as_compare_and_set().is_some() => one(request.clone()),
         Request::Txn(txn) => {
             let operations: Vec<(&Request, Option<&Body>)> = match body {
@@ -179,7 +180,7 @@ fn call(request: &Request) -> Value {
             let (key, expected, new) = txn.as_compare_and_set().expect("other transactions become other calls");
             json!({ "op": "cas", "key": **key, "from": expected.map(|text| &**text), "to": **new })
         }
-        Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) => {
+        _ => {
             unreachable!("these are left out")
         }
     }
@@ -205,7 +206,7 @@ mod tests {
     #[test]
     fn the_deletion_of_a_range_is_a_deletion_of_each_key() {
         let keys = |start: &str, end: Option<&str>| Keys { start: start.into(), end: end.map(Into::into) };
-        let put = |key: &str| Request::Put(Put { key: key.into(), value: Some("v".into()), previous: false, lease: 0 });
+        let put = |key: &str| Request::Put(Put { key: key.into(), value: Some("v".into()), ..Put::default() });
         let get = |key: &str| Request::Range(Range::new(keys(key, None)));
         let delete = Request::Delete(Delete { keys: keys("a", Some("c")), previous: false });
         let nothing = Body::Range { kvs: vec![], count: 0, more: false };

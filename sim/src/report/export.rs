@@ -86,7 +86,7 @@ fn jepsen_call(request: &Request, body: Option<&Body>) -> (&'static str, String,
             let (key, from, to) = txn.as_compare_and_set().expect("other transactions become other calls");
             ("cas", text(key), format!("[{} {}]", value(from), text(to)))
         }
-        Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) => {
+        _ => {
             unreachable!("these are left out")
         }
     }
@@ -183,7 +183,7 @@ mod tests {
     use crate::history::{Answer, Nanos, NodeNumber, OpId, Put, Txn};
 
     fn history() -> Vec<Stamped> {
-        let put = Request::Put(Put { key: "a".into(), value: Some("1".into()), previous: false, lease: 0 });
+        let put = Request::Put(Put { key: "a".into(), value: Some("1".into()), ..Put::default() });
         let cas = Request::Txn(Txn::compare_and_set(&"a".into(), Some("2".into()), "3".into()));
         let call = |number, request| Event::Call { op: OpId::new(1, number), client: 1, node: NodeNumber(2), request };
         let end = |number, outcome| Event::Return { op: OpId::new(1, number), outcome };

@@ -38,7 +38,7 @@ fn render(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::f
         let whose = if summary.is_served { "of the simulated clients: " } else { "" };
         write!(out, "calls     {whose}{acknowledged} acknowledged ({under_fault} while a fault was active), ")?;
         let Ops { refused, failed, unknown, .. } = ops;
-        writeln!(out, "{refused} refused as invalid, {failed} failed, {unknown} with unknown outcome")?;
+        writeln!(out, "{refused} refused by the store, {failed} failed, {unknown} with unknown outcome")?;
     }
     for (name, verdict) in &run.checkers {
         match verdict {

@@ -76,7 +76,9 @@ impl<'a> About<'a> {
             | Request::Renew(Lease { lease }) => {
                 self.leases.insert(*lease);
             }
-            Request::Compact(_) => {}
+            Request::TimeToLive(request) => drop(self.leases.insert(request.lease)),
+            Request::Contest(_) => self.leases.extend(request.entrant().map(|contender| contender.lease)),
+            Request::Compact(_) | Request::Leases | Request::Maintenance(_) => {}
         }
     }
 

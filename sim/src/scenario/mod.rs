@@ -12,6 +12,7 @@ mod network;
 mod swarm;
 #[cfg(test)]
 pub(crate) mod tests;
+mod upkeep;
 
 use std::{collections::BTreeSet, fs, io, path::Path};
 
@@ -34,6 +35,7 @@ use crate::{
     target::NODES_MAX,
     trigger::NODE_EVENTS,
     workload::{CLIENTS_MAX, PlannedCall, WorkloadOptions},
+    world::cluster::Upkeep,
 };
 
 #[derive(Debug, Clone)]
@@ -109,6 +111,7 @@ pub struct Cluster {
     pub turn_us_mean: u32,
     /// How long a long command or a long read takes.
     pub computation_us: u64,
+    pub upkeep: Upkeep,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -373,6 +376,9 @@ impl Scenario {
             let expected = format!("expected clients below {CLIENTS_MAX}, and nodes from 1 to {machines}");
             fields.wrong("calls", expected);
         }
+        if let Some((op, mistake)) = calls.iter().find_map(|call| Some((call.op(), call.mistake()?))) {
+            fields.wrong("calls", format!("call {op}: {mistake}"));
+        }
         Some(calls).filter(|_| fields.is_set("calls"))
     }
 }
@@ -456,6 +462,7 @@ impl Cluster {
             watch_progress_ms,
             turn_us_mean,
             computation_us,
+            upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
         }
     }
 }

@@ -30,11 +30,12 @@ pub fn draw(seed: u64) -> String {
     // Writing to a String cannot fail.
     let _ = writeln!(
         text,
-        "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, {}, limits = {{ {} }} }}",
+        "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, {}, limits = {{ {} }}, upkeep = {{ {} }} }}",
         if is_quick { 100 } else { election.0 / draw.between(5, 10) },
         election.0,
         files(&mut draws("files"), is_quick).join(", "),
-        limits(&mut draws("limits"), election, is_quick).join(", ")
+        limits(&mut draws("limits"), election, is_quick).join(", "),
+        upkeep(&mut draws("upkeep"), election).join(", ")
     );
     let mut draw = draws("network");
     let (latency, loss) = (draw.one_of(&[400, 1_000, 5_000]), draw.one_of(&["0", "0", "0.5", "2"]));
@@ -144,6 +145,9 @@ fn workload(draw: &mut Draw, election: Election, run_ms: u64, is_quick: bool, ma
     let (at_once, bytes) = (draw.one_of(&[1, 1, 4, 20]), draw.one_of(&[0, 100, 2_000, 20_000]));
     let (at_once, bytes) = if is_quick { (1, 100) } else { (at_once, bytes) };
     let rests = draw.chance(20);
+    // Such a run has the most calls, so that enough are left for the other checkers.
+    let has_focus = draw.chance(15);
+    let calls = if has_focus { 1_200 } else { draw.between(400, 1_000) };
     vec![
         // So many that some of them use another member than one that a fault affects to the end.
         format!("clients = {}", draw.between(5, 10)),
@@ -151,15 +155,43 @@ fn workload(draw: &mut Draw, election: Election, run_ms: u64, is_quick: bool, ma
         format!("watches = {}", draw.between(1, 4)),
         format!("keys = {}", draw.one_of(&[1, 3, 6, 10, 50])),
         // Short runs have more calls a second, so that all runs have some hundreds of them.
-        format!("ops_per_second = {}", draw.between(300, 1_200) * 1_000 / run_ms),
+        format!("ops_per_second = {}", calls * 1_000 / run_ms),
         format!("calls_at_once = {at_once}"),
         // In half of the runs the clients wait long enough to hear why a member cannot serve them.
         format!("timeout_ms = {}", draw.one_of(&[5, 12]) * election.0),
         format!("keep_alive_ms = {}", 10 * election.0),
         format!("rest_ms = {}", if rests { draw.between(1, 5) * election.0 * u64::from(may_rest) } else { 0 }),
         format!("value_bytes_max = {bytes}"),
-        format!("serializable_percent = {}", draw.between(5, 50)),
+        format!("serializable_percent = {}", draw.between(10, 50)),
+        format!("gateway_percent = {}", draw.one_of(&[0, 0, 0, 0, 10, 50])),
+        format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),
+        "fragment_percent = 50".into(),
+        format!("mix = {{ {} }}", mix(draw, has_focus).join(", ")),
     ]
+}
+
+/// Weights beside those of the common requests, which are about 100 together. In a run with a focus, most calls are of
+/// one kind.
+fn mix(draw: &mut Draw, has_focus: bool) -> Vec<String> {
+    let kinds = [
+        ("txn", [5, 10, 20]),
+        ("lease", [10, 15, 25]),
+        ("compact", [1, 1, 4]),
+        ("contest", [0, 0, 25]),
+        ("maintenance", [4, 8, 16]),
+        ("alarm", [0, 0, 2]),
+        ("rare", [2, 6, 16]),
+    ];
+    let (focus, _) = draw.one_of(&kinds);
+    let weigh = |(kind, usual): (&str, [u64; 3])| {
+        format!("{kind} = {}", if has_focus && kind == focus { 300 } else { draw.one_of(&usual) })
+    };
+    kinds.map(weigh).into()
+}
+
+fn upkeep(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
+    let draw_time = |name| draw.chance(25).then(|| format!("{name} = {}", draw.between(2, 7) * ms));
+    ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect()
 }
 
 /// Faults that neither stop nodes nor destroy their data. They are drawn together with all others. `5E` stands for five
@@ -221,7 +253,8 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'misdirected_write'",
 ];
 /// A fault whose text contains one of these may find nothing to do in a whole run, such as a snapshot to damage.
-const MAY_MISS: [&str; 8] = [
+const MAY_MISS: [&str; 9] = [
+    "'disk_full'",
     "'clock_jump'",
     "'half_open'",
     "'snapshot_corruption'",

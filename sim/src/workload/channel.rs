@@ -17,6 +17,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use tonic::body::Body;
 
+use super::gateway::Route;
 use crate::{
     executor::{self, SimTime, SleepUntil},
     history::{NO_ANSWER, NO_CONNECTION, NodeNumber},
@@ -32,6 +33,14 @@ const KEEP_ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), tim
 #[derive(Clone)]
 pub struct Channel {
     sender: http2::SendRequest<Body>,
+    /// Whether calls go to the JSON gateway, if it has their method.
+    pub uses_gateway: bool,
+}
+
+impl From<http2::SendRequest<Body>> for Channel {
+    fn from(sender: http2::SendRequest<Body>) -> Channel {
+        Channel { sender, uses_gateway: false }
+    }
 }
 
 impl Channel {
@@ -55,7 +64,7 @@ impl Channel {
         executor::spawn(async move {
             let _ = connection.await; // calls fail when it ends
         });
-        Ok(Channel { sender })
+        Ok(Channel::from(sender))
     }
 
     pub fn origin(node: NodeNumber) -> http::Uri {
@@ -73,6 +82,15 @@ impl tower::Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        if self.uses_gateway
+            && let Some(route) = Route::of(&request)
+        {
+            let mut direct = Channel::from(self.sender.clone());
+            return Box::pin(async move {
+                let response = direct.call(route.request(request).await?).await?;
+                Ok(route.response(response).await?)
+            });
+        }
         let response = self.sender.try_send_request(request);
         Box::pin(async move {
             let mut error = match response.await {

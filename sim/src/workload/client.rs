@@ -1,21 +1,19 @@
-//! A client that reads and writes keys over one connection.
+//! A client that makes calls over one connection.
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use detcd_node::{api::TRACE_KEY, config::KeepAlive, host::Net, proto::etcdserverpb as pb};
+use detcd_node::{config::KeepAlive, host::Net};
 use futures::{
     StreamExt,
     future::{Either, select},
-    stream::{self, FuturesUnordered},
+    stream::FuturesUnordered,
 };
 use tokio::sync::OnceCell;
-use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::{Channel, Common, End, Endpoints, PlannedCall, convert, requests::draw_request};
+use super::{Channel, Common, End, Endpoints, PlannedCall, Wire, draw_request, wire::unanswered};
 use crate::{
     executor::{self, SimTime},
-    history::{
-        Answer, Body, Compact, Event, Grant, Lease, NO_ANSWER, NO_CONNECTION, NodeNumber, OpId, Outcome, Request,
-    },
+    history::{Event, NO_ANSWER, NodeNumber, OpId, Outcome, Request, WAITED_ENOUGH},
+    model::is_refusal,
     seed::Seed,
 };
 
@@ -23,13 +21,6 @@ use crate::{
 const BURST_END_PERCENT: u64 = 25;
 /// The pause after a burst is so much longer than the mean pause, so that there are as many calls a second.
 const BURST_PAUSE: f64 = 100.0 / BURST_END_PERCENT as f64;
-
-/// The client's side of one connection.
-#[derive(Clone)]
-struct Services {
-    kv: pb::kv_client::KvClient<Channel>,
-    leases: pb::lease_client::LeaseClient<Channel>,
-}
 
 /// Every choice has a seed of its own, named after what it decides and its number. So a call that fails, or takes
 /// longer, changes no other choice.
@@ -49,7 +40,7 @@ pub struct Client {
 /// The first call connects. The others wait for it.
 struct Connection {
     node: NodeNumber,
-    services: OnceCell<Services>,
+    channel: OnceCell<Channel>,
 }
 
 /// A call that has returned.
@@ -148,9 +139,20 @@ impl Client {
         let (connection, net, recorder) = (self.connection.clone(), self.net.clone(), self.common.recorder.clone());
         let (keep_alive, bug) = (self.common.options.keep_alive(), self.common.bug);
         let timeout = Duration::from_millis(self.common.options.timeout_ms);
+        let mut draw = self.seed.child("way", op.call()).draws();
+        let uses_gateway = draw.chance(self.common.options.gateway_percent);
+        let requires_leader = draw.chance(self.common.options.require_leader_percent);
         Box::pin(async move {
             recorder.record(Event::Call { op, client, node: connection.node, request: request.clone() });
-            let answer = executor::timeout(timeout, connection.send(&*net, keep_alive, op, &request)).await;
+            let send = async {
+                let mut channel = match connection.channel(&*net, keep_alive).await {
+                    Ok(channel) => channel,
+                    Err(error) => return Outcome::Failed(error), // nothing was sent
+                };
+                channel.uses_gateway = uses_gateway;
+                Wire { channel, origin: Channel::origin(connection.node), op, requires_leader }.call(&request).await
+            };
+            let answer = executor::timeout(timeout, send).await;
             let mut outcome = answer.unwrap_or_else(|| unanswered(&request, NO_ANSWER.to_owned()));
             if let (Some(bug), Outcome::Ok(answer)) = (bug, &mut outcome) {
                 bug.alter_answer(&request, answer);
@@ -163,17 +165,14 @@ impl Client {
     /// The client changes to another node if this one has not answered, or has failed twice in a row.
     fn returned(&mut self, done: Done) {
         let Done { connection, request, outcome } = done;
-        if let Outcome::Ok(answer) = &outcome {
-            self.common.known.lock().learn(&request, answer);
-        }
+        self.common.known.lock().learn(&request, &outcome);
         if !Arc::ptr_eq(&connection, &self.connection) {
             return;
         }
-        let is_refusal =
-            |why: &str| ["OutOfRange", "InvalidArgument", "NotFound"].iter().any(|code| why.starts_with(code));
         match outcome.trouble() {
             None => self.failures = 0,
-            Some(why) if is_refusal(why) => self.failures = 0, // a correct answer
+            Some(why) if is_refusal(why) || why.starts_with("InvalidArgument") => self.failures = 0, // a correct answer
+            Some(why) if why.starts_with(WAITED_ENOUGH) => {}
             Some(why) => {
                 self.failures += 1;
                 if why == NO_ANSWER || self.failures >= 2 {
@@ -188,96 +187,10 @@ impl Client {
 
 impl Connection {
     fn new(node: NodeNumber) -> Arc<Connection> {
-        Arc::new(Connection { node, services: OnceCell::new() })
+        Arc::new(Connection { node, channel: OnceCell::new() })
     }
 
-    async fn send(&self, net: &dyn Net, keep_alive: KeepAlive, op: OpId, request: &Request) -> Outcome {
-        let connect = || async {
-            let channel = Channel::connect_with(net, self.node, keep_alive).await?;
-            let origin = || Channel::origin(self.node);
-            Ok::<_, String>(Services {
-                kv: pb::kv_client::KvClient::with_origin(channel.clone(), origin()),
-                leases: pb::lease_client::LeaseClient::with_origin(channel, origin()),
-            })
-        };
-        let mut services = match self.services.get_or_try_init(connect).await {
-            Ok(services) => services.clone(),
-            Err(error) => return Outcome::Failed(error), // nothing was sent
-        };
-        match send(&mut services, op, request).await {
-            Ok(answer) => Outcome::Ok(answer),
-            Err(status) => failure(request, &status),
-        }
+    async fn channel(&self, net: &dyn Net, keep_alive: KeepAlive) -> Result<Channel, String> {
+        self.channel.get_or_try_init(|| Channel::connect_with(net, self.node, keep_alive)).await.cloned()
     }
-}
-
-/// The outcome of a call without an answer. A write may have been applied; a read has no effect, so that it has failed.
-fn unanswered(request: &Request, why: String) -> Outcome {
-    if request.writes() { Outcome::Unknown(why) } else { Outcome::Failed(why) }
-}
-
-fn failure(request: &Request, status: &Status) -> Outcome {
-    if let Some(at) = status.message().find(NO_CONNECTION) {
-        return Outcome::Failed(status.message()[at..].to_owned()); // nothing was sent
-    }
-    let text = format!("{:?}: {}", status.code(), status.message());
-    let definite = match status.code() {
-        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition | Code::NotFound => true,
-        Code::ResourceExhausted | Code::Unimplemented => true,
-        Code::Unavailable => status.message() == "etcdserver: no leader",
-        Code::Unknown => status.message() == "etcdserver: too many requests",
-        _ => false,
-    };
-    if definite { Outcome::Failed(text) } else { unanswered(request, text) }
-}
-
-async fn send(Services { kv, leases }: &mut Services, op: OpId, request: &Request) -> Result<Answer, Status> {
-    let (header, body) = match request {
-        Request::Put(put) => {
-            let response = kv.put(marked(op, convert::put(put))).await?.into_inner();
-            (response.header, convert::put_answer(response))
-        }
-        Request::Range(range) => {
-            let response = kv.range(marked(op, convert::range(range))).await?.into_inner();
-            (response.header, convert::range_answer(response))
-        }
-        Request::Delete(delete) => {
-            let response = kv.delete_range(marked(op, convert::delete(delete))).await?.into_inner();
-            (response.header, convert::delete_answer(response))
-        }
-        Request::Txn(txn) => {
-            let response = kv.txn(marked(op, convert::txn(txn))).await?.into_inner();
-            (response.header, convert::txn_answer(response)?)
-        }
-        Request::Compact(Compact { revision }) => {
-            let request = pb::CompactionRequest { revision: *revision, physical: false };
-            (kv.compact(marked(op, request)).await?.into_inner().header, Body::Compact)
-        }
-        Request::Grant(Grant { lease, ttl }) => {
-            let request = pb::LeaseGrantRequest { id: *lease, ttl: *ttl };
-            let response = leases.lease_grant(marked(op, request)).await?.into_inner();
-            (response.header, Body::Grant { lease: response.id })
-        }
-        Request::Revoke(Lease { lease }) => {
-            let request = pb::LeaseRevokeRequest { id: *lease };
-            (leases.lease_revoke(marked(op, request)).await?.into_inner().header, Body::Revoke)
-        }
-        Request::Renew(Lease { lease }) => {
-            let requests = stream::iter([pb::LeaseKeepAliveRequest { id: *lease }]);
-            let answer = leases.lease_keep_alive(marked(op, requests)).await?.into_inner().message().await?;
-            let response = answer.ok_or_else(|| Status::internal("the renewal has no answer"))?;
-            (response.header, Body::Renew { ttl: response.ttl })
-        }
-    };
-    let header = header.ok_or_else(|| Status::internal("the answer has no header"))?;
-    Ok(Answer { member: header.member_id, revision: header.revision, term: header.raft_term, body })
-}
-
-/// The request with the number of the operation as its trace id.
-fn marked<T>(op: OpId, message: T) -> tonic::Request<T> {
-    let mut request = tonic::Request::new(message);
-    let mut trace = MetadataValue::from(op.0);
-    trace.set_sensitive(true); // each value is sent once, so that HPACK need not store it
-    request.metadata_mut().insert(TRACE_KEY, trace);
-    request
 }

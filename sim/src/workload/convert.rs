@@ -7,13 +7,20 @@ use tonic::Status;
 
 use crate::history::{
     Body, Compare, Delete, Field, KeyValue, Keys, OperationAnswer, Put, Range, Relation, Request, SortBy, SortOrder,
-    Text, Txn, Watch,
+    Text, Txn, Watch, WatchedEvent,
 };
 
 pub fn put(put: &Put) -> pb::PutRequest {
-    let Put { key, value, lease, previous } = put;
+    let Put { key, value, lease, keeps_lease, previous } = put;
     let (ignore_value, value) = (value.is_none(), value.as_ref().map(bytes).unwrap_or_default());
-    pb::PutRequest { key: bytes(key), value, lease: *lease, prev_kv: *previous, ignore_value, ignore_lease: false }
+    pb::PutRequest {
+        key: bytes(key),
+        value,
+        lease: *lease,
+        prev_kv: *previous,
+        ignore_value,
+        ignore_lease: *keeps_lease,
+    }
 }
 
 pub fn range(range: &Range) -> pb::RangeRequest {
@@ -86,6 +93,7 @@ fn compare(compare: &Compare) -> pb::Compare {
         Field::Version(than) => (CompareTarget::Version, TargetUnion::Version(*than)),
         Field::Created(than) => (CompareTarget::Create, TargetUnion::CreateRevision(*than)),
         Field::Modified(than) => (CompareTarget::Mod, TargetUnion::ModRevision(*than)),
+        Field::Lease(than) => (CompareTarget::Lease, TargetUnion::Lease(*than)),
     };
     pb::Compare {
         result: result as i32,
@@ -140,11 +148,11 @@ fn end(keys: &Keys) -> bytes::Bytes {
     keys.end.as_ref().map(bytes).unwrap_or_default()
 }
 
-fn bytes(text: &Text) -> bytes::Bytes {
+pub fn bytes(text: &Text) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn text(bytes: &[u8]) -> Text {
+pub fn text(bytes: &[u8]) -> Text {
     Arc::from(String::from_utf8_lossy(bytes))
 }
 
@@ -159,4 +167,10 @@ pub fn watch(watch: &Watch) -> pb::WatchCreateRequest {
         filters: filters.into_iter().filter(|(is_set, _)| *is_set).map(|(_, filter)| filter as i32).collect(),
         ..Default::default()
     }
+}
+
+pub fn watched(event: mvccpb::Event) -> WatchedEvent {
+    let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
+    let kv = key_value(event.kv.unwrap_or_default());
+    WatchedEvent { kv, deleted, previous: event.prev_kv.map(key_value) }
 }

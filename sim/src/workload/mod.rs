@@ -1,12 +1,15 @@
 //! Clients of the cluster, which use the real gRPC client and make random calls from a seed.
 mod channel;
 mod client;
-mod convert;
+pub mod convert;
+mod gateway;
+mod known;
 mod operator;
 mod options;
 mod planned_call;
 mod requests;
 mod watcher;
+mod wire;
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +18,13 @@ use parking_lot::Mutex;
 pub use self::{
     channel::Channel,
     client::Client,
+    known::{Known, SharedKnown},
     operator::Operator,
     options::{CLIENTS_MAX, Mix, WorkloadOptions},
     planned_call::PlannedCall,
-    requests::SharedKnown,
+    requests::draw_request,
     watcher::WatchClient,
+    wire::Wire,
 };
 use crate::{
     history::{NodeNumber, Text},

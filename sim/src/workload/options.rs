@@ -29,6 +29,12 @@ pub struct WorkloadOptions {
     pub watches: u64,
     /// The share of gets and ranges that are serializable, not linearizable.
     pub serializable_percent: u32,
+    /// The share of calls that go to the JSON gateway.
+    pub gateway_percent: u64,
+    /// The share of calls that a member without a leader is to reject at once.
+    pub require_leader_percent: u64,
+    /// The share of watching clients that take large revisions in fragments.
+    pub fragment_percent: u64,
     pub mix: Mix,
 }
 
@@ -43,6 +49,10 @@ pub struct Mix {
     pub txn: u32,
     pub lease: u32,
     pub compact: u32,
+    pub contest: u32,
+    pub maintenance: u32,
+    pub alarm: u32,
+    pub rare: u32,
 }
 
 impl WorkloadOptions {
@@ -78,6 +88,24 @@ impl WorkloadOptions {
                 "the share of gets and ranges that are serializable, in percent",
                 0..=100,
                 20,
+            ),
+            gateway_percent: fields.number(
+                "gateway_percent",
+                "the share of calls that go to the JSON gateway",
+                0..=100,
+                0,
+            ),
+            require_leader_percent: fields.number(
+                "require_leader_percent",
+                "the share of calls that a member without a leader is to reject at once",
+                0..=100,
+                0,
+            ),
+            fragment_percent: fields.number(
+                "fragment_percent",
+                "the share of watching clients that take large revisions in fragments",
+                0..=100,
+                0,
             ),
             mix: fields.table("mix", "how often each operation is called, relative to the others", Mix::read),
         }
@@ -117,6 +145,15 @@ impl Mix {
             txn: fields.number("txn", "random transactions", 0..=1_000, 10),
             compact: fields.number("compact", "compactions", 0..=1_000, 1),
             lease: fields.number("lease", "grants, renewals and revocations of leases", 0..=1_000, 10),
+            contest: fields.number("contest", "calls about a lock and an election", 0..=1_000, 0),
+            maintenance: fields.number(
+                "maintenance",
+                "status, members, hashes, backups, health, metrics",
+                0..=1_000,
+                0,
+            ),
+            alarm: fields.number("alarm", "alarms, which clients soon disarm", 0..=1_000, 0),
+            rare: fields.number("rare", "questions about leases, rare fields, values at the edges", 0..=1_000, 0),
         };
         if mix.put == 0 {
             fields.wrong("put", "without puts there are no keys; expected more than 0");

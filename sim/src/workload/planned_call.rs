@@ -2,7 +2,10 @@
 //! calls do.
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Event, NodeNumber, OpId, Request, Stamped};
+use crate::history::{Contest, Event, NodeNumber, OpId, Request, Stamped};
+
+/// No client waits longer for any answer.
+const WAIT_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -33,11 +36,39 @@ impl PlannedCall {
         planned.collect()
     }
 
+    /// Why no client can make this call, if that is so.
+    pub fn mistake(&self) -> Option<String> {
+        const NO_LEASE: &str =
+            "the member would choose a lease that no other call can name; expected another lease than 0";
+        match &self.request {
+            Request::Txn(_) if !is_operation(&self.request) => {
+                Some("expected only put, range, delete and txn in a transaction".into())
+            }
+            Request::Grant(grant) if grant.lease == 0 => Some(NO_LEASE.into()),
+            Request::Contest(
+                Contest::Lock { contender, .. }
+                | Contest::Campaign { contender, .. }
+                | Contest::Proclaim { contender, .. },
+            ) if contender.lease == 0 => Some(NO_LEASE.into()),
+            Request::Contest(
+                Contest::Lock { wait_ms, .. } | Contest::Campaign { wait_ms, .. } | Contest::Observe { wait_ms, .. },
+            ) if *wait_ms > WAIT_MS_MAX => Some(format!("expected a wait_ms of at most {WAIT_MS_MAX}")),
+            _ => None,
+        }
+    }
+
     pub fn op(&self) -> OpId {
         OpId::new(self.client, self.call)
     }
 
     pub fn node(&self) -> NodeNumber {
         NodeNumber(self.node)
+    }
+}
+
+fn is_operation(request: &Request) -> bool {
+    match request {
+        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).all(is_operation),
+        _ => matches!(request, Request::Put(_) | Request::Range(_) | Request::Delete(_)),
     }
 }

@@ -2,32 +2,18 @@
 //!
 //! Each request comes from a seed of its own. Everything else that it depends on is what clients have learned: the last
 //! revision and the last values that they have seen.
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+mod contest;
+mod maintenance;
+mod rare;
 
-use parking_lot::Mutex;
-
-use super::{Mix, WorkloadOptions, key, keys_end};
+use super::{Known, Mix, WorkloadOptions, key, keys_end};
 use crate::{
     history::{
-        Answer, Body, Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort,
-        SortBy, SortOrder, Text, Txn,
+        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
+        SortOrder, Text, Txn,
     },
     seed::{Draw, Seed},
 };
-
-/// What clients have learned from answers. All clients share it.
-#[derive(Default)]
-pub struct Known {
-    revision: i64,
-    values: BTreeMap<Text, Text>,
-    /// The last leases that were granted. Some may have ended.
-    leases: VecDeque<i64>,
-}
-
-pub type SharedKnown = Arc<Mutex<Known>>;
 
 /// One value in so many is long.
 const LONG_VALUES: u64 = 12;
@@ -37,42 +23,17 @@ const INVALID_PERCENT: u64 = 2;
 const TXN_OPERATIONS: u64 = 3;
 /// A compaction leaves up to so many revisions.
 const KEPT_REVISIONS: u64 = 200;
-/// So many leases are used at the same time.
-const LEASES: usize = 6;
 /// The times to live of leases, in seconds. Most runs see leases expire.
 const LEASE_TTLS: [i64; 4] = [1, 2, 3, 5];
-
-impl Known {
-    pub fn learn(&mut self, request: &Request, answer: &Answer) {
-        self.revision = self.revision.max(answer.revision);
-        self.learn_values(request, &answer.body);
-    }
-
-    fn learn_values(&mut self, request: &Request, body: &Body) {
-        match (request, body) {
-            (Request::Put(Put { key, value: Some(value), .. }), _) => {
-                self.values.insert(key.clone(), value.clone());
-            }
-            (Request::Range(range), Body::Range { kvs, .. }) if range.revision == 0 && !range.keys_only => {
-                self.values.extend(kvs.iter().map(|kv| (kv.key.clone(), kv.value.clone())));
-            }
-            (Request::Txn(txn), Body::Txn { succeeded, responses }) => {
-                let operations = if *succeeded { &txn.success } else { &txn.failure };
-                operations.iter().zip(responses).for_each(|(request, answer)| self.learn_values(request, &answer.body));
-            }
-            (Request::Grant(_), Body::Grant { lease }) => {
-                self.leases.push_front(*lease);
-                self.leases.truncate(LEASES);
-            }
-            _ => {}
-        }
-    }
-}
 
 /// Draws one request. `name` is unique, and marks the values that the request writes.
 pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: &Known) -> Request {
     let mut drawing = Drawing { draw: seed.draws(), name, options, known, values: 0 };
-    let Mix { put, get, range, delete, compare_and_set, txn, lease, compact } = options.mix;
+    if let Some(request) = drawing.disarming() {
+        return Request::Maintenance(request);
+    }
+    let Mix { put, get, range, delete, compare_and_set, txn, lease, compact, contest, maintenance, alarm, rare } =
+        options.mix;
     let weights = [
         (Kind::Put, put),
         (Kind::Get, get),
@@ -82,6 +43,10 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         (Kind::Txn, txn),
         (Kind::Lease, lease),
         (Kind::Compact, compact),
+        (Kind::Contest, contest),
+        (Kind::Maintenance, maintenance),
+        (Kind::Alarm, alarm),
+        (Kind::Rare, rare),
     ];
     let mut left = drawing.draw.below(weights.iter().map(|(_, weight)| u64::from(*weight)).sum());
     let drawn = weights.into_iter().find(|(_, weight)| {
@@ -116,8 +81,12 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         Kind::Compact => {
             // Some revisions are compacted already, and some do not exist yet.
             let kept = drawing.draw.below(KEPT_REVISIONS) as i64 - 2;
-            Request::Compact(Compact { revision: (known.revision - kept).max(0) })
+            Request::Compact(Compact { revision: (known.revision - kept).max(0), physical: false })
         }
+        Kind::Contest => drawing.contest(),
+        Kind::Maintenance => Request::Maintenance(drawing.maintenance()),
+        Kind::Alarm => Request::Maintenance(drawing.alarm()),
+        Kind::Rare => drawing.rare(),
     }
 }
 
@@ -131,6 +100,10 @@ enum Kind {
     Txn,
     Lease,
     Compact,
+    Contest,
+    Maintenance,
+    Alarm,
+    Rare,
 }
 
 /// A request that is being drawn.
@@ -180,7 +153,7 @@ impl Drawing<'_> {
     fn put(&mut self, key: Text) -> Request {
         let value = if self.draw.chance(5) { None } else { Some(self.value()) };
         let lease = if self.draw.chance(25) { self.lease().unwrap_or_default() } else { 0 };
-        Request::Put(Put { key, value, lease, previous: self.draw.chance(25) })
+        Request::Put(Put { key, value, lease, keeps_lease: false, previous: self.draw.chance(25) })
     }
 
     /// A lease that was granted lately, if there is one.
@@ -299,15 +272,19 @@ impl Drawing<'_> {
 mod tests {
     use super::*;
     use crate::{
-        checkers::validity::{self, DUPLICATE_KEY, EMPTY_KEY},
         describe,
+        model::{Refusal, validity},
         scenario::Scenario,
     };
 
     fn requests(count: u64) -> Vec<Request> {
-        let scenario = Scenario::parse("test", "claim = \"Nothing.\"\nworkload.keys = 5").unwrap();
+        let scenario = Scenario::parse(
+            "test",
+            "claim = 'Nothing.'\nworkload.mix = { contest = 20, maintenance = 9, alarm = 1, rare = 9 }",
+        )
+        .unwrap();
         let values = [("k1".into(), "v1".into()), ("k2".into(), "v2".into())].into();
-        let known = Known { revision: 100, values, leases: [10, 11].into() };
+        let known = Known { revision: 100, values, leases: [10, 11].into(), ..Known::default() };
         let request = |seed| draw_request(Seed(seed), format!("c1-{seed}"), &scenario.workload, &known);
         (0..count).map(request).collect()
     }
@@ -315,7 +292,7 @@ mod tests {
     #[test]
     fn few_requests_are_invalid() {
         let mistakes: Vec<_> = requests(10_000).iter().filter_map(|request| validity::check(request).err()).collect();
-        for mistake in [EMPTY_KEY, DUPLICATE_KEY] {
+        for mistake in [Refusal::EmptyKey, Refusal::DuplicateKey] {
             let count = mistakes.iter().filter(|other| **other == mistake).count();
             assert!((10..300).contains(&count), "{count} requests have the mistake: {mistake}");
         }
@@ -348,6 +325,23 @@ mod tests {
             "renew lease b",
             "revoke lease",
             "compact at revision",
+            "physical",
+            "ignore-lease",
+            "lease != ",
+            "time to live",
+            "list leases",
+            "lock as",
+            "unlock",
+            "campaign as",
+            "proclaim",
+            "resign as",
+            "leader of",
+            "observe",
+            "raise alarm CORRUPT",
+            "disarm alarm",
+            "hashkv",
+            "save snapshot",
+            "GET /readyz",
         ];
         for part in parts {
             assert!(all.contains(part), "no request has {part}");

@@ -8,11 +8,7 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::{
-    config::KeepAlive,
-    host::Net,
-    proto::{etcdserverpb as pb, mvccpb},
-};
+use detcd_node::{config::KeepAlive, host::Net, proto::etcdserverpb as pb};
 use futures::{
     channel::mpsc,
     future::{Either, select},
@@ -23,7 +19,7 @@ use tonic::Streaming;
 use super::{Channel, Common, Endpoints, convert, key, keys_end};
 use crate::{
     executor::{self, SimTime},
-    history::{Event, Keys, NO_ANSWER, Watch, Watched, WatchedEvent, WatcherId},
+    history::{Event, Keys, NO_ANSWER, Watch, Watched, WatcherId},
     recording::Recorder,
     seed::Seed,
 };
@@ -51,6 +47,8 @@ pub struct WatchClient {
     timeout: Duration,
     keep_alive: KeepAlive,
     is_slow: bool,
+    /// Whether it asks for the events of a large revision in fragments.
+    takes_fragments: bool,
     watchers: Vec<Watcher>,
     /// The streams so far.
     streams: u64,
@@ -99,6 +97,8 @@ struct Stream {
     /// The revision in the latest header.
     revision: i64,
     heard_at: Duration,
+    /// The fragments of a response so far.
+    partial: Option<pb::WatchResponse>,
 }
 
 impl WatchClient {
@@ -129,6 +129,7 @@ impl WatchClient {
             timeout: Duration::from_millis(options.timeout_ms),
             keep_alive: options.keep_alive(),
             is_slow: seed.child("slow", 0).draws().below(SLOW) == 0,
+            takes_fragments: seed.child("fragments", 0).draws().chance(options.fragment_percent),
             watchers: (0..options.watches).map(watcher).collect(),
             streams: 0,
         }
@@ -164,6 +165,7 @@ impl WatchClient {
             asked: VecDeque::new(),
             compacted: BTreeSet::new(),
             revision: 0,
+            partial: None,
             heard_at: self.time.now(),
         };
         for at in 0..self.watchers.len() {
@@ -251,6 +253,7 @@ impl WatchClient {
         let create = pb::WatchCreateRequest {
             watch_id: if draw.chance(30) { own_id } else { 0 },
             progress_notify: draw.chance(50),
+            fragment: self.takes_fragments,
             ..convert::watch(&watch)
         };
         (watcher.next, watcher.state) = (watch.start, State::Asked);
@@ -277,6 +280,8 @@ impl WatchClient {
     }
 
     fn take(&mut self, response: pb::WatchResponse, stream: &mut Stream) -> Result<(), String> {
+        let whole = if self.takes_fragments { stream.join(response) } else { Some(response) };
+        let Some(response) = whole else { return Ok(()) };
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         stream.revision = revision;
         if response.created {
@@ -316,7 +321,7 @@ impl WatchClient {
             self.ended(at, response);
             return Ok(());
         }
-        let events: Vec<_> = response.events.into_iter().map(watched).collect();
+        let events: Vec<_> = response.events.into_iter().map(convert::watched).collect();
         let last = events.iter().map(|event| event.kv.modified).max().unwrap_or(0);
         self.watchers[at].next = self.watchers[at].next.max(last + 1);
         self.record(at, Watched::Events { revision, events });
@@ -340,6 +345,19 @@ impl WatchClient {
 }
 
 impl Stream {
+    /// Returns a response once it is whole. As etcd's Go client, it loses any other response between two fragments.
+    fn join(&mut self, response: pb::WatchResponse) -> Option<pb::WatchResponse> {
+        match &mut self.partial {
+            None => self.partial = Some(response),
+            Some(partial) if partial.watch_id == response.watch_id => {
+                partial.events.extend(response.events);
+                partial.fragment = response.fragment;
+            }
+            Some(_) => {}
+        }
+        self.partial.take_if(|partial| !partial.fragment)
+    }
+
     fn send(&self, request: RequestUnion) -> Result<(), String> {
         let sent = self.requests.unbounded_send(pb::WatchRequest { request_union: Some(request) });
         sent.map_err(|_| "the stream is closed".to_owned())
@@ -352,10 +370,4 @@ async fn next(responses: &mut Streaming<pb::WatchResponse>) -> Result<pb::WatchR
         Ok(None) => Err("the stream ended".to_owned()),
         Err(status) => Err(status.to_string()),
     }
-}
-
-fn watched(event: mvccpb::Event) -> WatchedEvent {
-    let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
-    let kv = convert::key_value(event.kv.unwrap_or_default());
-    WatchedEvent { kv, deleted, previous: event.prev_kv.map(convert::key_value) }
 }

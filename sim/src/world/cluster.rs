@@ -6,9 +6,13 @@ mod busy;
 
 use std::{sync::Arc, time::Duration};
 
-use detcd_core::{limits::Limits, replica::Replica, state_machine::membership::Member};
+use detcd_core::{
+    limits::{Limits, QUOTA_BYTES},
+    replica::Replica,
+    state_machine::membership::Member,
+};
 use detcd_node::{
-    config::{ClusterState, Config, InitialMember},
+    config::{ClusterState, Config, CorruptionChecks, InitialMember, Retention},
     driver::Step,
     error::{ExitReason, Failure},
 };
@@ -45,6 +49,7 @@ pub struct ClusterOptions {
     pub files_kept: usize,
     pub long_reads: usize,
     pub watch_progress_ms: u64,
+    pub upkeep: Upkeep,
     pub drift_ppm_max: u32,
     /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
     pub turn: Delay,
@@ -52,6 +57,15 @@ pub struct ClusterOptions {
     pub computation: Duration,
     /// The client URL that the member of each machine advertises, if it is not the one at which the member listens.
     pub advertised: Vec<String>,
+}
+
+/// What members do for their store by themselves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Upkeep {
+    pub retention: Option<Retention>,
+    pub corruption_checks: CorruptionChecks,
+    /// `None` for the default, which no run reaches.
+    pub quota_bytes: Option<u64>,
 }
 
 /// Wraps a node's replica, so that a caller can observe or change what each step does.
@@ -462,6 +476,9 @@ fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[Initi
         segments_kept: options.files_kept,
         snapshots_kept: options.files_kept,
         watch_progress_ms: options.watch_progress_ms,
+        retention: options.upkeep.retention,
+        corruption_checks: options.upkeep.corruption_checks,
+        quota_bytes: options.upkeep.quota_bytes.or(Some(QUOTA_BYTES)),
         lease_checkpoint_ms: Some(2 * options.election_ms),
         ..Config::new(&number.to_string(), "/data")
     }

@@ -7,20 +7,17 @@ use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
 
-use super::{
-    finding::{Stop, Violation},
-    store_model::StoreModel,
-    validity::Refusal,
-};
+use super::finding::{Stop, Violation};
 use crate::{
     describe,
     history::{Body, Event, Lease, OpId, Request, Stamped},
+    model::{Model, Refusal},
 };
 
 #[derive(Default)]
 pub struct LogReplay {
-    /// The store after the last entry that was replayed.
-    pub store: StoreModel,
+    /// The model after the last entry that was replayed.
+    pub model: Model,
     /// The last index that was replayed.
     index: u64,
     writes: BTreeMap<OpId, Write>,
@@ -51,6 +48,10 @@ pub struct AppliedWrite {
 }
 
 impl LogReplay {
+    pub fn new(model: Model) -> LogReplay {
+        LogReplay { model, ..LogReplay::default() }
+    }
+
     /// Returns the entry that this event applies for the first time. Stops if the log contradicts the clients' calls or
     /// the model.
     pub fn observe(&mut self, event: &Stamped) -> Result<Option<AppliedEntry>, Stop> {
@@ -67,9 +68,11 @@ impl LogReplay {
             }
             // The leader itself writes this one.
             Event::Node { event: NodeEvent::LeaseExpired { lease, request }, .. } => {
-                let (op, revoke) = (OpId(request.0), Request::Revoke(Lease { lease: lease.0 }));
-                self.writes.insert(op, Write { request: Some(revoke), index: 0 });
-                self.requests.insert(request.0, op);
+                self.add_own(request.0, Request::Revoke(Lease { lease: lease.0 }));
+                Ok(None)
+            }
+            Event::OwnWrite { request, write, .. } => {
+                self.add_own(*request, write.clone());
                 Ok(None)
             }
             Event::Node { event: NodeEvent::Applied { index, request, revision, .. }, .. } if index.0 > self.index => {
@@ -77,6 +80,12 @@ impl LogReplay {
             }
             _ => Ok(None),
         }
+    }
+
+    /// A write of a member has no call. The id of its request stands for one.
+    fn add_own(&mut self, request: u64, write: Request) {
+        self.writes.insert(OpId(request), Write { request: Some(write), index: 0 });
+        self.requests.insert(request, OpId(request));
     }
 
     fn apply(&mut self, index: u64, request: u64, revision: i64) -> Result<AppliedEntry, Stop> {
@@ -88,7 +97,7 @@ impl LogReplay {
         let violation = |subject: String, expected: String, got: String| {
             Violation::new(subject, expected, got).at_index(index).at_revision(revision).report()
         };
-        let before = self.store.revision();
+        let before = self.model.store.revision();
         let Some(op) = self.requests.get(&request).copied() else {
             if revision == before {
                 return Ok(AppliedEntry { index, revision_before: before, write: None });
@@ -106,8 +115,8 @@ impl LogReplay {
             let got = format!("it is applied at index {first} and again at index {index}");
             return violation(format!("call {op}"), "it to be applied once".into(), got);
         };
-        let answer = self.store.apply(&called);
-        let after = self.store.revision();
+        let answer = self.model.apply(&called);
+        let after = self.model.store.revision();
         if revision != after {
             let subject = format!("entry {index}, call {op}: {}", describe::request(&called));
             let expected = format!("the store to go from revision {before} to revision {after}");

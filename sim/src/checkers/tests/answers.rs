@@ -129,7 +129,7 @@ fn a_wrong_answer_breaks_strict_serializability() {
     breaks_both(STRICT, &[KEYS], flip_comparison);
     breaks_both(STRICT, &[KEYS], miscount_versions);
     breaks_both(STRICT, &[KEYS], deny_deletion);
-    breaks(STRICT, |history| {
+    breaks_both(STRICT, &["answers"], |history| {
         let Some(read) = history.done().into_iter().find(|done| reads_now(&done.request, false)) else { return false };
         history.answer(read.at).member += 1;
         true
@@ -168,7 +168,7 @@ fn a_lost_or_repeated_write_breaks_strict_serializability() {
         true
     });
     // No member applies the write, but it is acknowledged.
-    let also = &[KEYS, SERIALIZABLE, "watch", "state_machine_safety", "availability", "recovery"];
+    let also = &[KEYS, SERIALIZABLE, "answers", "watch", "state_machine_safety", "availability", "recovery"];
     breaks_both(STRICT, also, |history| {
         let (first, _) = first_request(history);
         history.events.retain(|event| {
@@ -266,7 +266,7 @@ fn a_wrong_answer_breaks_serializable_reads() {
         false
     });
     // The member says that a revision is in the future, but it has returned this revision before.
-    breaks(SERIALIZABLE, |history| {
+    breaks_both(SERIALIZABLE, &["answers"], |history| {
         let asks = |request: &Request| request.latest_revision() > 0 && request.is_serializable();
         let Some(read) = history.done().into_iter().rfind(|done| asks(&done.request)) else { return false };
         let why = "etcdserver: mvcc: required revision is a future revision".into();
@@ -289,8 +289,7 @@ fn key_linearizability_after(before: Vec<Event>, change: impl Fn(&mut History) -
 }
 
 fn put(number: u64, key: &str) -> Event {
-    let request =
-        Request::Put(Put { key: key.into(), value: Some(format!("x{number}").into()), previous: false, lease: 0 });
+    let request = Request::Put(Put { key: key.into(), value: Some(format!("x{number}").into()), ..Put::default() });
     Event::Call { op: OpId(1_000_000 + number), client: 1_000 + number, node: NodeNumber(1), request }
 }
 

@@ -32,23 +32,27 @@ fn a_healthy_leader_that_stops_leading_breaks_availability() {
 #[test]
 fn a_member_that_does_not_catch_up_breaks_availability() {
     // After one second the member applies nothing. Checkers that compare what members have applied report that, too.
-    breaks_both(AVAILABILITY, &["recovery", "serializable_reads", "state_machine_safety", "watch"], |history| {
-        let from = at(history, Nanos(1_000 * MS));
-        let leads =
-            |event: &NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. }).then_some(());
-        let leaders: Vec<_> = history.nodes(leads).map(|(_, node, ())| node).collect();
-        let Some(idle) = (1..=3).map(NodeNumber).find(|node| !leaders.contains(node)) else {
-            return false;
-        };
-        let mut place = 0;
-        history.events.retain(|event| {
-            place += 1;
-            let applies =
-                matches!(&event.event, Event::Node { node, event: NodeEvent::Applied { .. } } if *node == idle);
-            place < from || !applies
-        });
-        true
-    });
+    breaks_both(
+        AVAILABILITY,
+        &["answers", "recovery", "serializable_reads", "state_machine_safety", "watch"],
+        |history| {
+            let from = at(history, Nanos(1_000 * MS));
+            let leads =
+                |event: &NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. }).then_some(());
+            let leaders: Vec<_> = history.nodes(leads).map(|(_, node, ())| node).collect();
+            let Some(idle) = (1..=3).map(NodeNumber).find(|node| !leaders.contains(node)) else {
+                return false;
+            };
+            let mut place = 0;
+            history.events.retain(|event| {
+                place += 1;
+                let applies =
+                    matches!(&event.event, Event::Node { node, event: NodeEvent::Applied { .. } } if *node == idle);
+                place < from || !applies
+            });
+            true
+        },
+    );
 }
 
 #[test]

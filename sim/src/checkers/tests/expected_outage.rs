@@ -37,7 +37,7 @@ fn called(request: Request, is_acknowledged: bool) -> [Event; 2] {
 }
 
 fn put() -> Request {
-    Request::Put(Put { key: "k".into(), value: Some("v".into()), previous: false, lease: 0 })
+    Request::Put(Put { key: "k".into(), value: Some("v".into()), ..Put::default() })
 }
 
 fn get(serializable: bool) -> Request {

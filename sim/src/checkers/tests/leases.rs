@@ -53,6 +53,7 @@ fn a_lease_that_never_ends_is_found() {
         };
         let Event::Call { request, .. } = &mut history.events[done.call].event else { unreachable!() };
         *request = Request::Grant(Grant { lease, ttl: 2 });
+        history.answer(done.at).body = Body::Grant { lease, ttl: 2 };
         let over = history.events.iter_mut().find(|event| event.event == Event::Phase(Phase::Over));
         over.expect("every run ends").at.0 += 60_000_000_000;
         true
@@ -61,7 +62,7 @@ fn a_lease_that_never_ends_is_found() {
 
 #[test]
 fn a_renewal_that_finds_no_lease_is_found() {
-    breaks("leases", |history| {
+    breaks_both("leases", &["answers"], |history| {
         let Some((lease, done)) = granted(history).into_iter().find(|(lease, _)| !is_revoked(history, *lease)) else {
             return false;
         };
@@ -76,7 +77,7 @@ fn a_renewal_that_finds_no_lease_is_found() {
 
 #[test]
 fn a_renewal_after_the_lease_ended_is_found() {
-    breaks("leases", |history| {
+    breaks_both("leases", &["answers"], |history| {
         let revoked = history.done().into_iter().find_map(|done| match done.request {
             Request::Revoke(Lease { lease }) => Some(lease),
             _ => None,

@@ -34,6 +34,10 @@ const CONFIG: CheckerConfig = CheckerConfig {
     request_timeout_ms: 5_000,
     peer_read_timeout_ms: 2_000,
     election_ms: 400,
+    heartbeat_ms: 40,
+    retention: None,
+    has_quota: false,
+    has_contests: false,
     expected_outcome: ExpectedOutcome::Converges,
 };
 

@@ -81,7 +81,7 @@ impl State {
             }
             Some(Request::Grant(Grant { lease, .. })) => drop(next.leases.insert(*lease)),
             Some(Request::Revoke(Lease { lease })) => drop(next.leases.remove(lease)),
-            Some(Request::Range(_) | Request::Renew(_) | Request::Compact(_)) | None => {}
+            _ => {}
         }
         next
     }
@@ -120,9 +120,9 @@ impl State {
                 let revision = self.revision + i64::from(succeeded);
                 Body::Txn { succeeded, responses: vec![OperationAnswer { revision, body }] }
             }
-            Request::Grant(Grant { lease, .. }) => Body::Grant { lease: *lease },
+            &Request::Grant(Grant { lease, ttl }) => Body::Grant { lease, ttl },
             Request::Revoke(_) => Body::Revoke,
-            Request::Renew(_) | Request::Compact(_) => unreachable!("the model has neither"),
+            _ => unreachable!("the model has no other requests"),
         }
     }
 
@@ -198,7 +198,7 @@ impl World {
         let serializable = self.below(4) == 0;
         let read = |keys, revision, limit| Request::Range(Range { revision, limit, serializable, ..Range::new(keys) });
         match self.below(22) {
-            0..=5 => Request::Put(Put { key, value: Some(value), previous, lease: 0 }),
+            0..=5 => Request::Put(Put { keeps_lease: false, key, value: Some(value), previous, lease: 0 }),
             6..=11 => read(one(), 0, 0),
             12 | 13 => read(span(), 0, if previous { 2 } else { 0 }),
             14 => read(one(), 1 + self.below(newest.revision as u64) as i64, 0),
@@ -285,7 +285,7 @@ impl World {
         let asked = request.latest_revision();
         let past = self.states.iter().find(|state| state.revision == asked).filter(|_| asked > 0).unwrap_or(now);
         let outcome = if asked > now.revision {
-            Outcome::Failed("etcdserver: mvcc: required revision is a future revision".into())
+            Outcome::Failed("OutOfRange: etcdserver: mvcc: required revision is a future revision".into())
         } else {
             let (revision, body) = (now.revision, now.answer(past, request));
             Outcome::Ok(Answer { member: id(at), revision, term: member.term, body })

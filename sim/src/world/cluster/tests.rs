@@ -62,6 +62,7 @@ fn options() -> ClusterOptions {
         turn: Delay::ZERO,
         computation: Duration::ZERO,
         drift_ppm_max: 0,
+        upkeep: Default::default(),
         advertised: Vec::new(),
     }
 }

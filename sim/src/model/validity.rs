@@ -1,34 +1,35 @@
 //! Which requests every store rejects, whatever it holds.
+use super::Refusal;
 use crate::history::{Keys, NO_END, Request, Text, Txn};
 
-/// Why a store refuses a request, as a part of etcd's error. A refused request changes nothing.
-pub type Refusal = &'static str;
-
-pub const EMPTY_KEY: Refusal = "key is not provided";
-pub const DUPLICATE_KEY: Refusal = "duplicate key given in txn request";
+/// The most compares of a transaction, and the most operations of a branch.
+pub const OPERATIONS_MAX: usize = 128;
 
 pub fn check(request: &Request) -> Result<(), Refusal> {
-    check_keys(request)?;
+    check_fields(request, OPERATIONS_MAX)?;
     match request {
         Request::Txn(txn) => check_writes(txn).map(drop),
         _ => Ok(()),
     }
 }
 
-fn check_keys(request: &Request) -> Result<(), Refusal> {
-    let key = match request {
-        Request::Put(put) => &put.key,
-        Request::Range(range) => &range.keys.start,
-        Request::Delete(delete) => &delete.keys.start,
+/// A nested transaction may have as many operations as the longest list of its parent leaves of `operations_max`.
+fn check_fields(request: &Request, operations_max: usize) -> Result<(), Refusal> {
+    match request {
+        Request::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
+        Request::Put(put) if put.keeps_lease && put.lease != 0 => Err(Refusal::LeaseProvided),
+        Request::Range(range) if range.keys.start.is_empty() => Err(Refusal::EmptyKey),
+        Request::Delete(delete) if delete.keys.start.is_empty() => Err(Refusal::EmptyKey),
         Request::Txn(Txn { compares, success, failure }) => {
+            let longest = compares.len().max(success.len()).max(failure.len());
+            let left = operations_max.checked_sub(longest).ok_or(Refusal::TooManyOperations)?;
             if compares.iter().any(|compare| compare.keys.start.is_empty()) {
-                return Err(EMPTY_KEY);
+                return Err(Refusal::EmptyKey);
             }
-            return success.iter().chain(failure).try_for_each(check_keys);
+            success.iter().chain(failure).try_for_each(|operation| check_fields(operation, left))
         }
-        Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) => return Ok(()),
-    };
-    if key.is_empty() { Err(EMPTY_KEY) } else { Ok(()) }
+        _ => Ok(()),
+    }
 }
 
 /// What a branch of a transaction writes.
@@ -65,7 +66,7 @@ fn check_branch(operations: &[Request]) -> Result<Written<'_>, Refusal> {
         if let Request::Txn(txn) = operation {
             let nested = check_writes(txn)?;
             if nested.puts.iter().any(|key| written.has(key)) {
-                return Err(DUPLICATE_KEY);
+                return Err(Refusal::DuplicateKey);
             }
             written.puts.extend(nested.puts);
             written.deletes.extend(nested.deletes);
@@ -74,7 +75,7 @@ fn check_branch(operations: &[Request]) -> Result<Written<'_>, Refusal> {
     for operation in operations {
         if let Request::Put(put) = operation {
             if written.has(&put.key) {
-                return Err(DUPLICATE_KEY);
+                return Err(Refusal::DuplicateKey);
             }
             written.puts.push(&put.key);
         }
@@ -88,7 +89,7 @@ mod tests {
     use crate::history::{Delete, Put, Range};
 
     fn put(key: &str) -> Request {
-        Request::Put(Put { key: key.into(), value: None, previous: false, lease: 0 })
+        Request::Put(Put { key: key.into(), ..Put::default() })
     }
 
     fn delete(start: &str, end: &str) -> Request {
@@ -102,22 +103,22 @@ mod tests {
     #[test]
     fn a_transaction_writes_a_key_once() {
         assert_eq!(check(&txn(vec![put("a"), put("b")], vec![put("a")])), Ok(()));
-        assert_eq!(check(&txn(vec![put("a"), put("a")], vec![])), Err(DUPLICATE_KEY));
-        assert_eq!(check(&txn(vec![], vec![put("b"), delete("a", "c")])), Err(DUPLICATE_KEY));
+        assert_eq!(check(&txn(vec![put("a"), put("a")], vec![])), Err(Refusal::DuplicateKey));
+        assert_eq!(check(&txn(vec![], vec![put("b"), delete("a", "c")])), Err(Refusal::DuplicateKey));
         assert_eq!(check(&txn(vec![], vec![put("b"), delete("a", "b")])), Ok(()));
         assert_eq!(check(&txn(vec![put("b"), delete("a", NO_END)], vec![])), Ok(()));
         let nested = || txn(vec![put("a")], vec![put("a")]);
         assert_eq!(check(&txn(vec![nested()], vec![])), Ok(()));
-        assert_eq!(check(&txn(vec![nested(), nested()], vec![])), Err(DUPLICATE_KEY));
+        assert_eq!(check(&txn(vec![nested(), nested()], vec![])), Err(Refusal::DuplicateKey));
         assert_eq!(check(&txn(vec![nested(), txn(vec![delete("a", "b")], vec![])], vec![])), Ok(()));
-        assert_eq!(check(&txn(vec![nested(), delete("a", "b")], vec![])), Err(DUPLICATE_KEY));
+        assert_eq!(check(&txn(vec![nested(), delete("a", "b")], vec![])), Err(Refusal::DuplicateKey));
     }
 
     #[test]
     fn a_key_is_not_empty() {
-        assert_eq!(check(&put("")), Err(EMPTY_KEY));
-        assert_eq!(check(&txn(vec![], vec![txn(vec![delete("", "a")], vec![])])), Err(EMPTY_KEY));
-        assert_eq!(check(&Request::Range(Range::new(Keys { start: "".into(), end: None }))), Err(EMPTY_KEY));
+        assert_eq!(check(&put("")), Err(Refusal::EmptyKey));
+        assert_eq!(check(&txn(vec![], vec![txn(vec![delete("", "a")], vec![])])), Err(Refusal::EmptyKey));
+        assert_eq!(check(&Request::Range(Range::new(Keys { start: "".into(), end: None }))), Err(Refusal::EmptyKey));
         assert_eq!(check(&put("a")), Ok(()));
     }
 }

@@ -1,0 +1,55 @@
+//! Requests about locks and elections. A *contest* is one of the two, and has a name. Each client that takes part is a
+//! *contender*, and has a key below the name. The contender with the oldest key has its turn.
+use serde::{Deserialize, Serialize};
+
+use super::Text;
+
+/// `wait_ms` is how long the client waits for its turn, or observes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Contest {
+    Lock {
+        contender: Contender,
+        wait_ms: u64,
+    },
+    Unlock {
+        contender: Contender,
+    },
+    Campaign {
+        contender: Contender,
+        value: Text,
+        wait_ms: u64,
+    },
+    /// `created` is the revision at which the contender's key was created.
+    Proclaim {
+        contender: Contender,
+        created: i64,
+        value: Text,
+    },
+    Resign {
+        contender: Contender,
+        created: i64,
+    },
+    Leader {
+        name: Text,
+    },
+    Observe {
+        name: Text,
+        wait_ms: u64,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Contender {
+    /// Of the contest.
+    pub name: Text,
+    pub lease: i64,
+}
+
+impl Contender {
+    pub fn key(&self) -> Text {
+        let sign = if self.lease < 0 { "-" } else { "" };
+        format!("{}/{sign}{:x}", self.name, self.lease.unsigned_abs()).into()
+    }
+}

@@ -1,0 +1,115 @@
+//! What operators and their monitoring ask a member, and what they are told.
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Maintenance {
+    Status,
+    Members {
+        linearizable: bool,
+    },
+    /// Lists the alarms of one kind, or all.
+    Alarms {
+        kind: Option<AlarmKind>,
+    },
+    Raise(Alarm),
+    Disarm(Alarm),
+    /// The hash of the history up to a revision; 0 for the current one.
+    HashKv {
+        revision: i64,
+    },
+    /// The hash of the whole backend.
+    Hash,
+    Defragment,
+    /// Downloads a backup.
+    Snapshot,
+    /// Asks gRPC's health service.
+    Serving,
+    Page(Page),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Alarm {
+    pub kind: AlarmKind,
+    /// The bits of the member's id. TOML has no unsigned numbers.
+    pub member: i64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AlarmKind {
+    NoSpace = 1,
+    Corrupt = 2,
+}
+
+/// What a member serves over plain HTTP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Page {
+    Health,
+    /// As kubeadm's probe asks: without the leader, and regardless of the space.
+    OwnHealth,
+    Alive,
+    Ready,
+    NonLearner,
+    /// Only the line of [`REVISION_METRIC`] is kept.
+    Metrics,
+}
+
+pub const REVISION_METRIC: &str = "etcd_debugging_mvcc_current_revision";
+
+/// Where a member stands in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RaftStatus {
+    pub term: u64,
+    pub leader: Option<u64>,
+    pub committed: u64,
+    pub applied: u64,
+}
+
+impl Maintenance {
+    /// Whether a member answers alone, without the leader.
+    pub(super) fn is_serializable(self) -> bool {
+        match self {
+            Maintenance::Members { linearizable } => !linearizable,
+            Maintenance::Page(page) => !matches!(page, Page::Health | Page::Ready),
+            Maintenance::Alarms { .. } | Maintenance::Raise(_) | Maintenance::Disarm(_) => false,
+            Maintenance::Status | Maintenance::Serving | Maintenance::Defragment => true,
+            Maintenance::HashKv { .. } | Maintenance::Hash | Maintenance::Snapshot => true,
+        }
+    }
+}
+
+impl Alarm {
+    /// From the numbers on the wire. `None` if the kind is unknown.
+    pub fn new(kind: i32, member: u64) -> Option<Alarm> {
+        let kind = [AlarmKind::NoSpace, AlarmKind::Corrupt].into_iter().find(|known| *known as i32 == kind)?;
+        Some(Alarm { kind, member: member as i64 })
+    }
+}
+
+impl AlarmKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            AlarmKind::NoSpace => "NOSPACE",
+            AlarmKind::Corrupt => "CORRUPT",
+        }
+    }
+}
+
+impl Page {
+    pub const ALL: [Page; 6] =
+        [Page::Health, Page::OwnHealth, Page::Alive, Page::Ready, Page::NonLearner, Page::Metrics];
+
+    pub fn path(self) -> &'static str {
+        match self {
+            Page::Health => "/health",
+            Page::OwnHealth => "/health?exclude=NOSPACE&serializable=true",
+            Page::Alive => "/livez",
+            Page::Ready => "/readyz?verbose&exclude=non_learner",
+            Page::NonLearner => "/readyz/non_learner",
+            Page::Metrics => "/metrics",
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! HashKV: a CRC-32C over the versions as etcd's backend stores them.
+use std::ptr;
+
+use super::{Refusal, State, Store};
+use crate::history::{Body, KeyValue, Keys};
+
+/// The hash up to `revision`; 0 is the current one.
+pub fn of_history(store: &Store, revision: i64, state: &State) -> Result<Body, Refusal> {
+    let revision = if revision == 0 { state.revision } else { revision };
+    if revision > state.revision {
+        return Err(Refusal::FutureRevision);
+    }
+    if revision > 0 && revision < state.compacted {
+        return Err(Refusal::Compacted);
+    }
+    // etcd overlooks a key that this revision has deleted and created again.
+    let was_deleted = |kv: &KeyValue| store.changes(revision).iter().any(|it| it.is_deletion() && it.key == kv.key);
+    let keeps_any = store.live(&Keys::all(), revision).any(|kv| !was_deleted(kv));
+    Ok(hash(store, state.compacted, revision, keeps_any))
+}
+
+/// The hash of what the compaction at `revision` found, if there was one. A compaction keeps the changes of its revision.
+pub fn of_compaction(store: &Store, revision: i64) -> Option<Body> {
+    Some(hash(store, *store.compactions.get(&revision)?, revision, true))
+}
+
+/// Of the versions that the last compaction has left, only those count that a compaction at `revision` would keep, too.
+/// But all count if it would keep no version at all.
+fn hash(store: &Store, compacted: i64, revision: i64, keeps_any: bool) -> Body {
+    let is_kept = |kv: &&KeyValue| !keeps_any || store.get(&kv.key, revision) == Some(kv);
+    let left = store.live(&Keys::all(), compacted.min(revision)).filter(is_kept);
+    let later = (compacted + 1..=revision).flat_map(|revision| store.changes(revision));
+    let mut rows: Vec<_> = left.chain(later).map(|kv| row(store, kv)).collect();
+    rows.sort();
+    let hash = rows.iter().fold(crc32c::crc32c(b"key"), |hash, row| crc32c::crc32c_append(hash, row));
+    Body::HashKv { hash, compacted, revision }
+}
+
+/// The revision, the place among its changes, a mark for deletions, and the version as a protobuf message.
+fn row(store: &Store, kv: &KeyValue) -> Vec<u8> {
+    let place = store.changes(kv.modified).iter().position(|other| ptr::eq(other, kv));
+    let place = place.expect("a version is a change of its revision") as u64;
+    let mut row = [&kv.modified.to_be_bytes()[..], b"_", &place.to_be_bytes()].concat();
+    if kv.is_deletion() {
+        row.push(b't');
+        add_text(&mut row, 1, &kv.key);
+        return row;
+    }
+    add_text(&mut row, 1, &kv.key);
+    add_number(&mut row, 2, kv.created);
+    add_number(&mut row, 3, kv.modified);
+    add_number(&mut row, 4, kv.version);
+    add_text(&mut row, 5, &kv.value);
+    add_number(&mut row, 6, kv.lease);
+    row
+}
+
+fn add_text(row: &mut Vec<u8>, field: u32, text: &str) {
+    if !text.is_empty() {
+        prost::encoding::string::encode(field, &text.to_owned(), row);
+    }
+}
+
+fn add_number(row: &mut Vec<u8>, field: u32, number: i64) {
+    if number != 0 {
+        prost::encoding::int64::encode(field, &number, row);
+    }
+}

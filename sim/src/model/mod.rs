@@ -1,0 +1,209 @@
+//! The model of the API: what one correct etcd answers to requests that come one after another.
+//!
+//! It is the specification against which the checkers hold a cluster, so it uses no code of the node, and is simple
+//! rather than fast. `tests/model` compares it with a real etcd.
+//!
+//! [`Model::apply`] executes a write. [`Model::read`] answers any other request, in the present [`State`] or in an
+//! earlier one, because members lag behind each other. The model has no clock: a lease ends when it is revoked.
+//!
+//! | file | what it specifies |
+//! |---|---|
+//! | `store.rs` | keys and their versions |
+//! | `kv.rs` | puts, ranges, deletes and transactions |
+//! | `validity.rs`, `refusal.rs` | which requests are refused in every state; all errors |
+//! | `watch.rs` | the events of a watch |
+//! | `contest.rs` | locks and elections |
+//! | `maintenance.rs`, `hash.rs` | status, health, members, backups, hashes |
+pub mod contest;
+mod hash;
+mod kv;
+mod maintenance;
+mod refusal;
+mod store;
+#[cfg(test)]
+mod tests;
+pub mod validity;
+mod watch;
+
+use imbl::{OrdMap, OrdSet};
+
+pub use self::{
+    maintenance::Member,
+    refusal::{Refusal, is_refusal},
+    store::Store,
+};
+use crate::history::{Alarm, AlarmKind, Body, Contest, Grant, Keys, Lease, Maintenance, Request, Text, TimeToLive};
+
+/// The longest time to live of a lease, in seconds.
+pub const TTL_MAX: i64 = 9_000_000_000;
+/// The compacted revision of a store that was never compacted.
+const NEVER_COMPACTED: i64 = -1;
+
+#[derive(Debug)]
+pub struct Model {
+    pub store: Store,
+    state: State,
+    /// The shortest time to live of a lease, in seconds.
+    ttl_min: i64,
+}
+
+/// The model between two requests. A clone is cheap.
+#[derive(Debug, Clone)]
+pub struct State {
+    pub revision: i64,
+    /// Earlier revisions cannot be read.
+    pub compacted: i64,
+    /// The time to live of each lease, in seconds.
+    pub leases: OrdMap<i64, i64>,
+    pub alarms: OrdSet<Alarm>,
+}
+
+impl State {
+    /// With the keys of this revision, all their history, and nothing else.
+    pub fn at(revision: i64) -> State {
+        State { revision, compacted: NEVER_COMPACTED, leases: OrdMap::new(), alarms: OrdSet::new() }
+    }
+
+    pub fn has_alarm(&self, kind: AlarmKind) -> bool {
+        !self.alarms.is_empty() && self.alarms.iter().any(|alarm| alarm.kind == kind)
+    }
+}
+
+impl Default for Model {
+    /// With etcd's default timeouts.
+    fn default() -> Model {
+        Model::new(100, 1_000)
+    }
+}
+
+impl Model {
+    /// A lease lives for at least one and a half election timeouts, which etcd counts in whole heartbeats.
+    pub fn new(heartbeat_ms: u64, election_ms: u64) -> Model {
+        let heartbeats = election_ms / heartbeat_ms * 3 / 2;
+        let store = Store::default();
+        Model { state: State::at(store.revision()), store, ttl_min: (heartbeats * heartbeat_ms).div_ceil(1_000) as i64 }
+    }
+
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Executes a request that [writes](Request::writes). All its changes of keys are one new revision.
+    pub fn apply(&mut self, request: &Request) -> Result<Body, Refusal> {
+        validity::check(request)?;
+        self.check_alarms(request)?;
+        let body = match request {
+            Request::Put(_) | Request::Delete(_) | Request::Txn(_) => kv::write(&mut self.store, request, &self.state)?,
+            Request::Compact(compact) => self.compact(compact.revision)?,
+            Request::Grant(grant) => self.grant(*grant)?,
+            Request::Revoke(Lease { lease }) => self.revoke(*lease)?,
+            Request::Contest(request) => contest::apply(self, request)?,
+            Request::Maintenance(Maintenance::Raise(alarm)) => {
+                self.state.alarms.insert(*alarm);
+                Body::Alarms(vec![*alarm])
+            }
+            Request::Maintenance(Maintenance::Disarm(alarm)) => {
+                Body::Alarms(Vec::from_iter(self.state.alarms.remove(alarm)))
+            }
+            _ => unreachable!("{request:?} does not write"),
+        };
+        self.state.revision = self.store.end_request();
+        Ok(body)
+    }
+
+    /// What `member` answers in `state` to a request that neither writes nor [waits](Request::waits).
+    pub fn read(&self, request: &Request, state: &State, member: &Member) -> Result<Body, Refusal> {
+        match request {
+            Request::Range(_) | Request::Txn(_) => self.read_keys(request, state),
+            Request::Renew(Lease { lease }) => Ok(Body::Renew { ttl: state.leases.get(lease).copied().unwrap_or(0) }),
+            Request::TimeToLive(request) => Ok(self.time_to_live(*request, state)),
+            Request::Leases => Ok(Body::Leases(state.leases.keys().copied().collect())),
+            Request::Contest(Contest::Leader { name }) => {
+                contest::first(&self.store, name, state.revision).map(Body::Leader).ok_or(Refusal::NoElectedLeader)
+            }
+            Request::Maintenance(request) => maintenance::read(&self.store, *request, state, member),
+            _ => unreachable!("{request:?} writes or waits"),
+        }
+    }
+
+    /// As [`Model::read`], for a request that [reads keys](Request::reads_keys). All members answer the same.
+    pub fn read_keys(&self, request: &Request, state: &State) -> Result<Body, Refusal> {
+        validity::check(request)?;
+        kv::read(&self.store, request, state)
+    }
+
+    /// Whether a member may give `got` instead of `right`, which [`Model::read`] has returned for `state`.
+    pub fn allows(&self, request: &Request, state: &State, right: &Result<Body, Refusal>, got: &Body) -> bool {
+        match (request, right, got) {
+            // How much time is left depends on a clock.
+            (_, Ok(Body::TimeToLive { granted: 1.., left, .. }), Body::TimeToLive { granted, keys, left: 0.. }) => {
+                *right == Ok(Body::TimeToLive { granted: *granted, left: *left, keys: keys.clone() })
+            }
+            _ if right.as_ref() == Ok(got) => true,
+            // Members remember the hashes of their last compactions.
+            (Request::Maintenance(Maintenance::HashKv { revision }), ..)
+                if (1..=state.compacted).contains(revision) =>
+            {
+                hash::of_compaction(&self.store, *revision).as_ref() == Some(got)
+            }
+            // Of several alarms, etcd names any.
+            (Request::Maintenance(Maintenance::Page(page)), ..) => maintenance::alarm_pages(*page, state).contains(got),
+            _ => false,
+        }
+    }
+
+    /// Without space nothing may add data. With corrupt data only the alarms may change.
+    fn check_alarms(&self, request: &Request) -> Result<(), Refusal> {
+        if self.state.has_alarm(AlarmKind::Corrupt) && !matches!(request, Request::Maintenance(_)) {
+            Err(Refusal::Corrupt)
+        } else if self.state.has_alarm(AlarmKind::NoSpace) && request.adds_data() {
+            Err(Refusal::NoSpace)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn compact(&mut self, revision: i64) -> Result<Body, Refusal> {
+        if revision <= self.state.compacted {
+            return Err(Refusal::Compacted);
+        }
+        if revision > self.state.revision {
+            return Err(Refusal::FutureRevision);
+        }
+        self.store.compactions.insert(revision, self.state.compacted);
+        self.state.compacted = revision;
+        Ok(Body::Compact)
+    }
+
+    fn grant(&mut self, Grant { lease, ttl }: Grant) -> Result<Body, Refusal> {
+        if ttl > TTL_MAX {
+            return Err(Refusal::TtlTooLarge);
+        }
+        if self.state.leases.contains_key(&lease) {
+            return Err(Refusal::LeaseExists);
+        }
+        let ttl = ttl.max(self.ttl_min);
+        self.state.leases.insert(lease, ttl);
+        Ok(Body::Grant { lease, ttl })
+    }
+
+    fn revoke(&mut self, lease: i64) -> Result<Body, Refusal> {
+        self.state.leases.remove(&lease).ok_or(Refusal::LeaseNotFound)?;
+        for key in self.attached(lease, self.state.revision) {
+            self.store.delete(&Keys::one(key));
+        }
+        Ok(Body::Revoke)
+    }
+
+    fn time_to_live(&self, TimeToLive { lease, keys }: TimeToLive, state: &State) -> Body {
+        let Some(&granted) = state.leases.get(&lease) else {
+            return Body::TimeToLive { granted: 0, left: -1, keys: Vec::new() };
+        };
+        let keys = if keys { self.attached(lease, state.revision) } else { Vec::new() };
+        Body::TimeToLive { granted, left: granted, keys }
+    }
+
+    fn attached(&self, lease: i64, revision: i64) -> Vec<Text> {
+        self.store.live(&Keys::all(), revision).filter(|kv| kv.lease == lease).map(|kv| kv.key.clone()).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! Keys and their versions. No version is ever removed, not even by a compaction, so every revision can be read.
+use std::{
+    collections::BTreeMap,
+    ops::Bound::{Excluded, Included, Unbounded},
+};
+
+use crate::history::{Content, KeyValue, Keys, NO_END, Text};
+
+/// The revision of an empty store.
+const FIRST_REVISION: i64 = 1;
+
+/// The keys at every revision. Versions of the next revision exist only while a request is executed.
+#[derive(Debug, Default)]
+pub struct Store {
+    /// All versions of all keys, in the order in which they were written. Of a deletion only the key and `modified` are set.
+    versions: Vec<KeyValue>,
+    /// Where each key has its versions.
+    keys: BTreeMap<Text, Vec<usize>>,
+    /// For each revision from the second on: where its versions end, and the digest of all versions so far.
+    ends: Vec<(usize, Content)>,
+    /// The revision of each compaction, and that of the one before it.
+    pub(super) compactions: BTreeMap<i64, i64>,
+}
+
+impl Store {
+    pub fn revision(&self) -> i64 {
+        FIRST_REVISION + self.ends.len() as i64
+    }
+
+    /// The revision that the request at hand sees: its own changes are at the next one.
+    pub(super) fn visible_revision(&self) -> i64 {
+        self.versions.last().map_or(FIRST_REVISION, |kv| kv.modified)
+    }
+
+    /// The key at `revision`, if it existed then.
+    pub fn get(&self, key: &str, revision: i64) -> Option<&KeyValue> {
+        self.at(self.keys.get(key)?, revision)
+    }
+
+    /// The keys that existed at `revision`, in order.
+    pub fn live<'a>(&'a self, keys: &Keys, revision: i64) -> impl Iterator<Item = &'a KeyValue> + use<'a> {
+        let start = &*keys.start;
+        let end = match keys.end.as_deref() {
+            None => Included(start),
+            Some(NO_END) => Unbounded,
+            // A range whose end is before its start is empty.
+            Some(end) => Excluded(start.max(end)),
+        };
+        self.keys.range::<str, _>((Included(start), end)).filter_map(move |(_, places)| self.at(places, revision))
+    }
+
+    /// The versions that `revision` wrote, in their order. Nested transactions may change a key twice.
+    pub fn changes(&self, revision: i64) -> &[KeyValue] {
+        &self.versions[self.end_of(revision - 1).0..self.end_of(revision).0]
+    }
+
+    /// A digest of the keys that existed at `compacted`, and of all later versions up to `revision`.
+    pub fn content(&self, revision: i64, compacted: i64) -> Content {
+        let mut existing = Content::default();
+        self.live(&Keys::all(), compacted).for_each(|kv| add(&mut existing, kv));
+        let (_, Content(all)) = self.end_of(revision);
+        let (_, Content(earlier)) = self.end_of(compacted);
+        Content(existing.0.wrapping_add(all).wrapping_sub(earlier))
+    }
+
+    pub(super) fn put(&mut self, key: &Text, value: Text, lease: i64) {
+        let modified = self.revision() + 1;
+        let previous = self.get(key, modified);
+        let created = previous.map_or(modified, |kv| kv.created);
+        let version = previous.map_or(0, |kv| kv.version) + 1;
+        self.push(KeyValue { key: key.clone(), value, created, modified, version, lease });
+    }
+
+    /// Returns what it deletes.
+    pub(super) fn delete(&mut self, keys: &Keys) -> Vec<KeyValue> {
+        let modified = self.revision() + 1;
+        let deleted: Vec<_> = self.live(keys, modified).cloned().collect();
+        for kv in &deleted {
+            self.push(KeyValue { key: kv.key.clone(), modified, ..KeyValue::default() });
+        }
+        deleted
+    }
+
+    /// Makes a revision of what the request at hand has changed, if anything. Returns the store's revision.
+    pub(super) fn end_request(&mut self) -> i64 {
+        let (begun, mut content) = self.end_of(self.revision());
+        if begun < self.versions.len() {
+            self.versions[begun..].iter().for_each(|kv| add(&mut content, kv));
+            self.ends.push((self.versions.len(), content));
+        }
+        self.revision()
+    }
+
+    fn push(&mut self, kv: KeyValue) {
+        self.keys.entry(kv.key.clone()).or_default().push(self.versions.len());
+        self.versions.push(kv);
+    }
+
+    fn end_of(&self, revision: i64) -> (usize, Content) {
+        let at = usize::try_from(revision - FIRST_REVISION - 1).ok();
+        at.map_or_else(Default::default, |at| self.ends[at])
+    }
+
+    /// The newest of these versions up to `revision`, unless it is a deletion.
+    fn at(&self, places: &[usize], revision: i64) -> Option<&KeyValue> {
+        let count = places.partition_point(|place| self.versions[*place].modified <= revision);
+        Some(&self.versions[*places[..count].last()?]).filter(|kv| !kv.is_deletion())
+    }
+}
+
+fn add(content: &mut Content, kv: &KeyValue) {
+    let alive = (!kv.is_deletion()).then_some((kv.value.as_bytes(), kv.created, kv.version));
+    content.add(kv.key.as_bytes(), kv.modified, alive);
+}

@@ -1,0 +1,116 @@
+//! Turns a gRPC call into a request to the JSON gateway, and its answer back. So clients and checkers need not know which
+//! of the two a call takes.
+use std::sync::LazyLock;
+
+use bytes::{BufMut, Bytes};
+use detcd_node::{api::TRACE_KEY, proto::DESCRIPTORS};
+use http::{HeaderMap, Request, Response};
+use http_body::Frame;
+use http_body_util::{BodyExt, Full, StreamBody};
+use prost::Message;
+use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
+use serde_json::Value;
+use tonic::{Code, Status, body::Body};
+
+/// The flag and the length before each message of gRPC.
+const PREFIX_BYTES: usize = 5;
+
+/// Methods and their paths below `/v3/`. Streams that do not end are left out.
+const ROUTES: [(&str, &str); 23] = [
+    ("Range", "kv/range"),
+    ("Put", "kv/put"),
+    ("DeleteRange", "kv/deleterange"),
+    ("Txn", "kv/txn"),
+    ("Compact", "kv/compaction"),
+    ("LeaseGrant", "lease/grant"),
+    ("LeaseRevoke", "lease/revoke"),
+    ("LeaseKeepAlive", "lease/keepalive"),
+    ("LeaseTimeToLive", "lease/timetolive"),
+    ("LeaseLeases", "lease/leases"),
+    ("MemberList", "cluster/member/list"),
+    ("Alarm", "maintenance/alarm"),
+    ("Status", "maintenance/status"),
+    ("Defragment", "maintenance/defragment"),
+    ("Hash", "maintenance/hash"),
+    ("HashKV", "maintenance/hashkv"),
+    ("Snapshot", "maintenance/snapshot"),
+    ("Lock", "lock/lock"),
+    ("Unlock", "lock/unlock"),
+    ("Campaign", "election/campaign"),
+    ("Proclaim", "election/proclaim"),
+    ("Leader", "election/leader"),
+    ("Resign", "election/resign"),
+];
+
+static TYPES: LazyLock<DescriptorPool> =
+    LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("they were generated"));
+
+/// A method of the gateway.
+pub struct Route {
+    method: MethodDescriptor,
+    path: &'static str,
+}
+
+impl Route {
+    pub fn of(request: &Request<Body>) -> Option<Route> {
+        let (service, name) = request.uri().path().trim_start_matches('/').split_once('/')?;
+        let (_, path) = ROUTES.iter().find(|(method, _)| *method == name)?;
+        let method = TYPES.get_service_by_name(service)?.methods().find(|method| method.name() == name)?;
+        Some(Route { method, path })
+    }
+
+    /// `request` has one message.
+    pub async fn request(&self, request: Request<Body>) -> Result<Request<Body>, Status> {
+        let (head, body) = request.into_parts();
+        let bytes = body.collect().await?.to_bytes().slice(PREFIX_BYTES..);
+        let message = DynamicMessage::decode(self.method.input(), bytes).expect("a client has just encoded it");
+        let json = serde_json::to_vec(&message).expect("every message can be written as JSON");
+        let mut request =
+            Request::post(format!("http://{}/v3/{}", head.uri.authority().expect("clients have an origin"), self.path));
+        for (name, value) in &head.headers {
+            request = match name.as_str() {
+                TRACE_KEY | "hasleader" => request.header(format!("grpc-metadata-{name}"), value),
+                "grpc-timeout" => request.header(name, value),
+                _ => request,
+            };
+        }
+        Ok(request.body(Body::new(Full::new(Bytes::from(json)))).expect("a valid request"))
+    }
+
+    pub async fn response(&self, response: Response<Body>) -> Result<Response<Body>, Status> {
+        let is_success = response.status().is_success();
+        let text = response.into_body().collect().await?.to_bytes();
+        let mut messages = Vec::new();
+        let end = self.add_messages(&text, is_success, &mut messages).err().unwrap_or_else(|| Status::ok(""));
+        let mut trailers = HeaderMap::new();
+        end.add_header(&mut trailers)?;
+        let frames = [Frame::data(Bytes::from(messages)), Frame::trailers(trailers)];
+        Ok(Response::new(Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Status>))))))
+    }
+
+    /// A stream has an object for each message, with the field `result`, and one with `error` if it fails.
+    fn add_messages(&self, text: &[u8], is_success: bool, messages: &mut Vec<u8>) -> Result<(), Status> {
+        let unreadable =
+            |error: serde_json::Error| Status::internal(format!("the gateway's answer cannot be read: {error}"));
+        for object in serde_json::Deserializer::from_slice(text).into_iter::<Value>() {
+            let object = object.map_err(unreadable)?;
+            let result = match self.method.is_server_streaming() {
+                true => object.get("result").ok_or(&object["error"]),
+                false if is_success => Ok(&object),
+                false => Err(&object),
+            };
+            let message =
+                DynamicMessage::deserialize(self.method.output(), result.map_err(status)?).map_err(unreadable)?;
+            let message = message.encode_to_vec();
+            messages.put_u8(0);
+            messages.put_u32(message.len() as u32);
+            messages.extend(message);
+        }
+        Ok(())
+    }
+}
+
+fn status(error: &Value) -> Status {
+    let code = error["code"].as_i64().map_or(Code::Internal, |code| Code::from(code as i32));
+    Status::new(code, error["message"].as_str().unwrap_or("the gateway's error has no message"))
+}

@@ -1,0 +1,87 @@
+//! What clients have learned from answers. All clients share it, and draw their requests from it.
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+
+use crate::{
+    history::{Alarm, Body, Contender, Contest, Maintenance, Outcome, Put, Request, Text},
+    model::Refusal,
+};
+
+/// So many leases are used at the same time.
+const LEASES: usize = 6;
+/// Longer leases are not among them, because a lock whose answer was lost would never become free. In seconds.
+const EXPIRING_TTL_MAX: i64 = 1_000;
+
+/// Any of it may be outdated.
+#[derive(Default)]
+pub struct Known {
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+    pub(super) values: BTreeMap<Text, Text>,
+    /// The last leases that were granted.
+    pub(super) leases: VecDeque<i64>,
+    /// The contender that has its turn in each contest. Of a leader also when its key was created.
+    pub(super) turns: BTreeMap<Text, (Contender, i64)>,
+    pub(super) alarms: Vec<Alarm>,
+    /// Also set if an error shows that there is an alarm, but not which.
+    pub(super) is_alarmed: bool,
+}
+
+pub type SharedKnown = Arc<Mutex<Known>>;
+
+impl Known {
+    pub fn learn(&mut self, request: &Request, outcome: &Outcome) {
+        match outcome {
+            Outcome::Ok(answer) => {
+                self.revision = self.revision.max(answer.revision);
+                self.learn_body(request, &answer.body);
+            }
+            Outcome::Failed(error) => {
+                self.is_alarmed |= matches!(Refusal::of(error), Some(Refusal::NoSpace | Refusal::Corrupt))
+            }
+            Outcome::Unknown(_) => {}
+        }
+    }
+
+    fn learn_body(&mut self, request: &Request, body: &Body) {
+        match (request, body) {
+            (Request::Put(Put { key, value: Some(value), .. }), _) => {
+                self.values.insert(key.clone(), value.clone());
+            }
+            (Request::Range(range), Body::Range { kvs, .. }) if range.revision == 0 && !range.keys_only => {
+                self.values.extend(kvs.iter().map(|kv| (kv.key.clone(), kv.value.clone())));
+            }
+            (Request::Txn(txn), Body::Txn { succeeded, responses }) => {
+                let operations = if *succeeded { &txn.success } else { &txn.failure };
+                operations.iter().zip(responses).for_each(|(request, answer)| self.learn_body(request, &answer.body));
+            }
+            (_, Body::Grant { lease, ttl: ..=EXPIRING_TTL_MAX }) => {
+                self.leases.push_front(*lease);
+                self.leases.truncate(LEASES);
+            }
+            (Request::Compact(compact), _) => self.compacted = self.compacted.max(compact.revision),
+            (_, Body::HashKv { compacted, .. }) => self.compacted = self.compacted.max(*compacted),
+            (Request::Contest(Contest::Lock { contender, .. }), _) => {
+                self.turns.insert(contender.name.clone(), (contender.clone(), 0));
+            }
+            (_, Body::Campaign { contender, created, .. }) => {
+                self.turns.insert(contender.name.clone(), (contender.clone(), *created));
+            }
+            (Request::Contest(Contest::Unlock { contender } | Contest::Resign { contender, .. }), _) => {
+                self.turns.retain(|_, (other, _)| other != contender);
+            }
+            (Request::Maintenance(request), Body::Alarms(alarms)) => {
+                match request {
+                    Maintenance::Disarm(alarm) => self.alarms.retain(|other| other != alarm),
+                    _ => self.alarms.extend(alarms),
+                }
+                self.is_alarmed = !self.alarms.is_empty();
+            }
+            _ => {}
+        }
+    }
+}

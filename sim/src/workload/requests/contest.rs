@@ -1,0 +1,30 @@
+//! Draws requests about one lock and one election. Their keys come before those that other requests write.
+use super::Drawing;
+use crate::history::{Contender, Contest, Request};
+
+const LOCK: &str = "job";
+const ELECTION: &str = "boss";
+
+impl Drawing<'_> {
+    /// Any client may end the turn that another one has got. Some turns end only with their lease.
+    pub(super) fn contest(&mut self) -> Request {
+        let Some(lease) = self.lease() else { return self.lease_request() };
+        let is_lock = self.draw.chance(40);
+        let name = if is_lock { LOCK } else { ELECTION };
+        let entrant = Contender { name: name.into(), lease };
+        // Most clients give up soon, because they make no other call meanwhile.
+        let wait_ms = self.options.timeout_ms / self.draw.one_of(&[100, 20, 20, 10, 10, 2]);
+        let turn = self.known.turns.get(name).filter(|_| self.draw.chance(60));
+        let ends = turn.is_some() || self.draw.chance(10);
+        let (contender, created) = turn.cloned().unwrap_or_else(|| (entrant.clone(), self.known.revision.max(1)));
+        Request::Contest(match self.draw.below(6) {
+            _ if is_lock && ends => Contest::Unlock { contender },
+            _ if is_lock => Contest::Lock { contender: entrant, wait_ms },
+            0 => Contest::Leader { name: entrant.name },
+            1 => Contest::Observe { name: entrant.name, wait_ms },
+            2 if ends => Contest::Proclaim { contender, created, value: self.value() },
+            _ if ends => Contest::Resign { contender, created },
+            _ => Contest::Campaign { contender: entrant, value: self.value(), wait_ms },
+        })
+    }
+}

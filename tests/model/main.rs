@@ -1,0 +1,41 @@
+//! The simulator's model of the API answers random requests as a real etcd 3.6 does.
+//!
+//! The requests are those of the simulator's clients, sent by the same code, one after another. `DETCD_REQUESTS` sets
+//! their number, and `DETCD_SEED` the first seed. This is a program of its own, because the simulator replaces the clocks
+//! of the C library.
+mod comparison;
+mod requests;
+mod watches;
+
+/// `tests/all` selects the tests with real servers by this name.
+mod real {
+    use std::env;
+
+    use detcd_tests::harness::{Addresses, Cluster, Kind, ReferenceEtcd};
+
+    use super::comparison::Comparison;
+
+    const REQUESTS: u64 = 20_000;
+    /// Each seed has a new etcd.
+    const REQUESTS_A_SEED: u64 = 10_000;
+
+    #[test]
+    fn the_model_answers_as_etcd_does() {
+        let Some(reference) = ReferenceEtcd::find() else { return };
+        let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
+        let first = number("DETCD_SEED", 1);
+        for seed in first..first + number("DETCD_REQUESTS", REQUESTS).div_ceil(REQUESTS_A_SEED) {
+            let mut cluster = Cluster::prepare(&reference.server(Kind::Etcd36), &Addresses::reserve(1));
+            cluster.member(0).set("unsafe-no-fsync", "true");
+            cluster.start_all();
+            let address = cluster.members[0].address.client;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+            match runtime.block_on(async { Comparison::new(address, seed).await.run(REQUESTS_A_SEED).await }) {
+                Ok(events) => {
+                    println!("seed {seed}: {REQUESTS_A_SEED} answers and {events} events of watches are equal")
+                }
+                Err(difference) => panic!("DETCD_SEED={seed}: {difference}"),
+            }
+        }
+    }
+}
