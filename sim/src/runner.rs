@@ -14,7 +14,7 @@ use crate::{
     injector::{self, FaultStats, FaultStatsMap, Injector, InjectorOptions},
     model::is_refusal,
     recording::Recorder,
-    scenario::{Link, Network, Scenario},
+    scenario::{Link, Network, Recovers, Scenario},
     schedule::Schedule,
     seed::Seed,
     store_observer,
@@ -233,17 +233,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
 async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let time = SimTime::current();
     let (scenario, seed) = (plan.scenario.clone(), Seed(plan.seed));
-    let trace = plan.trace.as_ref().map(|path| File::create(path).expect("the trace file was created before"));
-    let config = checker_config(&scenario);
-    let checkers = match (plan.recording, &plan.program) {
-        (Recording::Checked, None) => checkers::all(&config),
-        (Recording::Checked, Some(_)) => checkers::of_members(&config),
-        _ => Vec::new(),
-    };
-    let recorder = match plan.recording {
-        Recording::None => Recorder::without_history(time.clone()),
-        _ => Recorder::new(time.clone(), Checkers::new(checkers), trace),
-    };
+    let recorder = recorder(&plan, &time);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
     let wrap = store_observer::wrap(&recorder, InjectedBug::wrap(plan.bug, seed), plan.program.is_none());
@@ -297,8 +287,25 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     injector.inject_lasting(over + Duration::from_millis(1));
     recorder.record(Event::Phase(Phase::Recovery));
     end.set(recovery_ends);
+    if scenario.recovers == Recovers::Quorum {
+        end.spread_clients();
+    }
     sleep_until(&cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
     end_run(&cluster, &recorder, &shared, seed).await;
+}
+
+fn recorder(plan: &Plan, time: &SimTime) -> Recorder {
+    let trace = plan.trace.as_ref().map(|path| File::create(path).expect("the trace file was created before"));
+    let config = checker_config(&plan.scenario);
+    let checkers = match (plan.recording, &plan.program) {
+        (Recording::Checked, None) => checkers::all(&config),
+        (Recording::Checked, Some(_)) => checkers::of_members(&config),
+        _ => Vec::new(),
+    };
+    match plan.recording {
+        Recording::None => Recorder::without_history(time.clone()),
+        _ => Recorder::new(time.clone(), Checkers::new(checkers), trace),
+    }
 }
 
 /// Ends the record and all processes.

@@ -73,6 +73,7 @@ impl Client {
     pub async fn run(mut self, end: End) {
         let mean_ns = self.common.options.clients as f64 * 1e9 / self.common.options.ops_per_second as f64;
         let (mut next, mut open) = (self.time.now(), FuturesUnordered::<Call>::new());
+        let mut has_gone_back = false;
         loop {
             next = self.common.options.skip_rest((next + self.pause(mean_ns)).max(self.time.now()));
             if end.has_come(next) {
@@ -86,6 +87,11 @@ impl Client {
             }
             if end.has_come(self.time.now()) {
                 break;
+            }
+            if !has_gone_back && end.spreads() {
+                has_gone_back = true;
+                self.endpoints = Endpoints::new(self.common.nodes, self.number, self.seed);
+                self.connection = Connection::new(self.endpoints.current());
             }
             let (op, request) = self.draw_call();
             open.push(self.call(op, request));

@@ -45,17 +45,33 @@ pub struct Common {
     pub seed: Seed,
 }
 
-/// The time at which clients stop. It is set during the run.
+/// How clients end their work. It is set during the run.
 #[derive(Clone, Default)]
-pub struct End(Arc<Mutex<Option<Duration>>>);
+pub struct End(Arc<Mutex<Ending>>);
+
+#[derive(Default)]
+struct Ending {
+    /// When clients stop.
+    at: Option<Duration>,
+    spreads: bool,
+}
 
 impl End {
     pub fn set(&self, end: Duration) {
-        *self.0.lock() = Some(end);
+        self.0.lock().at = Some(end);
+    }
+
+    /// Sends each client back to the node at which it began. Faults may have driven them all to the same one.
+    pub fn spread_clients(&self) {
+        self.0.lock().spreads = true;
+    }
+
+    fn spreads(&self) -> bool {
+        self.0.lock().spreads
     }
 
     fn has_come(&self, time: Duration) -> bool {
-        self.0.lock().is_some_and(|end| end <= time)
+        self.0.lock().at.is_some_and(|end| end <= time)
     }
 }
 
