@@ -41,7 +41,7 @@ func TestCounterIsRightAfterTheLeaderHasLostPower(t *testing.T) {
 		if second%2 == 1 {
 			cluster.Inject(`{"kind": "power_loss", "on": "leader", "duration_ms": 1000}`)
 		}
-		for end := time.Now().Add(time.Second); time.Now().Before(end); {
+		for end := time.Now().Add(time.Second); time.Now().Before(end) || (succeeded == 0 && unknown < 30); {
 			if increment(client) == nil {
 				succeeded++
 			} else {

@@ -39,16 +39,16 @@ class WritesTest(unittest.TestCase):
         report, holds = self.cluster.stop()
         self.assertTrue(holds, report)
 
-    def clients(self):
+    def clients(self, timeout=1):
         """A client of each member."""
         addresses = (endpoint.removeprefix("http://").split(":") for endpoint in self.cluster.endpoints)
-        return [etcd3.client(host=host, port=int(port), timeout=1) for host, port in addresses]
+        return [etcd3.client(host=host, port=int(port), timeout=timeout) for host, port in addresses]
 
     def test_writes_outlive_the_leader(self):
         clients, written, failed = self.clients(), [], 0
         fault = self.cluster.request("POST", "/faults", {"kind": "kill", "on": "leader"})
-        end = time.monotonic() + 3
-        while time.monotonic() < end:
+        end = time.monotonic() + 60
+        while len(written) < 100 and time.monotonic() < end:
             key = f"key-{len(written) + failed}"
             try:
                 clients[len(written) % 3].put(key, "value")
@@ -57,7 +57,7 @@ class WritesTest(unittest.TestCase):
                 failed += 1
                 clients.append(clients.pop(0))
         self.assertEqual(self.cluster.request("DELETE", "/faults/" + fault["id"])["effects"], 1)
-        survivor = self.clients()[1 if fault["on"] == ["n1"] else 0]
+        survivor = self.clients(timeout=30)[1 if fault["on"] == ["n1"] else 0]
         found = {metadata.key.decode() for _, metadata in survivor.get_prefix("key-")}
         self.assertGreater(len(written), 10)
         self.assertGreater(failed, 0)

@@ -158,7 +158,9 @@ fn a_sweep_stops_at_the_first_violation() {
 #[test]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");
-    fs::copy(env!("CARGO_BIN_EXE_detcd-sim"), &program).expect("it can be copied");
+    // Children of other tests would inherit a file that this process writes, and a file that is open for writing cannot be run.
+    let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_detcd-sim")).arg(&program).status();
+    assert!(copied.expect("cp starts").success());
     let mut sweep = Command::new(&program);
     sweep.args(["sweep", "mixed/calm", "--seeds", "1..3"]).stdout(Stdio::piped());
     let sweep = sweep.spawn().expect("it starts");

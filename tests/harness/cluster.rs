@@ -10,6 +10,7 @@ use super::{
     http::{self, Site},
     ports::{Address, Addresses},
     process::Process,
+    wait,
 };
 use std::{
     env,
@@ -132,6 +133,11 @@ impl Cluster {
         self.members.iter_mut().for_each(Member::wait_ready);
     }
 
+    /// [`Member::catch_up`] for every member that runs.
+    pub fn catch_up(&self) {
+        self.members.iter().filter(|member| member.runs()).for_each(Member::catch_up);
+    }
+
     pub fn endpoints(&self) -> String {
         self.members.iter().map(|m| m.address.endpoint()).collect::<Vec<_>>().join(",")
     }
@@ -238,6 +244,22 @@ impl Member {
 
     fn healthy(&self) -> bool {
         http::get(self.site(), "/health").is_ok_and(|response| response.status == 200)
+    }
+
+    /// Waits until it has applied everything that any member has acknowledged. Before that, its status, hashes, snapshots,
+    /// alarms in `/health` and serializable reads may be older.
+    #[track_caller]
+    pub fn catch_up(&self) {
+        wait::until_ok(|| match http::get(self.site(), "/readyz/linearizable_read") {
+            Ok(response) if response.status == 200 => Ok(()),
+            other => Err(format!("{} answers no linearizable read: {other:?}", self.address.name)),
+        });
+    }
+
+    /// Waits until it has logged these words since its latest start.
+    #[track_caller]
+    pub fn wait_logged(&self, words: &str) {
+        wait::until(&format!("{} logs {words:?}", self.address.name), || self.log_text().contains(words));
     }
 
     /// Its log since its latest start.

@@ -14,7 +14,7 @@ use std::{
 /// `etcdctl` has a timeout of 5 s itself. This one ends a process that hangs.
 const RUN_BOUND: Duration = Duration::from_secs(20);
 /// A watcher must print the expected lines within this time.
-const LINES_BOUND: Duration = Duration::from_secs(10);
+const LINES_BOUND: Duration = Duration::from_secs(30);
 /// After the expected lines a watcher gets this time to print unexpected ones.
 const GRACE: Duration = Duration::from_millis(100);
 
@@ -63,6 +63,16 @@ impl Background {
     /// As Ctrl-C does.
     pub fn interrupt(&mut self) {
         self.process.signal(libc::SIGINT);
+    }
+
+    pub fn has_ended(&mut self) -> bool {
+        self.process.ended().is_some()
+    }
+
+    /// Waits until it ends by itself. The exit code is `None` if it does not.
+    pub fn wait_ended(mut self) -> Output {
+        self.process.wait(RUN_BOUND);
+        self.finish(0)
     }
 
     /// Waits for `lines` lines of output and ends the process. The exit code is `None` unless it ended by itself.

@@ -3,6 +3,7 @@
 //! - `binaries`, `process`, `ports`, `certificates`, `files` and `cluster` start servers.
 //! - `etcdctl`, `http`, `http2` and `grpc` are clients.
 //! - `script`, `mask` and `ledger` check what the clients get.
+//! - `wait` waits for what happens in the background.
 pub mod binaries;
 pub mod certificates;
 pub mod cluster;
@@ -16,6 +17,7 @@ pub mod mask;
 pub mod ports;
 pub mod process;
 pub mod script;
+pub mod wait;
 
 pub use binaries::{Ctl, Kind, ReferenceEtcd};
 pub use certificates::Certificates;

@@ -14,8 +14,12 @@
 //! await-storage-version          wait until each member's storage has the cluster's version; etcd takes seconds
 //! start w1 watch k               run in the background, and wait until the server has the watcher
 //! grant l1 60                    grant a lease of 60 s; in later commands and in all outputs $l1 is its id
+//! await w1 3                     wait until w1 has printed 3 lines, so that later events cannot overtake or join them
 //! finish w1 6                    wait until w1 has printed 6 lines, as it does with etcd, and compare its output
+//! finish w2 0                    wait until w2 ends by itself, and compare its output
 //! ```
+//!
+//! Before a command that shows a member's own state, all members catch up: see [`shows_local_state`].
 use super::{
     binaries::{Ctl, ReferenceEtcd},
     cluster::{Cluster, Member},
@@ -23,21 +27,14 @@ use super::{
     http,
     mask::mask,
     process::Output,
+    wait,
 };
-use std::{
-    collections::BTreeMap,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeMap;
 
 /// No server listens on this port (tcpmux).
 const NO_SERVER: &str = "127.0.0.1:1";
 /// The number of watchers, in etcd and in detcd.
 const WATCHERS_METRIC: &str = "etcd_debugging_mvcc_watcher_total";
-/// A server must create a watcher within this time.
-const WATCHER_BOUND: Duration = Duration::from_secs(3);
-/// etcd updates its storage version every 4 s.
-const STORAGE_VERSION_BOUND: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
@@ -61,6 +58,7 @@ pub enum Action {
     Run(Vec<String>),
     AwaitStorageVersion,
     Start { name: String, args: Vec<String> },
+    Await { name: String, lines: usize },
     Finish { name: String, lines: usize },
     Grant { name: String, ttl: String },
 }
@@ -107,15 +105,15 @@ fn parse_step(line: usize, text: &str) -> Result<Step, String> {
     };
     let targeted = words.first().is_some_and(|word| word.starts_with('@'));
     words.drain(..usize::from(targeted));
+    let count = |lines: &str| lines.parse::<usize>().map_err(|_| "this is not a number of lines");
     let action = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [] => return Err("there is no command".to_owned()),
         ["await-storage-version"] => Action::AwaitStorageVersion,
         ["start", name, _, ..] => Action::Start { name: name.to_owned(), args: words.split_off(2) },
-        ["finish", name, lines] => {
-            Action::Finish { name: name.to_owned(), lines: lines.parse().map_err(|_| "this is not a number of lines")? }
-        }
+        ["await", name, lines] => Action::Await { name: name.to_owned(), lines: count(lines)? },
+        ["finish", name, lines] => Action::Finish { name: name.to_owned(), lines: count(lines)? },
         ["grant", name, ttl] => Action::Grant { name: format!("${name}"), ttl: ttl.to_owned() },
-        ["start" | "finish" | "grant", ..] => return Err("the command is incomplete".to_owned()),
+        ["start" | "await" | "finish" | "grant", ..] => return Err("the command is incomplete".to_owned()),
         _ => Action::Run(words),
     };
     Ok(Step { line, text: text.to_owned(), only, target, action, stdin: String::new() })
@@ -147,7 +145,7 @@ fn split(text: &str) -> Result<Vec<String>, String> {
 pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluster) -> Vec<Outcome> {
     let (flags, mut watchers, mut leases) = (cluster.ctl_flags(), BTreeMap::new(), Leases::default());
     let with_flags = |args: &[String]| [&flags, args].concat();
-    let mut outcomes = Vec::new();
+    let (mut outcomes, mut watches) = (Vec::new(), 0);
     for step in steps.iter().filter(|step| step.only.is_none_or(|only| only == ctl)) {
         let endpoints = match step.target {
             Target::All => cluster.endpoints(),
@@ -157,6 +155,9 @@ pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluste
         let (args, output, lines) = match &step.action {
             Action::Run(args) => {
                 let args = leases.with_ids(args);
+                if shows_local_state(&args) {
+                    cluster.catch_up();
+                }
                 (args.clone(), etcdctl::run(reference, ctl, &endpoints, &with_flags(&args), &step.stdin), None)
             }
             Action::Grant { name, ttl } => {
@@ -171,22 +172,43 @@ pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluste
                 continue;
             }
             Action::Start { name, args } => {
-                let before = watcher_count(cluster);
-                let watcher = Background::start(reference, ctl, &endpoints, &with_flags(args), &step.stdin);
-                let expected = step.stdin.lines().filter(|line| line.starts_with("watch ")).count().max(1);
-                await_watchers(cluster, before, expected);
-                assert!(watchers.insert(name, (args.clone(), watcher)).is_none(), "{name} was started before");
+                let mut watcher = Background::start(reference, ctl, &endpoints, &with_flags(args), &step.stdin);
+                let own = step.stdin.lines().filter(|line| line.starts_with("watch ")).count().max(1);
+                watches += own;
+                // A watch misses earlier writes, and `etcdctl watch` does not report when it begins.
+                wait::until(&format!("{name} watches"), || has_watches(cluster, watches) || watcher.has_ended());
+                assert!(watchers.insert(name, (args.clone(), watcher, own)).is_none(), "{name} was started before");
+                continue;
+            }
+            Action::Await { name, lines } => {
+                let (_, watcher, _) = watchers.get(name).unwrap_or_else(|| panic!("{name} was not started"));
+                assert!(watcher.has_printed(*lines), "line {}: {name} has printed fewer lines", step.line);
                 continue;
             }
             Action::Finish { name, lines } => {
-                let (args, watcher) = watchers.remove(name).unwrap_or_else(|| panic!("{name} was not started"));
-                (args, watcher.finish(*lines), Some(*lines))
+                let (args, watcher, own) = watchers.remove(name).unwrap_or_else(|| panic!("{name} was not started"));
+                let output = if *lines == 0 { watcher.wait_ended() } else { watcher.finish(*lines) };
+                watches -= own;
+                wait::until(&format!("the watches of {name} end"), || has_watches(cluster, watches));
+                (args, output, Some(*lines))
             }
         };
         let output = leases.without_ids(output);
         outcomes.push(Outcome { line: step.line, text: step.text.clone(), args, output, lines });
     }
     outcomes
+}
+
+/// Whether etcd answers this command without a linearizable read, so that the output may lack acknowledged writes.
+pub fn shows_local_state(args: &[String]) -> bool {
+    let words: Vec<_> = args.iter().map(String::as_str).collect();
+    match words[..] {
+        ["endpoint", "status" | "hashkv", ..] | ["snapshot", "save", ..] => true,
+        ["lease", "timetolive" | "keep-alive" | "list", ..] => true,
+        // It depends on the flags and the release.
+        ["member", "list", ..] => true,
+        _ => false,
+    }
 }
 
 /// The names of leases and their ids, which differ with each run.
@@ -210,32 +232,20 @@ impl Leases {
     }
 }
 
-/// Waits until the member's storage has the cluster's version. If it never has, the output of `endpoint status` shows
-/// it.
+/// Waits until the cluster has a version, and the member's storage has the same. etcd updates it every 4 s.
 pub fn await_storage_version(member: &Member) {
-    let start = Instant::now();
     let updated = || {
         let body = http::get(member.site(), "/version").ok()?.body;
         let version: serde_json::Value = serde_json::from_str(&body).ok()?;
-        Some(version["etcdcluster"] == version["storage"])
+        Some(version["etcdcluster"] != "not_decided" && version["etcdcluster"] == version["storage"])
     };
-    while updated() != Some(true) && start.elapsed() < STORAGE_VERSION_BOUND {
-        sleep(Duration::from_millis(50));
-    }
+    wait::until("the storage has the cluster's version", || updated() == Some(true));
 }
 
-fn watcher_count(cluster: &Cluster) -> Option<f64> {
+/// Whether all members together have so many watches.
+fn has_watches(cluster: &Cluster, count: usize) -> bool {
     let counts = cluster.members.iter().map(|member| http::metric(member.site(), WATCHERS_METRIC));
-    counts.sum()
-}
-
-/// Waits until the server has the watchers, because they miss earlier writes. `etcdctl watch` does not report it.
-fn await_watchers(cluster: &Cluster, before: Option<f64>, expected: usize) {
-    let start = Instant::now();
-    let created = || before.zip(watcher_count(cluster)).is_some_and(|(before, now)| now >= before + expected as f64);
-    while !created() && start.elapsed() < WATCHER_BOUND {
-        sleep(Duration::from_millis(10));
-    }
+    counts.sum::<Option<f64>>() == Some(count as f64)
 }
 
 /// A report of each step in which etcd's output (`expected`) and detcd's (`got`) differ.

@@ -2,9 +2,9 @@
 ip link set lo up
 for host in 10 11 12; do ip address add 10.0.1.$host/32 dev lo; done
 
-# await COMMAND...: repeats the command until it succeeds, for ten seconds.
+# await COMMAND...: repeats the command until it succeeds, for thirty seconds.
 await() {
-  local end=$((SECONDS + 10))
+  local end=$((SECONDS + 30))
   while [ $SECONDS -lt $end ]; do
     "$@" >/dev/null 2>&1 && return
     sleep 0.1

@@ -2,7 +2,7 @@
 # https://github.com/etcd-io/etcd/issues/7940, https://github.com/etcd-io/etcd/issues/6318
 etcd &
 await etcdctl endpoint health
-lease=$(etcdctl lease grant 2 | cut -d' ' -f2)
+lease=$(etcdctl lease grant 5 | cut -d' ' -f2)
 etcdctl put --lease="$lease" foo bar
 expect bar etcdctl get foo
 expect 'attached keys([foo])' etcdctl lease timetolive "$lease" --keys

@@ -2,6 +2,7 @@
 # https://github.com/etcd-io/etcd/issues/13765, https://github.com/cozystack/etcd-operator/issues/202
 cluster
 etcdctl --endpoints $all put foo bar
+expect bar etcdctl --endpoints 10.0.1.10:2379 get foo # now this member has the key
 kill -9 $infra1 $infra2
 rm -r infra1.etcd infra2.etcd
 sleep 1

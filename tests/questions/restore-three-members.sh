@@ -2,6 +2,7 @@
 # https://etcd.io/docs/v3.6/op-guide/recovery/
 cluster
 etcdctl --endpoints $all put foo bar
+expect bar etcdctl --endpoints 10.0.1.10:2379 get foo # now this member has the key
 etcdctl --endpoints 10.0.1.10:2379 snapshot save snapshot.db
 stop infra0 && stop infra1 && stop infra2
 rm -r infra*.etcd

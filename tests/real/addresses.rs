@@ -34,13 +34,16 @@ fn a_cluster_serves_clients_after_two_of_three_members_have_moved() {
         runtime().block_on(async {
             let id = member_id(member).await;
             let hint = format!("etcdctl member update {id:x} --peer-urls={url}");
-            assert!(member.log_text().contains(&hint) || etcd_is_under_test(), "{}", member.log_text());
+            if !etcd_is_under_test() {
+                member.wait_logged(&hint);
+            }
             let channel = Channel::connect(member.site()).await.expect("a connection");
             let mut client = ClusterClient::with_origin(channel, origin(member.site()));
             let update = MemberUpdateRequest { id, peer_ur_ls: vec![url.clone()] };
             client.member_update(update).await.expect("a member accepts the update of its own address");
         });
     }
+    cluster.catch_up();
     cluster.member(0).stop();
     put_keys(cluster.members[1].address.client, 20);
 }

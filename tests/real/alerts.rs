@@ -12,20 +12,17 @@ use detcd_tests::harness::{
     binaries::{detcd, etcd_is_under_test},
     files, http,
     process::{self, Output},
+    wait,
 };
-use std::{
-    collections::BTreeSet,
-    fmt::Write,
-    process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, fmt::Write, process::Command, thread::sleep, time::Duration};
 
 const SCRAPE_SECONDS: u64 = 30;
 const QUOTA_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200 << 10;
 /// What each call of fdatasync takes on the slow disk.
 const SLOW_SYNC_MS: u64 = 1_200;
+/// From this round trip time on, the alerts call a member slow.
+const SLOW_ANSWER_SECONDS: f64 = 0.15;
 
 /// Answers of `/metrics`, as `reference-etcd/alerts` reads them.
 #[derive(Default)]
@@ -187,8 +184,7 @@ fn alerts_of_a_slow_disk() {
     cluster.member(0).add_env("LD_PRELOAD", library.to_str().expect("a path in UTF-8"));
     cluster.start_all();
     let mut recording = Recording::default();
-    let begun = Instant::now();
-    while begun.elapsed() < Duration::from_secs(10) {
+    for _ in 0..9 {
         assert_eq!(put_many(&cluster, 1, Duration::ZERO), 0);
         recording.scrape_often(&cluster, 5, Duration::ZERO);
     }
@@ -208,14 +204,20 @@ fn an_alert_of_slow_communication() {
     let mut cluster = cluster(3, &[("election-timeout", "5000")]);
     cluster.start_all();
     let mut recording = Recording::default();
-    for _ in 0..32 {
-        for _ in 0..2 {
+    let site = cluster.members[0].site();
+    let measured = || http::metric(&site, "etcd_network_peer_round_trip_time_seconds_sum").expect("a metric");
+    recording.scrape(&cluster);
+    // A late answer counts for nine scrapes, and the alert waits for twenty.
+    for _ in 0..4 {
+        let mut before = measured();
+        wait::until("a late answer is measured", || {
             cluster.member(2).pause();
-            sleep(Duration::from_millis(400));
+            sleep(Duration::from_millis(700));
             cluster.member(2).resume();
-            sleep(Duration::from_millis(20));
-        }
-        recording.scrape(&cluster);
+            let now = measured();
+            now - std::mem::replace(&mut before, now) > SLOW_ANSWER_SECONDS
+        });
+        recording.scrape_often(&cluster, 7, Duration::ZERO);
     }
     recording.check(&reference, &["etcdMemberCommunicationSlow warning"]);
 }

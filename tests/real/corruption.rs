@@ -1,6 +1,6 @@
 //! One member's data is changed behind its back. The other members notice, or it does not start.
 use super::{
-    operator::{kv, maintenance_of, member_id},
+    operator::{kv, maintenance_of, make_leader, member_id},
     put_keys, runtime,
 };
 use detcd_core::format::bbolt::CHECKSUM_PLACE;
@@ -23,11 +23,14 @@ const CORRUPT: i32 = 2;
 const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 const KEYS: usize = 40;
 
-/// Three members with these flags. The last one is down, and one of its values has changed.
-fn damaged(flags: &[(&str, &str)]) -> Cluster {
+/// Three members, of which the first `checkers` have these flags. Member 1 leads. The last one is down, and one of its values has
+/// changed.
+fn damaged(checkers: usize, flags: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));
-    for member in &mut cluster.members {
+    for member in &mut cluster.members[..checkers] {
         flags.iter().for_each(|(flag, value)| member.set(flag, value));
+    }
+    for member in &mut cluster.members {
         member.set("snapshot-count", "10");
     }
     cluster.start_all();
@@ -38,6 +41,7 @@ fn damaged(flags: &[(&str, &str)]) -> Cluster {
         assert!(begun.elapsed() < NOTICED_WITHIN, "no snapshot has the key");
         sleep(Duration::from_millis(20));
     }
+    runtime().block_on(make_leader(&cluster, 1));
     cluster.member(2).stop();
     change_a_value(&snap);
     cluster
@@ -79,7 +83,7 @@ fn a_member_with_other_data_does_not_serve() {
     if etcd_is_under_test() {
         return;
     }
-    let mut cluster = damaged(&[("feature-gates", "InitialCorruptCheck=true")]);
+    let mut cluster = damaged(3, &[("feature-gates", "InitialCorruptCheck=true")]);
     cluster.member(2).launch();
     let status = cluster.member(2).wait_ended(NOTICED_WITHIN);
     let log = cluster.member(2).log_text();
@@ -94,7 +98,7 @@ fn the_leader_notices_a_member_with_other_data() {
     if etcd_is_under_test() {
         return;
     }
-    let mut cluster = damaged(&[("corrupt-check-time", "1s")]);
+    let mut cluster = damaged(3, &[("corrupt-check-time", "1s")]);
     // It may never be healthy.
     cluster.member(2).launch();
     alarm_is_raised(&cluster);
@@ -105,13 +109,15 @@ fn the_leader_notices_other_data_by_the_hash_of_a_compaction() {
     if etcd_is_under_test() {
         return;
     }
-    let mut cluster = damaged(&[("feature-gates", "CompactHashCheck=true"), ("compact-hash-check-time", "1s")]);
+    let mut cluster = damaged(1, &[("feature-gates", "CompactHashCheck=true"), ("compact-hash-check-time", "1s")]);
     cluster.member(2).restart();
     runtime().block_on(async {
-        let mut kv = kv(cluster.members[0].site()).await;
+        let mut kv = kv(cluster.members[1].site()).await;
         let put = kv.put(PutRequest { key: "k0".into(), value: "new".into(), ..PutRequest::default() }).await;
         let revision = put.expect("a put").into_inner().header.expect("a header").revision;
         kv.compact(CompactionRequest { revision, physical: true }).await.expect("a compaction");
+        // Only now member 1 has its hash. An earlier check could find no majority, and would blame the whole cluster.
+        make_leader(&cluster, 0).await;
     });
     alarm_is_raised(&cluster);
 }
@@ -136,6 +142,7 @@ fn alarm_is_raised(cluster: &Cluster) {
             kv.put(PutRequest { key: "k".into(), ..PutRequest::default() }).await.expect_err("no write is allowed");
         assert_eq!((error.code(), error.message()), (Code::DataLoss, "etcdserver: corrupt cluster"));
     });
+    cluster.members[1].catch_up();
     let health = http::get(cluster.members[1].site(), "/health").expect("a response");
     assert_eq!((health.status, health.body.as_str()), (503, "{\"health\":\"false\",\"reason\":\"ALARM CORRUPT\"}\n"));
 }

@@ -4,6 +4,7 @@ use detcd_node::proto::etcdserverpb::{MemberAddRequest, cluster_client::ClusterC
 use detcd_tests::harness::{
     Address, Cluster,
     grpc::{Channel, origin},
+    http, wait,
 };
 use std::{
     fs,
@@ -23,6 +24,16 @@ fn stops(cluster: &mut Cluster, member: usize, reason: &str) {
     assert!(log.contains(reason), "{log}");
 }
 
+/// Starts three members, and waits until each knows the data directories of all. Two followers serve before they have met.
+fn members_that_have_met() -> Cluster {
+    let cluster = Cluster::start(3);
+    for member in &cluster.members {
+        let known = || http::get(member.address.peer, "/members").ok()?.headers.remove("x-detcd-identities");
+        wait::until("the members have met", || known().is_some_and(|known| known.split(',').count() == 3));
+    }
+    cluster
+}
+
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("the directory exists").flatten() {
@@ -39,7 +50,7 @@ fn copy(from: &Path, to: &Path) {
 /// these writes.
 #[test]
 fn a_member_with_an_empty_disk_and_its_old_flags_does_not_vote() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = members_that_have_met();
     cluster.member(1).kill9();
     put_keys(cluster.member(0).address.client, 8);
     cluster.member(0).kill9();
@@ -138,6 +149,8 @@ fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
 #[test]
 fn a_member_of_an_older_cluster_does_not_prevent_a_new_one() {
     let mut cluster = Cluster::start(3);
+    // The forgotten member must know that the others have run.
+    cluster.catch_up();
     for member in 0..2 {
         cluster.member(member).stop();
         fs::remove_dir_all(&cluster.member(member).data_dir).expect("the data directory can be removed");

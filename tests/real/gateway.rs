@@ -93,9 +93,10 @@ fn masked(value: Value) -> Value {
 fn answers(cluster: &Cluster) -> Vec<String> {
     let site = cluster.members[0].site();
     let answers = REQUESTS.iter().map(|(path, body)| {
-        // The header ends the streams.
+        // The header ends the streams that have no end of their own.
+        let timeout = if ["watch", "election/observe"].contains(path) { "2S" } else { "4S" };
         let answer =
-            http::send(&site, &format!("POST /v3/{path}"), &[("Grpc-Timeout", "300m")], body).expect("an answer");
+            http::send(&site, &format!("POST /v3/{path}"), &[("Grpc-Timeout", timeout)], body).expect("an answer");
         // etcd's gateway and its server race to notice the deadline.
         let body_text =
             answer.body.replace("stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded");

@@ -1,6 +1,9 @@
 //! Locks and elections. etcdctl's client library builds them from leases, transactions and watches. Other libraries use the services
 //! `v3lockpb.Lock` and `v3electionpb.Election`, which must answer as etcd's.
-use super::runtime;
+use super::{
+    conf_changes::{kv, until_done},
+    runtime,
+};
 use detcd_node::proto::{
     etcdserverpb::{
         LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, ResponseHeader, kv_client::KvClient,
@@ -16,6 +19,7 @@ use detcd_tests::harness::{
     Addresses, Cluster, Ctl, Kind, ReferenceEtcd,
     etcdctl::Background,
     grpc::{Channel, origin},
+    wait,
 };
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -36,10 +40,10 @@ fn a_lock_is_free_some_time_after_its_holder_has_crashed() {
     for ctl in [Ctl::V35, Ctl::V36] {
         let holder = start(&reference, ctl, &cluster, "lock --ttl=2 door");
         assert!(holder.has_printed(1), "it gets the lock");
-        let next = start(&reference, ctl, &cluster, "lock --ttl=2 door echo inside");
+        let next = start(&reference, ctl, &cluster, "lock door echo inside");
         let crashed = holder.finish(1);
         assert!(crashed.stdout.starts_with("door/"), "{crashed:?}");
-        let next = next.finish(1);
+        let next = next.wait_ended();
         assert_eq!((next.stdout.as_str(), next.code), ("inside\n", Some(0)), "{next:?}");
     }
 }
@@ -61,7 +65,7 @@ fn a_candidate_leads_once_the_leader_resigns() {
         assert_eq!(leaders, ["first", "second"], "{seen:?}");
         second.interrupt();
         for (candidate, name) in [(first, "first"), (second, "second")] {
-            let output = candidate.finish(2);
+            let output = candidate.wait_ended();
             assert_eq!(output.stdout.lines().nth(1), Some(name), "{output:?}");
             assert!(output.code.is_some(), "{name} did not resign: {output:?}");
         }
@@ -71,6 +75,7 @@ fn a_candidate_leads_once_the_leader_resigns() {
 /// The clients of one server. Each method returns what the server tells its client.
 #[derive(Clone)]
 struct Clients {
+    address: SocketAddr,
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
     lock: LockClient<Channel>,
@@ -81,6 +86,7 @@ impl Clients {
     async fn connect(address: SocketAddr) -> Clients {
         let (channel, origin) = (Channel::connect(address).await.expect("a connection"), origin(address));
         let mut clients = Clients {
+            address,
             kv: KvClient::with_origin(channel.clone(), origin.clone()),
             lease: LeaseClient::with_origin(channel.clone(), origin.clone()),
             lock: LockClient::with_origin(channel.clone(), origin.clone()),
@@ -106,6 +112,18 @@ impl Clients {
         let (key, range_end) = (from.to_owned().into(), end.to_owned().into());
         let answer = self.kv.clone().range(RangeRequest { key, range_end, ..Default::default() }).await;
         told(answer, |answer| (answer.header, answer.kvs.iter().map(show).collect::<Vec<_>>().join(", ")))
+    }
+
+    /// Waits until the key exists, or until it is gone.
+    async fn await_key(&self, key: &'static str, exists: bool) {
+        let request = RangeRequest { key: key.into(), ..Default::default() };
+        let sites = [self.address.into()];
+        let done =
+            until_done(&sites, async |site| match kv(site).await?.range(request.clone()).await?.into_inner().count {
+                count if count == i64::from(exists) => Ok(()),
+                count => Err(Status::unavailable(format!("{count} keys are called {key}"))),
+            });
+        done.await.expect("a client has a key just as long as it takes part");
     }
 
     async fn campaign(&self, lease: i64, value: &str) -> String {
@@ -154,9 +172,11 @@ async fn locks(clients: &Clients) -> Vec<String> {
         tokio::spawn(async move { clients.lock("door", lease).await })
     };
     let second = next(0xb);
+    clients.await_key("door/b", true).await;
     sleep(WAITING).await;
     assert!(!second.is_finished(), "two clients have the lock");
     let third = next(0xc);
+    clients.await_key("door/c", true).await;
     sleep(WAITING).await;
     told.push(clients.keys("door/", "door0").await);
     clients.lease.clone().lease_revoke(LeaseRevokeRequest { id: 0xc }).await.expect("it exists");
@@ -166,8 +186,12 @@ async fn locks(clients: &Clients) -> Vec<String> {
     told.push(third.await.expect("no panic"));
     told.push(clients.lock("door", 0xa).await);
     // A client that gives up must not keep its place.
-    assert!(timeout(WAITING, clients.lock("door", 0xb)).await.is_err(), "two clients have the lock");
+    let impatient = next(0xb);
+    clients.await_key("door/b", true).await;
     sleep(WAITING).await;
+    assert!(!impatient.is_finished(), "two clients have the lock");
+    impatient.abort();
+    clients.await_key("door/b", false).await;
     told.extend([clients.keys("door/", "door0").await, clients.unlock("nothing").await, clients.unlock("").await]);
     clients.unlock("door/a").await;
     let without_lease = clients.lock("door", 0).await;
@@ -179,33 +203,36 @@ async fn locks(clients: &Clients) -> Vec<String> {
 async fn elections(clients: &Clients) -> Vec<String> {
     let mut told = vec![clients.leader().await, clients.proclaim(None, "x").await, clients.resign(None).await];
     let mut client = clients.election.clone();
-    let observer = tokio::spawn(async move {
-        let mut answers = client.observe(LeaderRequest { name: "office".into() }).await.expect("a stream").into_inner();
-        let mut seen = Vec::new();
-        while seen.len() < 5 {
-            let answer = answers.message().await.expect("no error").expect("the stream goes on");
-            seen.push(show(&answer.kv.expect("a leader")));
-        }
-        seen
-    });
+    let observer = tokio::spawn(async move { client.observe(LeaderRequest { name: "office".into() }).await });
     sleep(WAITING).await;
     told.extend([clients.campaign(0xa, "ann").await, clients.leader().await]);
+    let mut answers = observer.await.expect("no panic").expect("a stream").into_inner();
+    // An observer may leave out a leader's first value if the next one comes soon. So each is awaited.
+    let mut observed = async || {
+        let answer = timeout(wait::BOUND, answers.message()).await.expect("the observer is told");
+        show(&answer.expect("no error").expect("the stream goes on").kv.expect("a leader"))
+    };
+    told.push(observed().await);
     let next = clients.clone();
     let next = tokio::spawn(async move { next.campaign(0xb, "bob").await });
+    clients.await_key("office/b", true).await;
     sleep(WAITING).await;
     assert!(!next.is_finished(), "two clients lead");
     let rev = created(clients, "office/a").await;
     let leader = |rev, lease| Some(LeaderKey { name: "office".into(), key: "office/a".into(), rev, lease });
     told.push(clients.proclaim(leader(rev, 0xa), "anna").await);
+    told.push(observed().await);
     told.push(clients.proclaim(leader(rev - 1, 0xa), "x").await);
     told.push(clients.proclaim(leader(rev, 99), "x").await);
     told.push(clients.campaign(0xa, "anne").await);
+    told.push(observed().await);
     told.push(clients.resign(leader(rev - 1, 0xa)).await);
     told.push(clients.resign(leader(rev, 0xa)).await);
     told.push(next.await.expect("no panic"));
+    told.push(observed().await);
     told.push(clients.resign(leader(rev, 0xa)).await);
     told.push(clients.campaign(0xb, "bert").await);
-    told.extend(observer.await.expect("no panic"));
+    told.push(observed().await);
     told.push(clients.keys("office/", "office0").await);
     told
 }

@@ -12,7 +12,7 @@ use detcd_node::proto::etcdserverpb::{
 use detcd_tests::harness::{
     Addresses, Cluster, Kind, ReferenceEtcd,
     grpc::{Channel, origin},
-    http,
+    http, wait,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::codegen::tokio_stream;
@@ -45,7 +45,7 @@ type Shape = (String, BTreeSet<String>);
 fn every_metric_of_etcd_is_there_or_has_a_reason() {
     let Some(reference) = ReferenceEtcd::find() else { return };
     let addresses = Addresses::reserve(3);
-    let [etcd, detcd] = [Kind::Etcd36, Kind::Detcd].map(|kind| {
+    let used = |kind| {
         let mut cluster = Cluster::prepare(&reference.server(kind), &addresses);
         for member in &mut cluster.members {
             member.set("metrics", "extensive");
@@ -56,20 +56,24 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
         }
         cluster.start_all();
         use_everything(&mut cluster);
-        metrics(&cluster)
-    });
-    let is_exception = |name: &str| EXCEPTIONS.iter().any(|(pattern, _)| matches(pattern, name));
-    let missing: Vec<_> = etcd.keys().filter(|name| !detcd.contains_key(*name) && !is_exception(name)).collect();
-    assert!(missing.is_empty(), "detcd lacks {missing:#?}");
-    for (name, shape) in &etcd {
-        if let Some(ours) = detcd.get(name) {
-            assert_eq!(ours, shape, "{name}: type and labels of detcd and of etcd");
-        }
-    }
+        cluster
+    };
+    let etcd = metrics(&used(Kind::Etcd36));
+    let cluster = used(Kind::Detcd);
+    // Some events are counted after their effects can be seen.
+    wait::until_ok(|| compare(&etcd, &metrics(&cluster)));
+    let detcd = metrics(&cluster);
     for (pattern, reason) in EXCEPTIONS {
         assert!(etcd.keys().any(|name| matches(pattern, name)), "etcd has no {pattern} either");
         assert!(!detcd.keys().any(|name| matches(pattern, name)), "detcd has {pattern}, although {reason}");
     }
+}
+
+fn compare(etcd: &BTreeMap<String, Shape>, detcd: &BTreeMap<String, Shape>) -> Result<(), String> {
+    let is_exception = |name: &str| EXCEPTIONS.iter().any(|(pattern, _)| matches(pattern, name));
+    let all = etcd.iter().map(|(name, shape)| (name, shape, detcd.get(name)));
+    let wrong: Vec<_> = all.filter(|(name, shape, ours)| *ours != Some(*shape) && !is_exception(name)).collect();
+    if wrong.is_empty() { Ok(()) } else { Err(format!("name, type and labels in etcd, and in detcd: {wrong:#?}")) }
 }
 
 fn matches(pattern: &str, name: &str) -> bool {

@@ -5,6 +5,7 @@
 //! without a valid certificate are rejected. The same commands run against both servers on the same ports, and stdout,
 //! stderr and exit codes are compared as in [`super::etcdctl`].
 use super::{
+    conf_changes::until_done,
     formats::{etcdutl, read},
     runtime,
 };
@@ -154,6 +155,8 @@ impl Tasks<'_> {
         let (id, leader) = (id_of(REMOVED), id_of(if self.ctl == Ctl::V35 { REMOVED } else { 1 }));
         let moved = self.run(&[0, 1, 2], &format!("move-leader {leader}"));
         assert_eq!(moved.code, Some(0), "{moved:?}");
+        // Until a member knows the new leader, etcd may lose its requests.
+        self.cluster.catch_up();
         let words = format!("member remove {id}");
         let output = self.run_when_connected(&words);
         self.record(&words, output);
@@ -231,11 +234,9 @@ impl Tasks<'_> {
             sleep(Duration::from_millis(50));
         }
         // etcd keeps more of its log, so there a snapshot may not be needed.
-        let got_snapshot = self.cluster.members[member].log_text().contains("applied snapshot");
-        assert!(
-            got_snapshot || self.kind == Kind::Etcd36 || etcd_is_under_test(),
-            "the new member did not need a snapshot"
-        );
+        if self.kind == Kind::Detcd && !etcd_is_under_test() {
+            self.cluster.members[member].wait_logged("applied snapshot");
+        }
     }
 
     /// Saves a snapshot, checks it with etcd's tools and restores an etcd from it. Returns the hash of its keys.
@@ -371,6 +372,9 @@ impl Tasks<'_> {
     }
 
     fn run_args(&self, members: &[usize], args: &[String]) -> Output {
+        if script::shows_local_state(args) {
+            self.cluster.catch_up();
+        }
         let args = [self.cluster.ctl_flags(), args.to_vec()].concat();
         etcdctl::run(self.reference, self.ctl, &self.endpoints(members), &args, "")
     }
@@ -392,7 +396,7 @@ impl Tasks<'_> {
     }
 
     fn await_storage_version(&self) {
-        [0, 1].into_iter().for_each(|member| script::await_storage_version(&self.cluster.members[member]));
+        self.cluster.members.iter().filter(|member| member.runs()).for_each(script::await_storage_version);
     }
 }
 
@@ -419,21 +423,25 @@ pub async fn member_id(member: &Member) -> u64 {
     status.header.expect("a header").member_id
 }
 
-async fn leader(cluster: &Cluster) -> &Member {
-    for member in &cluster.members {
-        let status = maintenance_of(member).await.status(StatusRequest {}).await.expect("a status").into_inner();
-        if status.leader == status.header.expect("a header").member_id {
-            return member;
-        }
-    }
-    panic!("no member leads");
+/// A client of the member that leads.
+async fn leader(cluster: &Cluster) -> MaintenanceClient<Channel> {
+    let sites: Vec<_> = cluster.members.iter().map(Member::site).collect();
+    let found = until_done(&sites, async |site| {
+        let mut client = MaintenanceClient::with_origin(Channel::connect(site).await?, origin(site));
+        let status = client.status(StatusRequest {}).await?.into_inner();
+        let leads = status.leader == status.header.expect("a header").member_id;
+        if leads { Ok(client) } else { Err(tonic::Status::unavailable("it does not lead")) }
+    });
+    found.await.expect("a member leads")
 }
 
-/// Transfers the leadership to the member with this number.
+/// Transfers the leadership to the member with this number, and waits until all members have caught up with it.
 pub async fn make_leader(cluster: &Cluster, number: usize) {
-    let (target_id, leader) = (member_id(&cluster.members[number]).await, leader(cluster).await);
-    let moved = maintenance_of(leader).await.move_leader(MoveLeaderRequest { target_id }).await;
+    let target_id = member_id(&cluster.members[number]).await;
+    cluster.catch_up();
+    let moved = leader(cluster).await.move_leader(MoveLeaderRequest { target_id }).await;
     moved.expect("the leader transfers its leadership");
+    cluster.catch_up();
 }
 
 /// The revision and all keys.

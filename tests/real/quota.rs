@@ -62,9 +62,10 @@ fn a_full_store_accepts_writes_again_after_compaction_and_disarm() {
         cluster.members.iter_mut().for_each(|member| member.set("quota-backend-bytes", &QUOTA_BYTES.to_string()));
         cluster.start_all();
         fill(&cluster);
-        // The alarm is part of the replicated state, so it survives a restart. The first command waits until the member serves.
+        // The alarm is part of the replicated state, so it survives a restart. With it the member is not healthy.
         cluster.member(0).kill9();
         cluster.member(0).launch();
+        cluster.catch_up();
         let run = |text| script::run(&script::parse(text).expect("a script"), &reference, Ctl::V36, &cluster);
         let mut outcomes = run(FULL);
         let health = ["/health", "/health?exclude=NOSPACE", "/health?exclude=CORRUPT"].map(|path| {
@@ -225,7 +226,9 @@ const SIZE: &str = "size";
 /// Changes the size of the disk that `on_small_disk` has made with the same `dir`.
 fn resize_disk(dir: &Path, size: &str) {
     let (file, begun) = (dir.join(SIZE), Instant::now());
-    fs::write(&file, size).expect("a file");
+    // The script must not find an empty file.
+    let new = file.with_extension("new");
+    fs::write(&new, size).and_then(|()| fs::rename(&new, &file)).expect("a file");
     while file.exists() {
         assert!(begun.elapsed() < ACCEPTED_WITHIN, "the disk keeps its size");
         sleep(Duration::from_millis(50));

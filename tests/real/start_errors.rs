@@ -8,8 +8,15 @@ use detcd_tests::harness::{
     etcdctl,
     files::{self, Entry},
     process::{self, Output},
+    wait,
 };
-use std::{fs, net::TcpListener, path::PathBuf, process::Command, time::Duration};
+use std::{
+    fs,
+    net::{SocketAddr, TcpListener},
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
 use tempfile::TempDir;
 
 /// The daemon fails at once. The time is for a busy machine.
@@ -184,17 +191,27 @@ fn an_environment_variable_with_an_invalid_value() {
     Start::fresh().with_env("ETCD_HEARTBEAT_INTERVAL", "soon").fails(&["ETCD_HEARTBEAT_INTERVAL", "soon"]);
 }
 
+/// A child that another test is just starting may still have the socket with which the port was found free.
+fn occupy(port: SocketAddr) -> TcpListener {
+    let mut listener = None;
+    wait::until("a reserved port is free", || {
+        listener = TcpListener::bind(port).ok();
+        listener.is_some()
+    });
+    listener.expect("it listens")
+}
+
 #[test]
 fn a_port_in_use() {
     let used = [Start::fresh(), Start::fresh()];
     for (start, port) in used.iter().zip([used[0].addresses.members[0].client, used[1].addresses.members[0].peer]) {
-        let _holder = TcpListener::bind(port).expect("a reserved port");
+        let _holder = occupy(port);
         start.fails(&[&port.to_string()]);
     }
     // The same with an existing data directory.
     let (_cluster, start) = stopped_member(1);
     let port = start.addresses.members[0].client;
-    let _holder = TcpListener::bind(port).expect("a reserved port");
+    let _holder = occupy(port);
     start.fails(&[&port.to_string()]);
 }
 

@@ -8,11 +8,12 @@ use detcd_tests::harness::{
     etcdctl,
     http::{self, Site},
     ports::free_port,
+    wait,
 };
 use std::{
     io::{Read, Write},
     net::{SocketAddr, TcpStream},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 /// Scripts that together use unary calls, long streams and plain HTTP.
@@ -94,12 +95,11 @@ fn clients_without_a_valid_certificate_are_rejected_and_delay_no_others() {
         assert_eq!(http::get(site, "/version").expect("a member is accepted").status, 200);
     }
     drop(silent);
-    let log = cluster.member(0).log_text();
     for line in ["rejected connection on client endpoint", "rejected connection on peer endpoint"] {
-        assert!(log.contains(line), "no {line:?} in the log");
+        cluster.member(0).wait_logged(line);
     }
     // etcd logs a line for each connection.
-    let lines = log.matches("rejected connection").count();
+    let lines = cluster.member(0).log_text().matches("rejected connection").count();
     assert!(lines < 40 || etcd_is_under_test(), "{lines} lines about rejected connections");
 }
 
@@ -128,8 +128,7 @@ fn a_member_with_a_certificate_of_another_authority_does_not_join() {
     cluster.member(1).wait_ready();
     let why = cluster.member(2).try_wait_ready(JOIN_TIME).expect_err("the others reject it");
     assert!(why.contains("ready"), "{why}");
-    let log = cluster.member(0).log_text();
-    assert!(log.contains("rejected connection on peer endpoint"), "its connections were not rejected");
+    cluster.member(0).wait_logged("rejected connection on peer endpoint");
     let list = |cluster: &Cluster| {
         let args = [cluster.ctl_flags(), vec!["member".to_owned(), "list".to_owned()]].concat();
         etcdctl::run(&reference, Ctl::V36, &cluster.members[0].address.endpoint(), &args, "").stdout
@@ -142,10 +141,7 @@ fn a_member_with_a_certificate_of_another_authority_does_not_join() {
     cluster.member(2).kill9();
     set_identity(&mut cluster, &certificates.member);
     cluster.member(2).restart();
-    let deadline = Instant::now() + JOIN_TIME;
-    while !list(&cluster).contains(&url) {
-        assert!(Instant::now() < deadline, "{}", list(&cluster));
-    }
+    wait::until("the others list its URL", || list(&cluster).contains(&url));
 }
 
 #[test]

@@ -239,8 +239,8 @@ async fn leases_are_renewed_on_streams_that_stay_open() {
 #[tokio::test]
 async fn a_timed_run_ends_in_time_and_has_all_results() {
     let endpoint = serve(Arc::default()).await;
-    let figures = run(&plan(endpoint, Workload::Put, Until::Elapsed(Duration::from_millis(200)))).await.unwrap();
-    assert!(figures.seconds >= 0.2 && figures.seconds < 20.0);
+    let figures = run(&plan(endpoint, Workload::Put, Until::Elapsed(Duration::from_secs(2)))).await.unwrap();
+    assert!(figures.seconds >= 2.0 && figures.seconds < 20.0);
     assert!(figures.operations > 0 && figures.p50_ms > 0.0 && figures.p50_ms <= figures.p99_ms);
     assert!(figures.server.unwrap().resident_mb > 0.0);
 }

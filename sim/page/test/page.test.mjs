@@ -53,6 +53,13 @@ beforeEach(async () => {
   page.on('request', (request) => request.url().startsWith('file:') || problems.push(`it asks for ${request.url()}`))
   await page.goto(address)
   await page.locator('.result').waitFor()
+  await settled()
+})
+
+/** The page draws, listens for keys and changes its address some time after it shows a moment. The address comes last. */
+const settled = () => page.waitForFunction(() => {
+  const event = new URLSearchParams(location.hash.slice(1)).get('event')
+  return document.querySelector('main .bar').textContent.endsWith(`after event ${event}`)
 })
 
 const moment = () => page.locator('main .bar').first().textContent()
@@ -63,6 +70,7 @@ test('it opens with the earliest violation, and a click on another one shows the
   assert.match(await page.locator('.finding.selected').textContent(), /^raft_rules/)
   assert.match((await events()).join('\n'), /n\d+writes batch.*\n.*n\d+sends vote/)
   await page.locator('.finding', { hasText: 'durability' }).click()
+  await settled()
   const lines = (await events()).join('\n')
   const story = [/n\d+sends append_response/, /n\d+loses power/, /n\d+has read its log/]
   assert.ok(story.every((part) => part.test(lines)), lines)
@@ -74,8 +82,7 @@ test('keys move through time, and the address leads back to the moment', async (
   await page.keyboard.press('ArrowLeft')
   const earlier = await moment()
   assert.notEqual(earlier, first)
-  await page.waitForFunction((old) => location.hash && location.hash !== old, '')
-  await page.waitForTimeout(300)
+  await settled()
   const copy = await browser.newPage()
   await copy.goto(page.url())
   await copy.locator('.result').waitFor()
@@ -92,6 +99,7 @@ test('a call is followed by a click on its name', async () => {
   await page.locator('.events .link').first().click()
   const name = await page.getByLabel('find').inputValue()
   assert.match(name, /^c\d+#\d+$/)
+  await page.waitForFunction((name) => new URLSearchParams(location.hash.slice(1)).get('find') === name, name)
   const lines = await events()
   assert.ok(lines.some((line) => line.includes(`${name} calls`)) && lines.some((line) => line.includes('applies entry')), lines.join('\n'))
   assert.deepEqual(problems, [])
@@ -99,11 +107,10 @@ test('a call is followed by a click on its name', async () => {
 
 test('the timeline is drawn, and a click in it chooses a moment', async () => {
   const canvas = page.locator('.timeline canvas')
-  const colors = () => canvas.evaluate((element) => {
+  await page.waitForFunction((element) => {
     const { data } = element.getContext('2d').getImageData(0, 0, element.width, element.height)
-    return new Set(new Uint32Array(data.buffer)).size
-  })
-  assert.ok(await colors() > 10)
+    return new Set(new Uint32Array(data.buffer)).size > 10
+  }, await canvas.elementHandle())
   const before = await moment()
   await canvas.click({ position: { x: 400, y: 60 } })
   assert.notEqual(await moment(), before)

@@ -21,6 +21,7 @@ use detcd_node::proto::etcdserverpb::{
 use detcd_tests::harness::{
     Addresses, Cluster, Kind, ReferenceEtcd,
     grpc::{Channel, origin},
+    http, wait,
 };
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -40,7 +41,7 @@ const HANDOVERS: usize = 2;
 const SHOWN: usize = 6;
 /// A watch must get its events within this time.
 const EVENTS_BOUND: Duration = Duration::from_secs(10);
-/// A watch that starts in the past must have caught up after this time.
+/// A watch that starts in the past gets at least this time to catch up.
 const BEHIND: Duration = Duration::from_millis(300);
 /// The number of requests after which the events of watches are compared.
 const ROUND: usize = 500;
@@ -224,6 +225,9 @@ async fn watches_differ(etcd: &Server, detcd: &Server) -> Option<String> {
     // etcd looks ten times a second for watches that are behind.
     if let Some(last) = etcd.last_old_watch {
         tokio::time::sleep((last + BEHIND).saturating_duration_since(Instant::now())).await;
+        // A watch without events does not show that it is behind, but a compaction would end it.
+        let behind = || http::metric(etcd.address, "etcd_debugging_mvcc_slow_watcher_total");
+        wait::until("no watch of etcd is behind", || behind() == Some(0.0));
     }
     let begun = Instant::now();
     loop {

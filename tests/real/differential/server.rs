@@ -44,6 +44,7 @@ pub enum Notice {
 }
 
 pub struct Server {
+    pub address: SocketAddr,
     kv: KvClient<Channel>,
     lease: LeaseClient<Channel>,
     cluster: ClusterClient<Channel>,
@@ -85,6 +86,7 @@ impl Server {
         let mut renewed = lease.lease_keep_alive(requests).await.expect("a stream").into_inner();
         renewed.message().await.expect("no error").expect("an answer");
         Server {
+            address,
             kv: KvClient::with_origin(channel.clone(), origin.clone()).max_decoding_message_size(ANSWER_BYTES_MAX),
             cluster: ClusterClient::with_origin(channel.clone(), origin.clone()),
             maintenance: MaintenanceClient::with_origin(channel, origin),

@@ -115,10 +115,10 @@ fn take_over(from: &Path, to: &Path, history: &History, settings: Settings) {
     (history.run)(&mut original);
     let (mut cluster, mut expected) = original.finish();
     serve(&detcd(), &mut cluster, &mut expected);
-    versions::wait_for(DETCD, &cluster.members[0]);
+    versions::wait_for(DETCD, &cluster);
     let version = versions::of_binary(to);
     if version < DETCD {
-        versions::downgrade(version, &cluster.members[0]);
+        versions::downgrade(version, &cluster);
     }
     stop(&mut cluster);
     serve(to, &mut cluster, &mut expected);

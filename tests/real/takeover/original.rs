@@ -125,6 +125,10 @@ impl Original {
         let url = member.address.peer_url();
         let updated = runtime().block_on(update(&self.sites(), id, &url));
         updated.unwrap_or_else(|status| panic!("{name} cannot be moved: {status}"));
+        // After a linearizable read, a member knows the new URL.
+        for site in self.sites() {
+            runtime().block_on(until_done(&[site], async |site| keys(site, false).await)).expect("it serves");
+        }
         let signal = self.settings.signal;
         let member = self.cluster.named(name);
         member.stop_with(signal);

@@ -2,16 +2,8 @@
 use super::super::{operator::maintenance_of, runtime};
 use detcd_core::state_machine::version::MinorVersion;
 use detcd_node::proto::etcdserverpb::{DowngradeRequest, downgrade_request::DowngradeAction};
-use detcd_tests::harness::{cluster::Member, http, process};
-use std::{
-    path::Path,
-    process::Command,
-    thread::sleep,
-    time::{Duration, Instant},
-};
-
-/// The leader compares the versions of the members every few seconds.
-const CHANGE_BOUND: Duration = Duration::from_secs(30);
+use detcd_tests::harness::{Cluster, cluster::Member, http, process, wait};
+use std::{path::Path, process::Command};
 
 /// The highest cluster version that detcd serves.
 pub const DETCD: MinorVersion = MinorVersion { major: 3, minor: 6 };
@@ -20,7 +12,7 @@ pub const DETCD: MinorVersion = MinorVersion { major: 3, minor: 6 };
 pub fn of_binary(etcd: &Path) -> MinorVersion {
     let mut command = Command::new(etcd);
     command.arg("--version");
-    let output = process::run(command, "", CHANGE_BOUND).stdout;
+    let output = process::run(command, "", wait::BOUND).stdout;
     let version = output.lines().find_map(|line| line.strip_prefix("etcd Version: "));
     let version = version.and_then(|version| version.parse().ok());
     version.unwrap_or_else(|| panic!("{} prints no version: {output}", etcd.display()))
@@ -33,21 +25,22 @@ fn of_cluster(member: &Member) -> Option<MinorVersion> {
     versions["etcdcluster"].as_str()?.parse().ok()
 }
 
+/// Waits until every member has this cluster version. The leader compares the versions of the members every few seconds.
 #[track_caller]
-pub fn wait_for(expected: MinorVersion, member: &Member) {
-    let begun = Instant::now();
-    while of_cluster(member) != Some(expected) {
-        let version = of_cluster(member);
-        assert!(begun.elapsed() < CHANGE_BOUND, "the cluster version is {version:?} instead of {expected}");
-        sleep(Duration::from_millis(100));
+pub fn wait_for(expected: MinorVersion, cluster: &Cluster) {
+    for member in &cluster.members {
+        wait::until_ok(|| match of_cluster(member) {
+            Some(version) if version == expected => Ok(()),
+            other => Err(format!("{} has the cluster version {other:?} instead of {expected}", member.address.name)),
+        });
     }
 }
 
 /// Lowers the version of the cluster, as `etcdctl downgrade enable` does.
-pub fn downgrade(to: MinorVersion, member: &Member) {
+pub fn downgrade(to: MinorVersion, cluster: &Cluster) {
     let (action, version) = (DowngradeAction::Enable.into(), format!("{}.{}", to.major, to.minor));
     let request = DowngradeRequest { action, version };
-    let response = runtime().block_on(async { maintenance_of(member).await.downgrade(request).await });
+    let response = runtime().block_on(async { maintenance_of(&cluster.members[0]).await.downgrade(request).await });
     response.expect("the downgrade begins");
-    wait_for(to, member);
+    wait_for(to, cluster);
 }
