@@ -26,6 +26,7 @@ mod election;
 mod log;
 mod members;
 mod message;
+mod pre_votes;
 mod proposals;
 mod reads;
 mod ready;
@@ -387,6 +388,7 @@ impl Consensus {
             {
                 return Ok(());
             }
+            MessageType::MsgRequestPreVoteResponse if !message.reject && self.is_late_answer(&message) => return Ok(()),
             MessageType::MsgPropose => {
                 self.propose(message.take_entries().into_vec());
                 return Ok(());
@@ -395,8 +397,12 @@ impl Consensus {
         }
         self.confirm_removal(&message);
         let (from, commit) = (MemberId(message.from), Index(message.commit));
-        // raft-rs returns an error for local messages and for responses of unknown members. Both can be ignored.
-        let _ = self.raft.step(message);
+        if message.msg_type == MessageType::MsgRequestPreVote {
+            self.step_pre_vote(message);
+        } else {
+            // raft-rs returns an error for local messages and for responses of unknown members. Both can be ignored.
+            let _ = self.raft.step(message);
+        }
         if self.waits_for_snapshot_up_to(from, commit) {
             self.report_snapshot(from, true);
         }
