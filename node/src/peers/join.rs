@@ -46,7 +46,6 @@ pub struct FoundCluster {
 /// URLs may be others since then.
 pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) -> Result<FoundCluster, Failure> {
     let own = sorted(&config.advertise_peer_urls);
-    let is_own = |member: &&Member| id.map_or_else(|| sorted(&member.peer_urls) == own, |id| member.id == id);
     let others = other_urls(config);
     let failed = |reason: String| Failure::Join { reason, urls: own.clone() };
     if others.is_empty() {
@@ -57,33 +56,16 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
         let answers = join_all(others.iter().map(|url| ask(host, url))).await;
         let mut reasons = Vec::new();
         for (url, answer) in others.iter().zip(&answers) {
-            let answer = match answer {
-                Ok(answer) => answer,
-                Err(error) => {
-                    reasons.push(format!("{url}: {error}"));
-                    continue;
-                }
-            };
-            match answer.members.iter().find(is_own) {
-                // This list may be old: the member may have been removed, and a new one added at the same URLs.
-                Some(member)
-                    if id.is_none() && answers.iter().flatten().any(|answer| answer.says_has_run(member.id)) =>
-                {
-                    reasons.push(format!(
-                        "{url} lists member {} with these URLs, but that member has run before; if its data is lost, \
-                         remove it and add it again",
-                        member.id
-                    ));
-                }
-                Some(member) => {
-                    let metadata = Metadata { member: member.id, cluster: answer.cluster };
-                    let (members, identities) = (answer.members.clone(), answer.identities.clone());
-                    return Ok(FoundCluster { metadata, members, identities });
-                }
-                None => reasons.push(match id {
-                    Some(id) => format!("{url} does not list member {id}"),
-                    None => format!("{url} lists no member with these URLs"),
-                }),
+            match answer {
+                Ok(answer) => match own_id(answer, &answers, &own, id) {
+                    Ok(member) => {
+                        let metadata = Metadata { member, cluster: answer.cluster };
+                        let (members, identities) = (answer.members.clone(), answer.identities.clone());
+                        return Ok(FoundCluster { metadata, members, identities });
+                    }
+                    Err(reason) => reasons.push(format!("{url} {reason}")),
+                },
+                Err(error) => reasons.push(format!("{url}: {error}")),
             }
         }
         let (reasons, seconds) = (reasons.join("; "), config.limits.join_timeout_ms / 1_000);
@@ -96,6 +78,33 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
         }
         host.clock.sleep(RETRY).await;
     }
+}
+
+/// This member's id according to `answer`, which is one of `all`, or why that answer does not tell it.
+fn own_id(
+    answer: &Answer,
+    all: &[Result<Answer, AskError>],
+    urls: &[String],
+    known: Option<MemberId>,
+) -> Result<MemberId, String> {
+    if let Some(id) = known {
+        let is_listed = answer.members.iter().any(|member| member.id == id);
+        return is_listed.then_some(id).ok_or_else(|| format!("does not list member {id}"));
+    }
+    let is_own = |member: &&Member| sorted(&member.peer_urls) == urls;
+    let Member { id, name, .. } = answer.members.iter().find(is_own).ok_or("lists no member with these URLs")?;
+    // This list may be old: the member may have been removed, and a new one added at the same URLs.
+    if all.iter().flatten().any(|answer| answer.says_has_run(*id)) {
+        return Err(format!(
+            "lists member {id} with these URLs, but that member has run before; if its data is lost, remove it and add it again"
+        ));
+    }
+    // Only the initial members have a name before they start, and one that was added came after them.
+    let mut listed = all.iter().flatten().flat_map(|answer| &answer.members).filter(is_own);
+    if !name.is_empty() && listed.any(|member| member.name.is_empty()) {
+        return Err(format!("still lists member {id}, which had these URLs before"));
+    }
+    Ok(*id)
 }
 
 /// Fails if a peer knows that this member has run before, or is in a cluster that this member should join. Returns the data
@@ -186,4 +195,31 @@ async fn ask(host: &Host, url: &str) -> Result<Answer, AskError> {
     let members = serde_json::from_slice(answer.body());
     let members = members.map_err(|error| failed(format!("its list of members cannot be read: {error}")))?;
     Ok(Answer { cluster, members, identities: identity::known_to(answer.headers()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const URL: &str = "http://n3:2380";
+
+    fn listing(id: u64, name: &str) -> Result<Answer, AskError> {
+        let peer_urls = vec![URL.to_owned()];
+        let member = Member { id: MemberId(id), name: name.into(), peer_urls, client_urls: Vec::new(), is_learner: false };
+        Ok(Answer { cluster: ClusterId(1), members: vec![member], identities: Identities::default() })
+    }
+
+    fn ids(all: &[Result<Answer, AskError>]) -> Vec<Option<u64>> {
+        all.iter().flatten().map(|answer| own_id(answer, all, &[URL.into()], None).ok().map(|id| id.0)).collect()
+    }
+
+    #[test]
+    fn an_added_member_does_not_take_the_id_of_the_initial_one_that_it_replaces() {
+        assert_eq!(ids(&[listing(3, "n3"), listing(4, "")]), [None, Some(4)]);
+    }
+
+    #[test]
+    fn an_initial_member_that_never_ran_may_join() {
+        assert_eq!(ids(&[listing(3, "n3"), Err(AskError::Recovering)]), [Some(3)]);
+    }
 }
