@@ -170,23 +170,25 @@ fn workload(draw: &mut Draw, election: Election, run_ms: u64, is_quick: bool, ma
     ]
 }
 
-/// Weights beside those of the common requests, which are about 100 together. In a run with a focus, most calls are of
-/// one kind.
+/// Weights beside those of the common requests, which are about 100 together: the usual ones of each kind, and the one in a
+/// run with its focus.
+const MIX: [(&str, [u64; 3], u64); 7] = [
+    ("txn", [5, 10, 20], 300),
+    ("lease", [10, 15, 25], 300),
+    ("compact", [1, 1, 4], 300),
+    ("contest", [0, 0, 25], 300),
+    ("maintenance", [4, 8, 16], 300),
+    // Calls that disarm come on top. With more, an alarm would refuse nearly every write, and the run would prove nothing.
+    ("alarm", [0, 0, 2], 20),
+    ("rare", [2, 6, 16], 300),
+];
+
 fn mix(draw: &mut Draw, has_focus: bool) -> Vec<String> {
-    let kinds = [
-        ("txn", [5, 10, 20]),
-        ("lease", [10, 15, 25]),
-        ("compact", [1, 1, 4]),
-        ("contest", [0, 0, 25]),
-        ("maintenance", [4, 8, 16]),
-        ("alarm", [0, 0, 2]),
-        ("rare", [2, 6, 16]),
-    ];
-    let (focus, _) = draw.one_of(&kinds);
-    let weigh = |(kind, usual): (&str, [u64; 3])| {
-        format!("{kind} = {}", if has_focus && kind == focus { 300 } else { draw.one_of(&usual) })
+    let (focus, ..) = draw.one_of(&MIX);
+    let weigh = |(kind, usual, focused): (&str, [u64; 3], u64)| {
+        format!("{kind} = {}", if has_focus && kind == focus { focused } else { draw.one_of(&usual) })
     };
-    kinds.map(weigh).into()
+    MIX.map(weigh).into()
 }
 
 fn upkeep(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
