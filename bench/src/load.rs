@@ -144,7 +144,8 @@ pub async fn run_during<T>(
 }
 
 async fn measure(plan: &Plan, job: Arc<Job>, connections: &[Connection]) -> Result<Figures, Failure> {
-    let (before, start) = (CpuUse::now(&plan.pids)?, Instant::now());
+    let before = CpuUse::now(&plan.pids)?;
+    let start = job.start;
     let tally = drive(job, plan.workload.callers(plan.clients), connections).await?;
     let (elapsed, after) = (start.elapsed(), CpuUse::now(&plan.pids)?);
     let operations = tally.latencies.count();
