@@ -213,6 +213,7 @@ impl Store {
     }
 
     /// Whether the store has the record at `position`.
+    #[cfg(test)]
     pub fn holds(&self, position: Position) -> bool {
         self.log.get(&position).is_some()
     }

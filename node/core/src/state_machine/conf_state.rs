@@ -1,6 +1,4 @@
 //! Converts the membership to a `ConfState`: the ids of voters and learners, as raft and etcd's files need them.
-use raft::eraftpb;
-
 use super::membership::{Configuration, Membership};
 use crate::{proto::raftpb, types::MemberId};
 
@@ -26,18 +24,6 @@ impl From<&raftpb::ConfState> for Configuration {
             ids
         };
         Configuration { voters: ids(&state.voters), learners: ids(&state.learners) }
-    }
-}
-
-/// Converts it to the type of raft-rs.
-pub fn to_raft(state: &raftpb::ConfState) -> eraftpb::ConfState {
-    eraftpb::ConfState {
-        voters: state.voters.clone(),
-        learners: state.learners.clone(),
-        voters_outgoing: state.voters_outgoing.clone(),
-        learners_next: state.learners_next.clone(),
-        auto_leave: state.auto_leave(),
-        ..Default::default()
     }
 }
 
@@ -72,8 +58,6 @@ mod tests {
         expected.sort();
         let state = membership.conf_state();
         assert_eq!((&state.voters, &state.learners), (&expected, &vec![learner]));
-        let raft = to_raft(&state);
-        assert_eq!((&raft.voters, &raft.learners, raft.auto_leave), (&expected, &vec![learner], false));
         let json =
             format!(r#"{{"voters":[{},{}],"learners":[{learner}],"auto_leave":false}}"#, expected[0], expected[1]);
         assert_eq!(to_json(&state), json.as_bytes());

@@ -33,7 +33,6 @@ use self::{
     version::MinorVersion,
 };
 pub use self::{
-    conf_state::to_raft,
     digest::hash_bytes,
     txn::{OpResponse, Response},
 };

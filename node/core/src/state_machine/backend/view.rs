@@ -97,10 +97,6 @@ impl View {
         view
     }
 
-    pub fn state_machine(&self) -> &StateMachine {
-        &self.state_machine
-    }
-
     /// The hash that etcd calls `Hash`: the CRC-32C over all rows, but those that say how far the log was applied.
     pub fn hash(&self) -> u32 {
         use crate::format::bbolt::{Row as _, Source as _};
