@@ -428,6 +428,21 @@ pub enum Event {
         until: Nanos,
     },
     Phase(Phase),
+    /// Something was tried beside the clients' calls. It is right if `got` fits one of the patterns in `expected`.
+    Trial {
+        subject: Text,
+        expected: Box<[Text]>,
+        got: Text,
+    },
+    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed up to
+    /// `commit`, and ended at `last`. `term` is that of this entry; none if a snapshot has replaced it.
+    Copied {
+        node: NodeNumber,
+        commit: u64,
+        last: u64,
+        term: Option<u64>,
+        backup: Body,
+    },
     /// What a program beside the members tells of itself.
     Note {
         program: Text,
@@ -465,6 +480,8 @@ impl Event {
             Event::Healthy { .. } => "healthy",
             Event::Delayed { .. } => "delayed",
             Event::Phase(_) => "phase",
+            Event::Trial { .. } => "trial",
+            Event::Copied { .. } => "copied",
             Event::Note { .. } => "note",
         }
     }

@@ -400,6 +400,9 @@ impl Injector {
     /// The fault begins (1) or ceases (-1) to affect its targets.
     fn affect(&self, planned: &PlannedFault, targets: &[NodeNumber], state: &mut State, change: i32) {
         let properties = planned.fault.properties();
+        if properties.is_harmless {
+            return;
+        }
         if properties.reconfigures {
             state.reconfigurations = state.reconfigurations.saturating_add_signed(change);
             return;

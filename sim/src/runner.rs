@@ -2,6 +2,7 @@
 //! what the checkers found.
 use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
+use detcd_core::limits::Limits;
 use futures::future::LocalBoxFuture;
 use parking_lot::Mutex;
 
@@ -359,12 +360,19 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         heartbeat_ms: scenario.cluster.heartbeat_ms,
         retention: scenario.cluster.upkeep.retention,
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
+        has_short_queues: has_short_queues(&scenario.cluster.limits),
         has_contests: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
             None => scenario.workload.mix.contest > 0,
         },
+        has_trials: scenario.faults.iter().any(|entry| entry.fault.properties().is_harmless),
         expected_outcome: scenario.expect.outcome,
     }
+}
+
+fn has_short_queues(limits: &Limits) -> bool {
+    let queues = |limits: &Limits| [limits.inbox_max, limits.pending_proposals_max, limits.pending_reads_max];
+    queues(limits) != queues(&Limits::DEFAULT)
 }
 
 pub(crate) fn cluster_options(scenario: &Scenario) -> ClusterOptions {
@@ -387,6 +395,7 @@ pub(crate) fn cluster_options(scenario: &Scenario) -> ClusterOptions {
         turn: Delay::new(0, scenario.cluster.turn_us_mean),
         computation: Duration::from_micros(scenario.cluster.computation_us),
         upkeep: scenario.cluster.upkeep,
+        is_monitored: scenario.cluster.is_monitored,
         advertised: Vec::new(),
     }
 }

@@ -205,7 +205,8 @@ mod tests {
 
     fn listing(id: u64, name: &str) -> Result<Answer, AskError> {
         let peer_urls = vec![URL.to_owned()];
-        let member = Member { id: MemberId(id), name: name.into(), peer_urls, client_urls: Vec::new(), is_learner: false };
+        let member =
+            Member { id: MemberId(id), name: name.into(), peer_urls, client_urls: Vec::new(), is_learner: false };
         Ok(Answer { cluster: ClusterId(1), members: vec![member], identities: Identities::default() })
     }
 

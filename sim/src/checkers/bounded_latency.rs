@@ -3,7 +3,7 @@
 //! How it checks: a missed wake-up does not stop a cluster. It delays a call until the next tick. So a call must return in
 //! time if its member, the leader and a quorum have been healthy for [`SETTLED`] election timeouts before, and stay so: no
 //! fault affects them, and they can talk to each other. Some errors are right answers nevertheless: the store refuses some
-//! requests, and a learner rejects what only voters answer.
+//! requests, a learner rejects what only voters answer, and queues that the scenario makes short are full now and then.
 //!
 //! A member without a leader must answer, too: with an error, once the request has waited as long as it may
 //! ([`CheckerConfig::request_timeout_ms`]). This is checked at members that no fault affects, except partitions between
@@ -51,6 +51,7 @@ pub struct BoundedLatency {
     timeout_ns: u64,
     /// [`SETTLED`], in simulated nanoseconds.
     settled_ns: u64,
+    has_short_queues: bool,
     healthy: Healthy,
     latest_config: LatestConfig,
     delays: NetworkDelays,
@@ -85,6 +86,7 @@ impl BoundedLatency {
             bound_ns: config.latency_bound_ms * 1_000_000,
             timeout_ns: (config.request_timeout_ms + 2 * config.election_ms + config.latency_bound_ms) * 1_000_000,
             settled_ns: SETTLED * config.election_ms * 1_000_000,
+            has_short_queues: config.has_short_queues,
             healthy: Healthy::default(),
             latest_config: LatestConfig::default(),
             delays: NetworkDelays::default(),
@@ -239,7 +241,8 @@ impl BoundedLatency {
         let since = Nanos(call.called_at.0.saturating_sub(self.bound_ns));
         let is_learners_error = self.latest_config.is_learners_error(call.node, since, error);
         let is_broken = call.is_disconnected && BROKEN_CONNECTION.iter().any(|text| error.contains(text));
-        is_refusal || is_broken || !call.request.is_for_learners() && is_learners_error
+        let is_full = self.has_short_queues && error.contains("etcdserver: too many requests");
+        is_refusal || is_broken || is_full || !call.request.is_for_learners() && is_learners_error
     }
 
     fn violation(&self, call: &Call, got: String) -> Violation {

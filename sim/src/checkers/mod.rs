@@ -7,6 +7,7 @@
 //!   `contests`, `answers`.
 //! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
 //!   `log_matching`, `election_safety`, `raft_rules`, `membership`, `own_writes`.
+//! - Against what is tried beside the cluster: `trials`, `copies`.
 //! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
 //!
 //! Checkers share no logic with the node, so that a bug there cannot hide itself. The tests prove of each checker that
@@ -15,6 +16,7 @@ mod answers;
 mod availability;
 mod bounded_latency;
 mod contests;
+mod copies;
 mod durability;
 mod election_safety;
 mod expected_outage;
@@ -32,6 +34,7 @@ mod state_machine_safety;
 mod strict_serializability;
 #[cfg(test)]
 mod tests;
+mod trials;
 mod watch;
 
 use detcd_node::config::Retention;
@@ -64,8 +67,12 @@ pub struct CheckerConfig {
     pub retention: Option<Retention>,
     /// Whether the data may reach the quota.
     pub has_quota: bool,
+    /// Whether the scenario makes queues so short that a healthy member rejects requests.
+    pub has_short_queues: bool,
     /// Whether clients take locks, or campaign.
     pub has_contests: bool,
+    /// Whether the scenario has odd requests, downgrades or drills.
+    pub has_trials: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
 }
@@ -83,7 +90,7 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 ///
 /// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
 /// correct store returns. Contradictions in the log, which only an expert can judge, come later.
-pub const CHECKERS: [(&str, Make); 19] = [
+pub const CHECKERS: [(&str, Make); 21] = [
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("serializable_reads", |_| make(serializable_reads::SerializableReads::default())),
@@ -95,6 +102,8 @@ pub const CHECKERS: [(&str, Make); 19] = [
     ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
     ("answers", |config| make(answers::Answers::new(config))),
     ("own_writes", |config| make(own_writes::OwnWrites::new(config))),
+    ("trials", |config| make(trials::Trials).filter(|_| config.has_trials)),
+    ("copies", |config| make(copies::Copies::new(config)).filter(|_| config.has_trials)),
     ("durability", |_| make(durability::Durability::default())),
     ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
     ("log_matching", |_| make(log_matching::LogMatching::default())),
@@ -117,6 +126,9 @@ pub const CHECKERS: [(&str, Make); 19] = [
     }),
 ];
 
+/// Checkers that see only what some faults record. Whether these must take effect is up to the scenario.
+pub const OF_FAULTS: [&str; 2] = ["trials", "copies"];
+
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))
 }
@@ -128,8 +140,8 @@ pub fn all(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
 
 /// Those that need not know what clients call.
 pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
-    const NAMES: [&str; 6] =
-        ["durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
+    const NAMES: [&str; 7] =
+        ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
     all(config).into_iter().filter(|(name, _)| NAMES.contains(name)).collect()
 }
 

@@ -95,8 +95,17 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Phase(Phase::Safety) => (Subject::Run, "the run begins; faults may occur".into()),
         Event::Phase(Phase::Recovery) => (Subject::Run, "the faults are over; the cluster must recover".into()),
         Event::Phase(Phase::Over) => (Subject::Run, "the run is over".into()),
+        Event::Trial { subject, got, .. } => (Subject::Operator, format!("tries {subject}: {}", first_line(got))),
+        Event::Copied { node, last, backup, .. } => {
+            (Subject::Operator, format!("starts a copy of {node} with entries up to {last}: {}", calls::body(backup)))
+        }
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
     }
+}
+
+/// The beginning of a text that may be a whole page.
+fn first_line(text: &str) -> String {
+    text.chars().take_while(|character| *character != '\n').take(200).collect()
 }
 
 /// What a member does: `applies entry 7, revision 5`.

@@ -3,6 +3,6 @@ mod calls;
 mod events;
 
 pub use self::{
-    calls::{answer, difference, keys, request, result, watched},
+    calls::{answer, body, difference, keys, request, result, watched},
     events::{Subject, entries, event, id_of_fault, nodes_of_fault, trace},
 };

@@ -58,6 +58,8 @@ pub struct State {
     pub unusable: BTreeSet<NodeNumber>,
     /// Machines whose disk was damaged, but whose member has not noticed so far.
     pub undetected: BTreeSet<NodeNumber>,
+    /// A fault `downgrade` is on, or has not come to its end.
+    pub may_be_downgrading: bool,
     /// Every fault that was injected, by its id.
     pub injected: BTreeMap<String, Injected>,
     /// Faults that were told to end before their time. `None` if nothing tells them, so that they need not look.
@@ -107,6 +109,12 @@ pub struct Injection<'a> {
 impl Context {
     pub fn works(&self, number: NodeNumber) -> bool {
         self.cluster.is_running(number) && !self.cluster.is_paused(number)
+    }
+
+    /// Whether a fault has damaged or replaced this machine's disk, or may do so now.
+    pub fn may_have_other_data(&self, number: NodeNumber) -> bool {
+        let state = self.state.lock();
+        [&state.moving, &state.undetected, &state.unusable].iter().any(|machines| machines.contains(&number))
     }
 
     pub fn disk(&self, number: NodeNumber) -> &SimDisk {

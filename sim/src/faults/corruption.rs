@@ -32,6 +32,7 @@ pub const DESTRUCTIVE: Properties = Properties {
     moves_members: true,
     changes_membership: true,
     reconfigures: true,
+    is_harmless: false,
 };
 
 /// How a member may end after its disk was damaged.

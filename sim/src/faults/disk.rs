@@ -13,6 +13,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(SlowFsync { stalled: false, extra_ms: Span::just(50) }),
         Box::new(FsyncError { files: LOG }),
         Box::new(IoError { io: IoKind::Write, files: LOG }),
+        Box::new(OneIoError { io: IoKind::Write, files: ALL_FILES, after: Span::just(0) }),
         Box::new(DiskFull { files: LOG }),
     ]
 }
@@ -33,6 +34,8 @@ const FILES: [(&str, Files); 3] = [("log", LOG), ("snapshots", SNAPSHOTS), ("all
 
 const IO: [(&str, IoKind); 4] =
     [("write", IoKind::Write), ("sync", IoKind::Sync), ("entry", IoKind::Entry), ("read", IoKind::Read)];
+
+const IO_DOC: &str = "which operations fail; entry is to open, list, rename and remove";
 
 /// How a process may end because of an error of its disk. The last one is an error of the log.
 const DISK_EXITS: [ExitKind; 3] = [ExitKind::DiskAtStart, ExitKind::SnapshotDisk, ExitKind::Disk];
@@ -139,7 +142,7 @@ impl Fault for IoError {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.choice("io", "which operations fail; entry is to open, list, rename and remove", &IO, &mut self.io);
+        fields.choice("io", IO_DOC, &IO, &mut self.io);
         visit_files(fields, &mut self.files);
     }
 
@@ -150,6 +153,39 @@ impl Fault for IoError {
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let lasting = FaultSpan::Until(injection.end);
         injection.fail_until_end(self.files, |disk| disk.fail_io(self.io, lasting, Paths::under(self.files))).await
+    }
+}
+
+#[derive(Debug, Clone)]
+struct OneIoError {
+    io: IoKind,
+    files: Files,
+    after: Span,
+}
+
+#[async_trait]
+impl Fault for OneIoError {
+    fn kind(&self) -> &'static str {
+        "one_io_error"
+    }
+
+    fn description(&self) -> &'static str {
+        "one operation fails, in the middle of whatever the member does"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.choice("io", IO_DOC, &IO, &mut self.io);
+        visit_files(fields, &mut self.files);
+        fields.span("after", "how many such operations succeed before", 0..=1_000_000, &mut self.after);
+    }
+
+    fn properties(&self) -> Properties {
+        DISABLING
+    }
+
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let one = FaultSpan::OneAfter(self.after.number() as u64);
+        injection.fail_until_end(self.files, |disk| disk.fail_io(self.io, one, Paths::under(self.files))).await
     }
 }
 

@@ -4,8 +4,8 @@
 //! injection. To add a kind, write both in the file of its family and add a template to the `kinds` of that file. The
 //! scenario reader, the JSON Schema, the schedule and the reports follow.
 //!
-//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs` and `membership.rs` are the
-//!   families,
+//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs` and `trials/`
+//!   are the families,
 //! - `fields.rs` reads, draws and lists the fields of a fault from one description,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
@@ -25,6 +25,7 @@ pub mod partition;
 mod process;
 pub mod quorum;
 mod reconfigure;
+mod trials;
 
 use std::fmt::Debug;
 
@@ -44,6 +45,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         corruption::kinds(),
         mistakes::kinds(),
         membership::kinds(),
+        trials::kinds(),
     ];
     families.into_iter().flatten().collect()
 }
@@ -100,6 +102,8 @@ pub struct Properties {
     pub changes_membership: bool,
     /// An operator changes the members or their leader, so that there may be elections.
     pub reconfigures: bool,
+    /// The target must work as well as without the fault, so it counts as healthy.
+    pub is_harmless: bool,
 }
 
 /// What a fault can be injected into at a time.
@@ -119,6 +123,7 @@ impl Properties {
         moves_members: false,
         changes_membership: false,
         reconfigures: false,
+        is_harmless: false,
     };
 }
 

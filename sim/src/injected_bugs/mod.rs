@@ -235,7 +235,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 37] = [
+pub const DETECTIONS: [Detection; 39] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -271,6 +271,8 @@ pub const DETECTIONS: [Detection; 37] = [
         "CORRUPT",
         &["scenarios/compaction/members-compare-their-data.toml"],
     ),
+    checker(InjectedBug::IgnoredCompare, "trials", "kv/txn", &["scenarios/api/odd-requests.toml"]),
+    checker(InjectedBug::AlteredEntry, "copies", "a copy of", &["scenarios/drill/recovery.toml"]),
     abort(InjectedBug::StuckConfChange, "incomplete", REPLACE_ALL),
     abort(InjectedBug::SecondCluster, "panic", &["scenarios/membership/added-with-flags-of-new-cluster.toml"]),
     abort(InjectedBug::Panic, "panic", &[CALM]),

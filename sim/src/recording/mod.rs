@@ -199,6 +199,8 @@ impl Record {
             Event::Healthy { .. } => {} // it follows from the faults
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),
+            Event::Trial { got, .. } => self.add("trial", 0, &**got),
+            Event::Copied { node, last, .. } => self.add("copied", node.0 as u64, last),
             Event::Note { program, text } => self.add("note", 0, &(&**program, &**text)),
         }
     }

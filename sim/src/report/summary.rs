@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checkers::Verdict,
+    checkers::{OF_FAULTS, Verdict},
     coverage::Coverage,
     describe,
     failure::{Failed, Failure},
@@ -193,7 +193,9 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     for (name, verdict) in &run.checkers {
         match verdict {
             Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
-            Verdict::Holds { checked: 0, .. } => missing.push(format!("{name} had nothing to check")),
+            Verdict::Holds { checked: 0, .. } if !OF_FAULTS.contains(name) => {
+                missing.push(format!("{name} had nothing to check"));
+            }
             _ => {}
         }
     }

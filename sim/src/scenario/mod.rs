@@ -112,6 +112,8 @@ pub struct Cluster {
     /// How long a long command or a long read takes.
     pub computation_us: u64,
     pub upkeep: Upkeep,
+    /// See [`ClusterOptions::is_monitored`](crate::world::cluster::ClusterOptions::is_monitored).
+    pub is_monitored: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -185,6 +187,9 @@ fn syntax_error(error: &toml::de::Error) -> String {
     let is_missing = error.span().is_some_and(|span| span.is_empty()) && error.message().starts_with("string values");
     if is_missing { "missing value; expected one after `=`".to_owned() } else { error.message().to_owned() }
 }
+
+const MONITORED_DOC: &str = "whether members have a port for metrics and more of these, limit what browsers may do, and write a \
+                             checkpoint after 200 entries at the latest";
 
 /// The fields that a swarm draws.
 const DRAWN: [&str; 11] = [
@@ -463,6 +468,7 @@ impl Cluster {
             turn_us_mean,
             computation_us,
             upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
+            is_monitored: fields.flag("monitored", MONITORED_DOC, false),
         }
     }
 }

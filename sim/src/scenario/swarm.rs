@@ -57,6 +57,7 @@ pub fn draw(seed: u64) -> String {
     let may_rest = occurrences(&faults, run) >= 10;
     let workload = workload(&mut draws("workload"), election, run, is_quick, may_rest);
     let _ = writeln!(text, "workload = {{ {} }}", workload.join(", "));
+    let faults = [faults, trial(&mut draws("trial"), election, run, is_quick)].concat();
     let _ = writeln!(text, "faults = [\n{}\n]", faults.join(",\n"));
     // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
     let under_fault_min = u8::from(nodes >= 3);
@@ -90,6 +91,7 @@ fn files(draw: &mut Draw, is_quick: bool) -> Vec<String> {
         format!("watch_progress_ms = {}", draw.one_of(&[100, 500, 600_000])),
         format!("turn_us_mean = {}", if is_quick { 20 } else { turn_us }),
         format!("computation_us = {}", if is_quick { 100 } else { computation_us }),
+        format!("monitored = {}", draw.chance(15) && !is_quick),
     ]
 }
 
@@ -209,7 +211,7 @@ const MILD: [&str; 8] = [
     "kind = 'snapshot_corruption'",
 ];
 /// Faults that stop or isolate nodes.
-const STOPPING: [&str; 13] = [
+const STOPPING: [&str; 15] = [
     "kind = 'power_loss'",
     "kind = 'power_loss', torn = false",
     "kind = 'kill'",
@@ -223,6 +225,8 @@ const STOPPING: [&str; 13] = [
     "kind = 'fsync_error', files = 'snapshots'",
     "kind = 'disk_full', files = 'all'",
     "kind = 'io_error', io = 'write', files = 'all'",
+    "kind = 'one_io_error', io = 'entry', after = [0, 20]",
+    "kind = 'one_io_error', io = 'sync', after = [0, 20]",
 ];
 /// Changes by an operator.
 const OPERATOR: [&str; 8] = [
@@ -255,7 +259,8 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'misdirected_write'",
 ];
 /// A fault whose text contains one of these may find nothing to do in a whole run, such as a snapshot to damage.
-const MAY_MISS: [&str; 9] = [
+const MAY_MISS: [&str; 10] = [
+    "'one_io_error'",
     "'disk_full'",
     "'clock_jump'",
     "'half_open'",
@@ -265,6 +270,14 @@ const MAY_MISS: [&str; 9] = [
     "'misdirected_write'",
     "files = 'snapshots'",
     "when = ",
+];
+
+/// Faults that harm no member, each with the most election timeouts that it may take. They come on top of the others.
+const TRIALS: [(&str, u64); 4] = [
+    ("kind = 'odd_requests', requests = [5, 30]", 10),
+    ("kind = 'recovery_drill', rounds = [1, 5]", 10),
+    ("kind = 'takeover_drill', rounds = 1", 10),
+    ("kind = 'downgrade'", 35),
 ];
 
 /// Triggers of a power loss.
@@ -344,6 +357,17 @@ fn faults(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<S
     }
     let named = faults.into_iter().enumerate();
     named.map(|(number, fault)| format!("  {{ name = 'f{}', {fault} }}", number + 1)).collect()
+}
+
+/// None or one. In a quick scenario, long requests would delay other calls beyond its bound.
+fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_quick: bool) -> Vec<String> {
+    if is_quick || !draw.chance(40) {
+        return Vec::new();
+    }
+    let (fault, most) = draw.one_of(&TRIALS);
+    let duration_ms = most * ms;
+    let at_ms = draw.between(ms, run_ms - duration_ms);
+    vec![format!("  {{ name = 'trial', {fault}, on = 'any', at_ms = [{at_ms}], duration_ms = {duration_ms} }}")]
 }
 
 /// How often these faults come in a run, without those that wait for an event.
@@ -442,6 +466,9 @@ mod tests {
             let is_drawn =
                 |line: &str| line.contains("every_ms") && line.replace(", keep_quorum = false", "").contains(&start);
             assert!(all.lines().any(is_drawn), "{fault} is never drawn");
+        }
+        for (trial, _) in TRIALS {
+            assert!(all.contains(trial), "{trial} is never drawn");
         }
         for trigger in &TRIGGERS {
             assert!(all.contains(&format!("when = '{trigger}'")), "{trigger} is never drawn");

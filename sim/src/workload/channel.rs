@@ -50,8 +50,17 @@ impl Channel {
     }
 
     pub async fn connect_with(net: &dyn Net, node: NodeNumber, keep_alive: KeepAlive) -> Result<Channel, String> {
+        Channel::open(net, &client_url(node), keep_alive).await
+    }
+
+    /// For a member that is on no machine of the cluster.
+    pub async fn connect_to(net: &dyn Net, url: &str) -> Result<Channel, String> {
+        Channel::open(net, url, KEEP_ALIVE).await
+    }
+
+    async fn open(net: &dyn Net, url: &str, keep_alive: KeepAlive) -> Result<Channel, String> {
         let connect = async {
-            let io = net.connect(ConnectionKind::Client, &client_url(node)).await?;
+            let io = net.connect(ConnectionKind::Client, url).await?;
             let mut builder = http2::Builder::new(Spawner);
             builder.timer(SimTime::current()).keep_alive_interval(keep_alive.interval);
             builder.keep_alive_timeout(keep_alive.timeout);

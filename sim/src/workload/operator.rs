@@ -37,6 +37,11 @@ impl Operator {
         Operator { net, recorder: recorder.clone(), timeout: TIMEOUT_ELECTIONS * election, count: AtomicU64::new(0) }
     }
 
+    /// The network of the operator's machine.
+    pub fn net(&self) -> &dyn Net {
+        &*self.net
+    }
+
     /// Asks this node for a change. Returns the members after it; for a leader transfer the list is empty.
     pub async fn ask(&self, node: NodeNumber, what: OperatorRequest) -> Result<Vec<Peer>, OperatorError> {
         let change = self.count.fetch_add(1, Relaxed) + 1;

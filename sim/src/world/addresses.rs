@@ -49,6 +49,10 @@ pub fn client_url(number: NodeNumber) -> String {
     format!("http://{}:2379", node_ip(number.0))
 }
 
+pub fn metrics_url(number: NodeNumber) -> String {
+    format!("http://{}:2381", node_ip(number.0))
+}
+
 pub fn peer_url(number: NodeNumber) -> String {
     format!("http://{}:2380", node_ip(number.0))
 }

@@ -3,14 +3,11 @@
 //! A process that ended by itself is treated like one that was killed: none of its pending operations takes effect
 //! later.
 mod busy;
+mod flags;
 
 use std::{sync::Arc, time::Duration};
 
-use detcd_core::{
-    limits::{Limits, QUOTA_BYTES},
-    replica::Replica,
-    state_machine::membership::Member,
-};
+use detcd_core::{limits::Limits, replica::Replica, state_machine::membership::Member};
 use detcd_node::{
     config::{ClusterState, Config, CorruptionChecks, InitialMember, Retention},
     driver::Step,
@@ -19,11 +16,12 @@ use detcd_node::{
 use futures::{FutureExt, channel::oneshot};
 use parking_lot::Mutex;
 
+use self::flags::{config, initial_member};
 use super::{
-    addresses::{NodeNumber, client_url, node_ip, peer_url},
+    addresses::{NodeNumber, node_ip},
     clock::{Delay, SimClock},
     disk::{DiskTiming, SimDisk},
-    host::{Machine, Unobserved},
+    host::{EPOCH, Machine, Unobserved},
     net::{NetParams, SimNet},
     observer::{ExitKind, WorldObserver},
 };
@@ -50,6 +48,8 @@ pub struct ClusterOptions {
     pub long_reads: usize,
     pub watch_progress_ms: u64,
     pub upkeep: Upkeep,
+    /// Whether members have a port for metrics and more of these, limit what browsers may do, and count entries for checkpoints.
+    pub is_monitored: bool,
     pub drift_ppm_max: u32,
     /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
     pub turn: Delay,
@@ -70,9 +70,6 @@ pub struct Upkeep {
 
 /// Wraps a node's replica, so that a caller can observe or change what each step does.
 pub type Wrap = Arc<dyn Fn(NodeNumber, Replica) -> Box<dyn Step> + Send + Sync>;
-
-/// Wall time at the start of the simulation, since the Unix epoch. It is constant, so that runs can be repeated.
-const EPOCH: Duration = Duration::from_secs(1_790_000_000);
 
 #[derive(Clone)]
 pub struct Cluster {
@@ -213,6 +210,11 @@ impl Cluster {
     /// The id of the member that runs on this machine, or ran there last.
     pub fn member(&self, number: NodeNumber) -> u64 {
         self.node(number).state.lock().member
+    }
+
+    /// See [`ClusterOptions::is_monitored`].
+    pub fn is_monitored(&self, number: NodeNumber) -> bool {
+        !self.node(number).state.lock().config.listen_metrics_urls.is_empty()
     }
 
     pub fn is_paused(&self, number: NodeNumber) -> bool {
@@ -450,37 +452,6 @@ impl Cluster {
             node.process.lock().resume();
         }
         true
-    }
-}
-
-fn initial_member(number: NodeNumber) -> InitialMember {
-    InitialMember { name: number.to_string(), peer_urls: vec![peer_url(number)] }
-}
-
-fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[InitialMember]) -> Config {
-    Config {
-        listen_client_urls: vec![client_url(number)],
-        listen_peer_urls: initial_member(number).peer_urls,
-        advertise_client_urls: vec![
-            options.advertised.get(number.0 - 1).cloned().unwrap_or_else(|| client_url(number)),
-        ],
-        advertise_peer_urls: initial_member(number).peer_urls,
-        initial_cluster: initial_cluster.to_vec(),
-        heartbeat_ms: options.heartbeat_ms,
-        election_ms: options.election_ms,
-        segment_bytes: options.segment_bytes,
-        checkpoint_bytes: options.checkpoint_bytes,
-        limits: options.limits,
-        request_bytes_max: options.request_bytes_max,
-        long_reads: options.long_reads,
-        segments_kept: options.files_kept,
-        snapshots_kept: options.files_kept,
-        watch_progress_ms: options.watch_progress_ms,
-        retention: options.upkeep.retention,
-        corruption_checks: options.upkeep.corruption_checks,
-        quota_bytes: options.upkeep.quota_bytes.or(Some(QUOTA_BYTES)),
-        lease_checkpoint_ms: Some(2 * options.election_ms),
-        ..Config::new(&number.to_string(), "/data")
     }
 }
 

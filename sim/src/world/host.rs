@@ -11,11 +11,27 @@ use std::{
 use detcd_node::{
     config::Config,
     event::NodeEvent,
-    host::{Clock, Computation, Host, Probe, Sleep, Threads},
+    host::{Clock, Computation, Host, Probe, ProcessStats, Sleep, Threads},
 };
 
 use super::{addresses::NodeNumber, clock::SimClock, disk::SimDisk, net::SimNet, observer::WorldObserver};
 use crate::{executor, seed::Seed};
+
+/// Wall time at the start of the simulation, since the Unix epoch. It is constant, so that runs can be repeated.
+pub const EPOCH: Duration = Duration::from_secs(1_790_000_000);
+
+/// Made-up figures, because a simulated process has none.
+const PROCESS_STATS: ProcessStats = ProcessStats {
+    resident_bytes: 50 << 20,
+    virtual_bytes: 1 << 30,
+    virtual_bytes_max: u64::MAX,
+    open_files: 20,
+    files_max: 1_024,
+    received_bytes: 0,
+    sent_bytes: 0,
+    cpu_seconds: 1.0,
+    started: EPOCH.as_secs() as f64,
+};
 
 /// One machine of the cluster. Its parts outlive the processes that run on it.
 #[derive(Clone)]
@@ -39,9 +55,9 @@ impl Machine {
         Host {
             disk: self.disk.new_process(),
             net: self.net.host_with_timeout(self.ip, config.peer_connect_timeout()),
-            clock: Arc::new(ObservedClock { machine: self.clone() }),
+            clock: Arc::new(ObservedClock { machine: self.clone(), is_measured: config.extensive_metrics }),
             threads: Arc::new(SimThreads { clock: self.clock.clone(), time: self.computation }),
-            probe: Arc::new(ObservedProbe { machine: self.clone() }),
+            probe: Arc::new(ObservedProbe { machine: self.clone(), is_measured: config.extensive_metrics }),
             seed: self.seed.child("process", incarnation).0,
         }
     }
@@ -66,6 +82,7 @@ impl Threads for SimThreads {
 /// Reports a node's events.
 struct ObservedProbe {
     machine: Machine,
+    is_measured: bool,
 }
 
 impl Probe for ObservedProbe {
@@ -79,6 +96,10 @@ impl Probe for ObservedProbe {
             observer.persisted_unsynced(*number, persist.0, unsynced);
         }
         observer.node_event(*number, event);
+    }
+
+    fn process_stats(&self) -> Option<ProcessStats> {
+        self.is_measured.then_some(PROCESS_STATS)
     }
 }
 
@@ -104,6 +125,7 @@ impl Probe for Unobserved {
 /// The machine's clock. Reports each value that a process reads.
 struct ObservedClock {
     machine: Machine,
+    is_measured: bool,
 }
 
 impl Clock for ObservedClock {
@@ -121,5 +143,10 @@ impl Clock for ObservedClock {
 
     fn sleep(&self, time: Duration) -> Sleep {
         self.machine.clock.sleep(time)
+    }
+
+    /// As on a machine that gives the thread half of a processor.
+    fn thread_time(&self) -> Option<Duration> {
+        self.is_measured.then(|| self.now() / 2)
     }
 }

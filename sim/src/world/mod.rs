@@ -7,5 +7,6 @@ pub mod clock;
 pub mod cluster;
 pub mod disk;
 pub mod host;
+pub mod isolated;
 pub mod net;
 pub mod observer;

@@ -37,7 +37,9 @@ const CONFIG: CheckerConfig = CheckerConfig {
     heartbeat_ms: 40,
     retention: None,
     has_quota: false,
+    has_short_queues: false,
     has_contests: false,
+    has_trials: false,
     expected_outcome: ExpectedOutcome::Converges,
 };
 

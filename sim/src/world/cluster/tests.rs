@@ -46,6 +46,7 @@ impl TestCluster {
 fn options() -> ClusterOptions {
     let config = Config::new("n1", "/data");
     ClusterOptions {
+        is_monitored: false,
         nodes: 1,
         spares: 0,
         net: NetParams::default(),

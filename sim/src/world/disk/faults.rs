@@ -43,6 +43,8 @@ impl Paths {
 pub enum FaultSpan {
     /// The next so many matching operations.
     Next(u64),
+    /// One matching operation, after so many that succeed.
+    OneAfter(u64),
     /// All matching operations before this simulated time.
     Until(Duration),
 }
@@ -98,6 +100,14 @@ impl ErrorFault {
                 let applies = *left > 0;
                 *left = left.saturating_sub(1);
                 applies
+            }
+            FaultSpan::OneAfter(0) => {
+                self.span = FaultSpan::Next(0);
+                true
+            }
+            FaultSpan::OneAfter(earlier) => {
+                *earlier -= 1;
+                false
             }
             FaultSpan::Until(end) => at < *end,
         }

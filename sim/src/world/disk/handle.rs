@@ -77,6 +77,10 @@ impl Disk for DiskHandle {
     fn sync_dir<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         self.change(DirOp::SyncDir(dir.into()))
     }
+
+    fn free<'a>(&'a self, _dir: &'a Path) -> BoxFuture<'a, io::Result<Option<u64>>> {
+        Box::pin(async { Ok(self.shared.with(|state, _| state.reported_free())) })
+    }
 }
 
 /// One open file of one process.

@@ -28,6 +28,11 @@ impl DiskState {
         self.capacity.into_iter().chain(self.faults.limit()).min()
     }
 
+    /// What the file system says is free. A limit of a fault is like a quota, of which it says nothing.
+    pub fn reported_free(&self) -> Option<u64> {
+        Some(self.capacity?.saturating_sub(self.used()))
+    }
+
     fn free_blocks(&self) -> u64 {
         self.effective_capacity().map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()) / BLOCK)
     }

@@ -3,7 +3,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     future::poll_fn,
     io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     task::{Poll, Waker},
     time::Duration,
@@ -249,7 +249,7 @@ pub struct ProcessNet {
 
 impl ProcessNet {
     /// `localhost` and the unspecified address are this machine.
-    fn resolve(&self, url: &str) -> io::Result<(IpAddr, u16)> {
+    fn address(&self, url: &str) -> io::Result<(IpAddr, u16)> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("not a URL of this network: {url}"));
         let (address, tls) = parse_url(url).ok_or_else(invalid)?;
         if tls {
@@ -263,6 +263,8 @@ impl ProcessNet {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let ip: IpAddr = host.parse().map_err(|_| invalid())?;
         match ip {
+            // The directories of real clusters have such addresses for their members.
+            IpAddr::V4(own) if own.octets()[..2] == [127, 77] => Ok((ip, port)),
             _ if ip.is_loopback() || ip.is_unspecified() => Ok((self.ip, port)),
             IpAddr::V4(_) => Ok((ip, port)),
             IpAddr::V6(_) => Err(invalid()),
@@ -347,10 +349,14 @@ impl ProcessNet {
 }
 
 impl Net for ProcessNet {
+    fn resolve<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
+        Box::pin(async move { self.address(url).map(SocketAddr::from) })
+    }
+
     /// The role makes no difference, because this network has no TLS.
     fn listen<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            let address = self.resolve(url)?;
+            let address = self.address(url)?;
             if address.0 != self.ip {
                 return Err(io::ErrorKind::AddrNotAvailable.into());
             }
@@ -360,7 +366,7 @@ impl Net for ProcessNet {
     }
 
     fn connect<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(async move { self.connect_to(self.resolve(url)?).await })
+        Box::pin(async move { self.connect_to(self.address(url)?).await })
     }
 }
 

@@ -1,0 +1,72 @@
+//! A member's disk is enough to go on with. Started with `--force-new-cluster`, a copy serves what its whole log leads to.
+//!
+//! How it checks: the fault `recovery_drill` records the backup of such a copy. If the cluster applies the copy's last entry,
+//! before or after that, the backup must be the model's at this entry.
+//!
+//! What it does not see: copies whose last entry the cluster drops, and those with a conf change that they do not know to be
+//! committed. That may be their own removal, which they cut off with all that follows.
+use detcd_core::event::NodeEvent;
+
+use super::{
+    CheckerConfig,
+    shared::{
+        finding::{CHECKED, Checker, Finding, NOTHING, Stop, UNDECIDED, Violation},
+        log_replay::LogReplay,
+    },
+};
+use crate::{
+    describe,
+    history::{Event, Maintenance, Request, Stamped},
+    model::{Member, State},
+};
+
+pub struct Copies {
+    replay: LogReplay,
+    /// The term of each applied entry and the model after it, from index 0.
+    entries: Vec<(u64, State)>,
+    /// The indexes of applied conf changes.
+    conf_changes: Vec<u64>,
+    copies: Vec<Stamped>,
+}
+
+impl Copies {
+    pub fn new(config: &CheckerConfig) -> Copies {
+        let replay = LogReplay::new(config.model());
+        let entries = vec![(0, replay.model.state().clone())];
+        Copies { replay, entries, conf_changes: Vec::new(), copies: Vec::new() }
+    }
+
+    fn check(&self, copy: &Stamped) -> Finding {
+        let Event::Copied { node, commit, last, term, backup } = &copy.event else { return Ok(NOTHING) };
+        let is_same_entry = |(applied, _): &&(u64, State)| term.is_none_or(|term| term == *applied);
+        let may_be_cut = self.conf_changes.iter().any(|index| (commit + 1..=*last).contains(index));
+        let entry = self.entries.get(*last as usize).filter(is_same_entry).filter(|_| !may_be_cut);
+        let Some((_, state)) = entry else { return Ok(UNDECIDED) };
+        let right = self.replay.model.read(&Request::Maintenance(Maintenance::Snapshot), state, &Member::default());
+        if right.as_ref() == Ok(backup) {
+            return Ok(CHECKED);
+        }
+        let subject = format!("a copy of {node} with entries up to {last}");
+        let violation = Violation::new(subject, describe::result(&right), describe::body(backup));
+        violation.at_event(copy.sequence).at_index(*last).report()
+    }
+}
+
+impl Checker for Copies {
+    fn observe(&mut self, event: &Stamped) -> Finding {
+        let is_new_entry = self.replay.observe(event).map_err(Stop::into_undecided)?.is_some();
+        match &event.event {
+            Event::Node { event: NodeEvent::Applied { term, .. }, .. } if is_new_entry => {
+                self.entries.push((term.0, self.replay.model.state().clone()));
+            }
+            Event::Node { event: NodeEvent::ConfChangeApplied { index, .. }, .. } => self.conf_changes.push(index.0),
+            Event::Copied { .. } => self.copies.push(event.clone()),
+            _ => {}
+        }
+        Ok(NOTHING)
+    }
+
+    fn finish(&mut self) -> Finding {
+        self.copies.iter().try_fold(NOTHING, |counts, copy| Ok(counts + self.check(copy)?))
+    }
+}

@@ -1,0 +1,97 @@
+//! Damages the files of a machine on which nothing runs. Unlike bit rot, it aims at the bytes that give a file its structure.
+use std::path::{Path, PathBuf};
+
+use crate::{
+    seed::Draw,
+    world::disk::{SECTOR, SimDisk},
+};
+
+pub const LOG: &str = "/data/member/wal";
+pub const SNAPSHOTS: &str = "/data/member/snap";
+pub const DB: &str = "/data/member/snap/db";
+const DIRECTORY_ID: &str = "/data/member/directory.json";
+/// Names that look like those of a member's files.
+const STRAY_FILES: [&str; 6] = [
+    "snap/old.snap",
+    "snap/x-1.snap",
+    "snap/0000000000000001-x.snap",
+    "wal/old.wal",
+    "wal/x-1.wal",
+    "wal/0000000000000001-x.wal",
+];
+const PAGE_BYTES: u64 = 4_096;
+/// The head of a page, and what describes its first rows.
+const PAGE_HEAD_BYTES: u64 = 80;
+
+/// Does something that a member must notice, unless it does not need these bytes. Returns what it was.
+pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
+    let segments = list(disk, LOG).await;
+    let snapshots = list(disk, SNAPSHOTS).await;
+    let all = [&segments[..], &snapshots, &[DIRECTORY_ID.into()]].concat();
+    let file = draw.one_of(&all);
+    let len = disk.contents(&file).map_or(0, |bytes| bytes.len() as u64);
+    // A log that lost its end looks like one whose last write was interrupted.
+    let may_be_lost = Some(&file) != segments.last();
+    let path = file.display();
+    match draw.below(12) {
+        0 if may_be_lost => {
+            let _ = disk.remove_file(&file); // etcd's directories have no id
+            format!("{path} is missing")
+        }
+        1 if may_be_lost => {
+            let len = draw.below(len + 1);
+            let _ = disk.cut_tail(&file, len);
+            format!("{path} ends after {len} bytes")
+        }
+        2 => {
+            let sector = draw.below(len.div_ceil(SECTOR).max(1));
+            let _ = disk.break_sectors(&file, sector..sector + 1);
+            format!("sector {sector} of {path} cannot be read")
+        }
+        3 => {
+            let stray = draw.one_of(&STRAY_FILES);
+            write(disk, &Path::new("/data/member").join(stray), b"stray".into()).await;
+            format!("{stray} is a stray file")
+        }
+        4..8 => flip_bit(disk, Path::new(DB), draw),
+        _ => flip_bit(disk, &file, draw),
+    }
+}
+
+/// Flips a bit in the head of a page, or near a byte that is not zero.
+pub fn flip_bit(disk: &SimDisk, file: &Path, draw: &mut Draw) -> String {
+    let bytes = disk.contents(file).unwrap_or_default();
+    let used: Vec<_> = (0..bytes.len() as u64).filter(|at| bytes[*at as usize] != 0).collect();
+    if used.is_empty() {
+        return format!("{} has no data", file.display());
+    }
+    let near = draw.one_of(&used);
+    let offset = match draw.below(4) {
+        0 => draw.below(bytes.len() as u64) / PAGE_BYTES * PAGE_BYTES + draw.below(PAGE_HEAD_BYTES),
+        1 => near / PAGE_BYTES * PAGE_BYTES + draw.below(PAGE_HEAD_BYTES),
+        _ => near + draw.below(4),
+    };
+    let offset = offset.min(bytes.len() as u64 - 1);
+    let bit = draw.below(8) as u8;
+    let _ = disk.flip_bit(file, offset, bit); // the byte may not be durable
+    format!("bit {bit} of byte {offset} of {} is wrong", file.display())
+}
+
+/// The files in a directory, without temporary ones.
+pub async fn list(disk: &SimDisk, dir: &str) -> Vec<PathBuf> {
+    let names = disk.new_process().list(Path::new(dir)).await.unwrap_or_default();
+    names.into_iter().filter(|name| !name.ends_with(".tmp")).map(|name| Path::new(dir).join(name)).collect()
+}
+
+/// Writes a file durably, with the directories above it.
+pub async fn write(disk: &SimDisk, path: &Path, bytes: Vec<u8>) {
+    let dir = path.parent().expect("the path is absolute");
+    disk.prepare_dir(dir).expect("the disk has space");
+    let _ = disk.remove_file(path); // there may be none
+    let process = disk.new_process();
+    let written = async {
+        process.open(path, detcd_node::host::Open::Create).await?.write_sync(0, bytes).await?;
+        process.sync_dir(dir).await
+    };
+    written.await.expect("the disk has no fault");
+}

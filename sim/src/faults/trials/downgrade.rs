@@ -1,0 +1,92 @@
+//! An operator prepares the way back to etcd 3.5, and then changes their mind.
+use tonic::async_trait;
+
+use super::{
+    HARMLESS,
+    exchange::{Exchange, is_excuse},
+};
+use crate::{
+    faults::{Fault, Injection, Properties},
+    world::addresses::client_url,
+};
+
+const WRONG_TARGET: &str = "400 …invalid downgrade target version…";
+
+#[derive(Debug, Clone)]
+pub struct Downgrade;
+
+#[async_trait]
+impl Fault for Downgrade {
+    fn kind(&self) -> &'static str {
+        "downgrade"
+    }
+
+    fn description(&self) -> &'static str {
+        "the member is asked to lower the cluster version, and to raise it again once it is lowered; each step takes up to 4 s"
+    }
+
+    fn properties(&self) -> Properties {
+        HARMLESS
+    }
+
+    /// Returns 1 if the version went down and up again.
+    ///
+    /// After a request without an answer nothing is known, because its entry may be applied at any later time. So each of these
+    /// faults begins only if the one before it has come to its end.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let state = &injection.context.state;
+        if std::mem::replace(&mut state.lock().may_be_downgrading, true) {
+            return 0;
+        }
+        let may_begin = refuse_mistakes(injection).await.is_some();
+        let is_done = may_begin && go_down_and_up(injection).await.is_some();
+        state.lock().may_be_downgrading = may_begin && !is_done;
+        u64::from(is_done)
+    }
+}
+
+/// Changes nothing.
+async fn refuse_mistakes(injection: &Injection<'_>) -> Option<()> {
+    wait_for_version(injection, "3.6.0").await?;
+    ask(injection, "VALIDATE", "3.5", &[r#"200 …"version":"3.6"}"#]).await?;
+    ask(injection, "ENABLE", "3.4", &[WRONG_TARGET]).await?;
+    ask(injection, "CANCEL", "", &["400 …no inflight downgrade job…"]).await
+}
+
+async fn go_down_and_up(injection: &Injection<'_>) -> Option<()> {
+    ask(injection, "ENABLE", "3.5.0", &[r#"200 …"version":"3.6"}"#]).await?;
+    ask(injection, "VALIDATE", "3.5", &["400 …cluster has a downgrade job in progress…", WRONG_TARGET]).await?;
+    wait_for_version(injection, "3.5.0").await?;
+    ask(injection, "VALIDATE", "3.5", &[WRONG_TARGET]).await?;
+    let status = Exchange::post("maintenance/status", "");
+    judge(injection, &status, &[r#"200 …"downgradeInfo":{"enabled":true,"targetVersion":"3.5.0"}…"#]).await?;
+    ask(injection, "CANCEL", "", &[r#"200 …"version":"3.5"}"#]).await?;
+    wait_for_version(injection, "3.6.0").await
+}
+
+async fn ask(injection: &Injection<'_>, action: &str, version: &str, expected: &[&str]) -> Option<()> {
+    let body = format!(r#"{{"action":"{action}","version":"{version}"}}"#);
+    judge(injection, &Exchange::post("maintenance/downgrade", &body), expected).await
+}
+
+async fn judge(injection: &Injection<'_>, exchange: &Exchange, expected: &[&str]) -> Option<()> {
+    let answer = make(injection, exchange).await.filter(|answer| !is_excuse(answer))?;
+    injection.record_trial(&format!("{}, {exchange}", injection.target()), expected, &answer);
+    Some(())
+}
+
+async fn wait_for_version(injection: &Injection<'_>, version: &str) -> Option<()> {
+    let wanted = format!(r#""etcdcluster":"{version}""#);
+    while !injection.time_left().is_zero() {
+        if make(injection, &Exchange::get("/version")).await.is_some_and(|answer| answer.contains(&wanted)) {
+            return Some(());
+        }
+        injection.context.sleep(injection.time_left().min(injection.context.election)).await;
+    }
+    None
+}
+
+async fn make(injection: &Injection<'_>, exchange: &Exchange) -> Option<String> {
+    let url = client_url(injection.target());
+    Some(exchange.make(injection.context.operator.net(), &url, injection.time_left()).await?.text)
+}

@@ -1,0 +1,44 @@
+//! Trials: faults that must not harm the cluster, and whose right outcome follows from their input alone. Each records what it
+//! expects and what it got, and the checker `trials` compares the two.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `odd_requests.rs` | sends a member the malformed and unusual requests of `odd_requests.toml` |
+//! | `downgrade.rs` | lowers the cluster version and raises it again |
+//! | `recovery_drill.rs` | starts a copy of a member's disk as a new cluster, in spite of trouble |
+//! | `takeover_drill.rs` | starts the directories of `etcd_directories.rs`, in spite of trouble |
+//! | `exchange.rs` | one request and its answer, over HTTP/1, gRPC or as bare bytes |
+//! | `drill.rs`, `damage.rs` | what both drills do to a machine, and to its files |
+mod damage;
+mod downgrade;
+mod drill;
+mod etcd_directories;
+mod exchange;
+mod odd_requests;
+mod recovery_drill;
+mod takeover_drill;
+
+use super::{Fault, Injection, Properties, Targets};
+use crate::{
+    fields::Span,
+    history::{Event, Text},
+};
+
+pub fn kinds() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(odd_requests::OddRequests { requests: Span::just(1_000) }),
+        Box::new(downgrade::Downgrade),
+        Box::new(recovery_drill::RecoveryDrill { rounds: Span::just(10) }),
+        Box::new(takeover_drill::TakeoverDrill { rounds: Span::just(10) }),
+    ]
+}
+
+const HARMLESS: Properties = Properties { targets: Targets::OneNode, is_harmless: true, ..Properties::NONE };
+
+impl Injection<'_> {
+    /// See [`Event::Trial`].
+    fn record_trial(&self, subject: &str, expected: &[impl AsRef<str>], got: &str) {
+        let expected = expected.iter().map(|pattern| Text::from(pattern.as_ref())).collect();
+        self.context.recorder.record(Event::Trial { subject: subject.into(), expected, got: got.into() });
+    }
+}

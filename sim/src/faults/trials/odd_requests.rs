@@ -1,0 +1,161 @@
+//! Clients and peers that send what no library would. A member must answer as `odd_requests.toml` says, and go on.
+use std::sync::LazyLock;
+
+use serde::Deserialize;
+use tonic::async_trait;
+
+use super::{
+    HARMLESS,
+    exchange::{Exchange, Told, is_excuse},
+};
+use crate::{
+    faults::{Fault, FaultFields, Injection, Properties},
+    fields::Span,
+    world::addresses::{client_url, metrics_url, peer_url},
+};
+
+/// How many election timeouts a request may take.
+const TIMEOUT_ELECTIONS: u32 = 5;
+
+static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
+    #[derive(Deserialize)]
+    struct File {
+        rows: Vec<Row>,
+    }
+    toml::from_str::<File>(include_str!("odd_requests.toml")).expect("the table is valid").rows
+});
+
+/// The head of `odd_requests.toml` describes the fields.
+#[derive(Deserialize)]
+struct Row {
+    #[serde(default)]
+    to: Port,
+    answer: String,
+    #[serde(flatten)]
+    exchange: Exchange,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Port {
+    #[default]
+    Clients,
+    Peers,
+    Metrics,
+    /// That of clients, if the member limits what browsers may do.
+    Browsers,
+    /// That of clients, in a recovery drill.
+    Copy,
+}
+
+/// Writes that no member of the cluster gets, because the model could not know their effect. Each has its answer.
+pub fn for_copies() -> Vec<(&'static Exchange, &'static str)> {
+    TABLE.iter().filter(|row| row.to == Port::Copy).map(|row| (&row.exchange, &*row.answer)).collect()
+}
+
+#[derive(Debug, Clone)]
+pub struct OddRequests {
+    pub requests: Span,
+}
+
+#[async_trait]
+impl Fault for OddRequests {
+    fn kind(&self) -> &'static str {
+        "odd_requests"
+    }
+
+    fn description(&self) -> &'static str {
+        "the member gets malformed and unusual requests on all its ports, and must answer each in the right way"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.span("requests", "the most requests; none is sent twice", 1..=1_000, &mut self.requests);
+    }
+
+    fn properties(&self) -> Properties {
+        HARMLESS
+    }
+
+    /// Returns how many requests were answered.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let is_monitored = injection.context.cluster.is_monitored(injection.target());
+        let applies = |row: &&Row| match row.to {
+            Port::Clients | Port::Peers => true,
+            Port::Metrics | Port::Browsers => is_monitored,
+            Port::Copy => false,
+        };
+        let mut left: Vec<_> = TABLE.iter().filter(applies).collect();
+        let mut draw = injection.seed.child("odd_requests", 0).draws();
+        let Some(names) = names(injection).await else { return 0 };
+        let mut answered = 0;
+        for _ in 0..self.requests.number() {
+            if left.is_empty() || injection.time_left().is_zero() {
+                break;
+            }
+            let row = left.swap_remove(draw.below(left.len() as u64) as usize);
+            answered += u64::from(try_row(injection, row, &names).await.is_some());
+        }
+        answered
+    }
+}
+
+/// What each `$NAME` in the table stands for.
+type Names = Vec<(&'static str, String)>;
+
+/// `None` if the target does not tell its cluster.
+async fn names(injection: &Injection<'_>) -> Option<Names> {
+    let Told { headers, .. } = make(injection, &Exchange::get("/version"), Port::Peers).await?;
+    let cluster = headers.get("x-etcd-cluster-id")?.to_str().ok()?.to_owned();
+    let member = injection.context.cluster.member(injection.target());
+    let machines = &injection.context.cluster;
+    let peer = machines.numbers().map(|number| machines.member(number)).find(|other| ![0, member].contains(other));
+    Some(vec![
+        ("$CLUSTER", cluster),
+        ("$PEER_HEX", format!("{:x}", peer.unwrap_or(5))),
+        ("$MEMBER_HEX", format!("{member:x}")),
+        ("$MEMBER", member.to_string()),
+    ])
+}
+
+/// `None` if there is no answer to judge.
+async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<()> {
+    let fill = |text: &str| names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
+    let exchange = Exchange {
+        send: fill(&row.exchange.send),
+        body: fill(&row.exchange.body),
+        headers: row.exchange.headers.iter().map(|(name, value)| (name.clone(), fill(value))).collect(),
+        ..row.exchange.clone()
+    };
+    let context = injection.context;
+    let target = injection.target();
+    let surroundings = || {
+        let state = context.state.lock();
+        let is_calm = state.active.len() == 1 && context.works(target);
+        (
+            is_calm.then_some(state.injected.len()),
+            context.cluster.member(target),
+            context.cluster.net.stats().segments_lost,
+        )
+    };
+    let (faults_before, member, lost_before) = surroundings();
+    let told = make(injection, &exchange, row.to).await?;
+    let (faults, member_after, lost) = surroundings();
+    let is_undisturbed = faults.is_some() && faults == faults_before && lost == lost_before;
+    let is_same_member = member == member_after && names.iter().any(|(_, id)| *id == member.to_string());
+    if is_excuse(&told.text) || !is_same_member || (exchange.is_bare() && !is_undisturbed) {
+        return None;
+    }
+    let expected: Vec<_> = row.answer.split(" | ").map(fill).collect();
+    injection.record_trial(&format!("{target}, {exchange}"), &expected, &told.text);
+    Some(())
+}
+
+async fn make(injection: &Injection<'_>, exchange: &Exchange, port: Port) -> Option<Told> {
+    let url = match port {
+        Port::Clients | Port::Browsers | Port::Copy => client_url(injection.target()),
+        Port::Peers => peer_url(injection.target()),
+        Port::Metrics => metrics_url(injection.target()),
+    };
+    let timeout = injection.time_left().min(TIMEOUT_ELECTIONS * injection.context.election);
+    exchange.make(injection.context.operator.net(), &url, timeout).await
+}

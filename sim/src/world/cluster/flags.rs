@@ -1,0 +1,50 @@
+//! The configuration of each member, as its flags would give it.
+use detcd_core::limits::QUOTA_BYTES;
+use detcd_node::config::{Config, Feature, InitialMember, WebAccess};
+
+use super::ClusterOptions;
+use crate::world::addresses::{NodeNumber, client_url, metrics_url, node_ip, peer_url};
+
+pub fn initial_member(number: NodeNumber) -> InitialMember {
+    InitialMember { name: number.to_string(), peer_urls: vec![peer_url(number)] }
+}
+
+pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[InitialMember]) -> Config {
+    let config = Config {
+        listen_client_urls: vec![client_url(number)],
+        listen_peer_urls: initial_member(number).peer_urls,
+        advertise_client_urls: vec![
+            options.advertised.get(number.0 - 1).cloned().unwrap_or_else(|| client_url(number)),
+        ],
+        advertise_peer_urls: initial_member(number).peer_urls,
+        initial_cluster: initial_cluster.to_vec(),
+        heartbeat_ms: options.heartbeat_ms,
+        election_ms: options.election_ms,
+        segment_bytes: options.segment_bytes,
+        checkpoint_bytes: options.checkpoint_bytes,
+        limits: options.limits,
+        request_bytes_max: options.request_bytes_max,
+        long_reads: options.long_reads,
+        segments_kept: options.files_kept,
+        snapshots_kept: options.files_kept,
+        watch_progress_ms: options.watch_progress_ms,
+        retention: options.upkeep.retention,
+        corruption_checks: options.upkeep.corruption_checks,
+        quota_bytes: options.upkeep.quota_bytes.or(Some(QUOTA_BYTES)),
+        lease_checkpoint_ms: Some(2 * options.election_ms),
+        ..Config::new(&number.to_string(), "/data")
+    };
+    if options.is_monitored { monitored(number, config) } else { config }
+}
+
+fn monitored(number: NodeNumber, config: Config) -> Config {
+    let hosts = vec![node_ip(number.0).to_string(), "localhost".into()];
+    Config {
+        listen_metrics_urls: vec![metrics_url(number)],
+        web: WebAccess { hosts, origins: vec!["https://good.example".into()], ..config.web },
+        extensive_metrics: true,
+        features: vec![Feature { name: "LeaseCheckpoint", stage: "ALPHA", is_enabled: true }],
+        checkpoint_entries: Some(200),
+        ..config
+    }
+}
