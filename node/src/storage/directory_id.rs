@@ -78,8 +78,24 @@ pub async fn find(disk: &dyn Disk, data_dir: &Path) -> Result<Option<PathBuf>, F
     }
 }
 
+/// Fails if the file is damaged. Changes nothing.
+pub async fn check(disk: &dyn Disk, data_dir: &Path) -> Result<(), Failure> {
+    read(disk, &file_in(data_dir)).await.map(drop)
+}
+
 fn file_in(data_dir: &Path) -> PathBuf {
     data_dir.join("member/directory.json")
+}
+
+async fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Content>, Failure> {
+    let file = match disk.open(path, Open::Read).await {
+        Ok(file) => file,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(open_failed(path, error)),
+    };
+    let bytes = read_whole(&*file).await.map_err(|error| failed("read", path, error))?;
+    let reason = "its checksum does not match".to_owned();
+    parse(&bytes).map(Some).ok_or_else(|| Failure::DamagedFile { path: path.to_owned(), reason })
 }
 
 impl DirectoryId {
@@ -93,18 +109,14 @@ impl DirectoryId {
     ) -> Result<DirectoryId, Failure> {
         let path = file_in(data_dir);
         let random = |purpose: u64| hash_bytes(&[seed.to_be_bytes(), purpose.to_be_bytes()].concat());
-        let mut content = match disk.open(&path, Open::Read).await {
-            Ok(file) => {
-                let bytes = read_whole(&*file).await.map_err(|error| failed("read", &path, error))?;
-                let reason = "its checksum does not match".to_owned();
-                parse(&bytes).ok_or_else(|| Failure::DamagedFile { path: path.clone(), reason })?
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let (runs, peers) = (Vec::new(), BTreeMap::new());
-                Content { directory: random(0), first_revision, runs, forgot_runs: false, accepted: false, peers }
-            }
-            Err(error) => return Err(open_failed(&path, error)),
-        };
+        let mut content = read(&*disk, &path).await?.unwrap_or_else(|| Content {
+            directory: random(0),
+            first_revision,
+            runs: Vec::new(),
+            forgot_runs: false,
+            accepted: false,
+            peers: BTreeMap::new(),
+        });
         let before = (!content.runs.is_empty()).then(|| content.clone());
         content.runs.push(random(1));
         if content.runs.len() > RUNS_MAX {

@@ -71,9 +71,11 @@ pub struct WriteResult {
     pub obsolete: Vec<(u64, PathBuf)>,
 }
 
-/// Whether the member has a log. Fails if it had one: the data directory gets its id after the log.
+/// Whether the member has a log. Fails if it had one: the data directory gets its id after the log. Also fails
+/// if the id is damaged, because opening the log changes it.
 pub async fn exists(config: &Config, disk: &dyn Disk) -> Result<bool, Failure> {
     if !segments(disk, &config.wal_dir()).await?.is_empty() {
+        directory_id::check(disk, &config.data_dir).await?;
         return Ok(true);
     }
     match directory_id::find(disk, &config.data_dir).await? {
