@@ -54,10 +54,11 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
     let (deadline, mut is_logged) = (deadline(config, host), false);
     loop {
         let answers = join_all(others.iter().map(|url| ask(host, url))).await;
+        let is_last_round = host.clock.now() >= deadline;
         let mut reasons = Vec::new();
         for (url, answer) in others.iter().zip(&answers) {
             match answer {
-                Ok(answer) => match own_id(answer, &answers, &own, id) {
+                Ok(answer) => match own_id(answer, &answers, &own, id, is_last_round) {
                     Ok(member) => {
                         let metadata = Metadata { member, cluster: answer.cluster };
                         let (members, identities) = (answer.members.clone(), answer.identities.clone());
@@ -69,7 +70,7 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
             }
         }
         let (reasons, seconds) = (reasons.join("; "), config.limits.join_timeout_ms / 1_000);
-        if host.clock.now() >= deadline {
+        if is_last_round {
             return Err(failed(format!("no success within {seconds} s: {reasons}")));
         }
         if !is_logged {
@@ -86,6 +87,7 @@ fn own_id(
     all: &[Result<Answer, AskError>],
     urls: &[String],
     known: Option<MemberId>,
+    is_last_round: bool,
 ) -> Result<MemberId, String> {
     if let Some(id) = known {
         let is_listed = answer.members.iter().any(|member| member.id == id);
@@ -103,6 +105,14 @@ fn own_id(
     let mut listed = all.iter().flatten().flat_map(|answer| &answer.members).filter(is_own);
     if !name.is_empty() && listed.any(|member| member.name.is_empty()) {
         return Err(format!("still lists member {id}, which had these URLs before"));
+    }
+    // Of a majority, at least one member knows whether the initial member was replaced.
+    let answered = all.iter().flatten().count();
+    let is_confirmed = answered == all.len() || 2 * answered > answer.members.len();
+    if !name.is_empty() && !is_confirmed && !is_last_round {
+        return Err(format!(
+            "lists the initial member {id}, but those that do not answer may know that it was replaced"
+        ));
     }
     Ok(*id)
 }
@@ -207,20 +217,36 @@ mod tests {
         let peer_urls = vec![URL.to_owned()];
         let member =
             Member { id: MemberId(id), name: name.into(), peer_urls, client_urls: Vec::new(), is_learner: false };
-        Ok(Answer { cluster: ClusterId(1), members: vec![member], identities: Identities::default() })
+        let other = |id| Member { id: MemberId(id), peer_urls: Vec::new(), ..member.clone() };
+        Ok(Answer {
+            cluster: ClusterId(1),
+            members: vec![other(1), other(2), member],
+            identities: Identities::default(),
+        })
     }
 
-    fn ids(all: &[Result<Answer, AskError>]) -> Vec<Option<u64>> {
-        all.iter().flatten().map(|answer| own_id(answer, all, &[URL.into()], None).ok().map(|id| id.0)).collect()
+    fn ids(all: &[Result<Answer, AskError>], is_last_round: bool) -> Vec<Option<u64>> {
+        all.iter()
+            .flatten()
+            .map(|answer| own_id(answer, all, &[URL.into()], None, is_last_round).ok().map(|id| id.0))
+            .collect()
     }
 
     #[test]
     fn an_added_member_does_not_take_the_id_of_the_initial_one_that_it_replaces() {
-        assert_eq!(ids(&[listing(3, "n3"), listing(4, "")]), [None, Some(4)]);
+        assert_eq!(ids(&[listing(3, "n3"), listing(4, "")], false), [None, Some(4)]);
     }
 
     #[test]
-    fn an_initial_member_that_never_ran_may_join() {
-        assert_eq!(ids(&[listing(3, "n3"), Err(AskError::Recovering)]), [Some(3)]);
+    fn an_initial_member_that_never_ran_joins_once_a_majority_has_answered_or_its_time_is_over() {
+        assert_eq!(ids(&[listing(3, "n3"), listing(3, "n3")], false), [Some(3), Some(3)]);
+        let one_answer = [listing(3, "n3"), Err(AskError::Recovering)];
+        assert_eq!(ids(&one_answer, false), [None]);
+        assert_eq!(ids(&one_answer, true), [Some(3)]);
+    }
+
+    #[test]
+    fn an_added_member_needs_only_one_answer() {
+        assert_eq!(ids(&[listing(4, ""), Err(AskError::Recovering)], false), [Some(4)]);
     }
 }
