@@ -60,7 +60,9 @@ fn client(event: Excerpt, process: &str) -> Result<Option<u64>, ParseError> {
         return Ok(None);
     }
     let number = edn::integer(process).and_then(|number| u64::try_from(number).ok());
-    number.map(Some).ok_or_else(|| event.expected(format!("a process below 2^64 instead of `{process}`")))
+    number.map(Some).ok_or_else(|| {
+        event.expected(format!("a process, which is a keyword or a number from 0 to 2^64 - 1, instead of `{process}`"))
+    })
 }
 
 pub fn of_records<'a>(text: Excerpt<'a>) -> Result<Vec<Event<'a>>, ParseError> {
@@ -120,7 +122,7 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     for line in text.lines() {
         let Some(start) = event_start(line.text) else {
             // An error may have several lines.
-            if is_log || in_error {
+            if (is_log || in_error) && !is_damaged_event(line.text) {
                 continue;
             }
             return Err(line.expected("a process, a phase, a function and a value, with tabs between them"));
@@ -130,6 +132,12 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
         events.extend(of_line(line, event)?);
     }
     Ok(events)
+}
+
+/// Whether a line that is no event begins like one. Without it the history would be another one.
+fn is_damaged_event(line: &str) -> bool {
+    let mut words = line.split_whitespace();
+    words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))
 }
 
 /// Where the process stands that a phase and a function follow.
@@ -153,5 +161,8 @@ fn of_line<'a>(line: Excerpt<'a>, event: Excerpt<'a>) -> Result<Option<Event<'a>
     // The value of a failed operation, and an error after the value, may be any text.
     let has_value = matches!(phase, Phase::Invoke | Phase::Ok);
     let value = if has_value { Forms::new(event).nth(3).transpose()? } else { None };
+    if phase == Phase::Ok && value.is_none() {
+        return Err(line.expected("a value after the function, or nil"));
+    }
     Ok(Some(Event { excerpt: line, process, phase, function, key: None, value }))
 }

@@ -25,7 +25,7 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// The first read tells, because its call has no value. Without reads, the first compare-and-set does.
+    /// The call of the first read shows the pairs, because its own value is nil. Without reads, the first compare-and-set does.
     pub fn of(events: &[Event]) -> Pairs {
         let call = |function| {
             let mut calls = events.iter().filter(|event| event.phase == Phase::Invoke);
@@ -75,7 +75,7 @@ impl Pairs {
         }
         let action = match event.function {
             "read" if is_answer => RegisterAction::Read { result: Some(value.map_or(Ok(None), value_of)?) },
-            // A history that was completed has the result in the call, too.
+            // Knossos's `history/complete` copies the result into the call. It is ignored there.
             "read" => RegisterAction::Read { result: None },
             "write" => {
                 let value = value.ok_or_else(|| event.excerpt.expected("a value to write"))?;

@@ -222,10 +222,10 @@ fn errors_have_file_line_and_expectation() {
 
     let (call, lost) = ("0 :invoke :write 4", "0 :ok :write 4");
     let lines = |lines: &[&str], message| check(&lines.join("\n"), message);
-    lines(&["x :invoke :read nil"], "1: expected a process below 2^64 instead of `x`");
+    lines(&["x :invoke :read nil"], "1: expected a process, which is a keyword or a number");
     lines(
         &["18446744073709551616 :invoke :read nil"],
-        "1: expected a process below 2^64 instead of `18446744073709551616`",
+        "1: expected a process, which is a keyword or a number from 0 to 2^64 - 1, instead of `18446744073709551616`",
     );
     lines(&["0 :invoke :cas 4 5"], "1: expected a pair");
     lines(&["0 :invoke :add 4"], "1: expected the function :read, :write or :cas");
@@ -234,6 +234,9 @@ fn errors_have_file_line_and_expectation() {
     lines(&[call, "0 :ok :write 5"], "2: expected a return of `write 4`");
     lines(&[call, "0 :ok :read 4"], "2: expected a return of `write 4`");
     lines(&[call, "0 :done :write 4"], "2: expected a process, a phase");
+    lines(&["# a log", call, "0 :done :write 4"], "3: expected a process, a phase");
+    lines(&[call, "0\t:fail\t:write\t4\ttimeout", "1 :okk :read 4"], "3: expected a process, a phase");
+    lines(&["0 :invoke :read nil", "0 :ok :read"], "2: expected a value after the function");
     lines(&["0 :invoke :read [7 nil]", "1 :invoke :read nil"], "2: expected a pair `[key value]`");
 }
 
