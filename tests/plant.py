@@ -33,6 +33,17 @@ def read(report: Path) -> dict[str, Bug]:
     return bugs
 
 
+def read_explained() -> dict[str, str]:
+    reasons: dict[str, str] = tomllib.loads(EXPLAINED.read_text(encoding="utf-8"))["without_effect"]
+    return reasons
+
+
+def print_missed(out: Path) -> int:
+    """Prints the options with which cargo-gamma plants only what the simulator has missed."""
+    print(*(f"--mutant={id_}" for id_, bug in read(out / "simulator.json").items() if not bug.is_found))
+    return 0
+
+
 def row(name: str, counts: Counter[str]) -> str:
     bugs = counts["planted"] - counts["without effect"]
     shares = [f"{counts[judge]} ({100 * counts[judge] / bugs:.0f} %)" if bugs else "" for judge in ["simulator", "together"]]
@@ -42,18 +53,22 @@ def row(name: str, counts: Counter[str]) -> str:
 def main(out: Path) -> int:
     simulator = read(out / "simulator.json")
     tests = read(out / "tests.json")
-    without_effect = tomllib.loads(EXPLAINED.read_text(encoding="utf-8"))["without_effect"]
+    without_effect = read_explained()
     by_file: dict[str, Counter[str]] = {}
     missed = []
+    is_explanation_wrong = False
     for id_, bug in sorted(simulator.items(), key=lambda item: item[1]):
         is_found = bug.is_found or id_ in tests and tests[id_].is_found
         counts = by_file.setdefault(bug.file, Counter())
         counts["planted"] += 1
-        if id_ in without_effect:
+        if id_ in without_effect and not is_found:
             counts["without effect"] += 1
             continue
         counts.update(simulator=int(bug.is_found), together=int(is_found))
-        if not bug.is_found:
+        if id_ in without_effect:
+            print(f"{id_} is found, so it has an effect; remove it from tests/plant.toml", file=sys.stderr)
+            is_explanation_wrong = True
+        elif not bug.is_found:
             judge = "only the tests find it" if is_found else "MISSED"
             missed.append(f"{id_} {bug.file}:{bug.line}: {bug.change}: {judge}\n")
     head = "| file | planted | without effect | found by the simulator | with the node's tests |\n|---|---:|---:|---:|---:|\n"
@@ -62,8 +77,8 @@ def main(out: Path) -> int:
     (out / "table.md").write_text(head + "".join(rows) + row("**all**", total), encoding="utf-8")
     (out / "missed.txt").write_text("".join(missed), encoding="utf-8")
     print(head + row("all", total) + "\n" + "".join(line for line in missed if line.endswith("MISSED\n")), end="")
-    return int(total["together"] < total["planted"] - total["without effect"])
+    return int(is_explanation_wrong or total["together"] < total["planted"] - total["without effect"])
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1])))
+    sys.exit((print_missed if sys.argv[2:] == ["--missed"] else main)(Path(sys.argv[1])))

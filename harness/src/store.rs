@@ -24,7 +24,8 @@ impl Store {
     pub async fn range(&self, key: &[u8], end: &[u8]) -> RangeResponse {
         let request = RangeRequest { key: key.to_vec().into(), range_end: end.to_vec().into(), ..Default::default() };
         let call = || {
-            let (mut client, request) = (KvClient::new(self.0.clone()), request.clone());
+            let mut client = KvClient::new(self.0.clone()).max_decoding_message_size(usize::MAX);
+            let request = request.clone();
             async move { client.range(request).await }
         };
         answered(call).await.0.expect("every store answers this request")

@@ -411,6 +411,8 @@ pub enum Event {
     Fault {
         fault: Text,
         on: bool,
+        /// It is a trial, which excuses nothing.
+        is_harmless: bool,
     },
     /// These nodes are affected by no fault, can all talk to each other, and include a quorum. Empty if there are no such
     /// nodes. Recorded when a fault begins or ends.

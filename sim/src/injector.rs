@@ -392,7 +392,11 @@ impl Injector {
         self.affect(planned, targets, &mut state, 1);
         drop(state);
         self.count(planned, |stats| stats.injected += 1);
-        self.context.recorder.record(Event::Fault { fault: name.clone(), on: true });
+        self.context.recorder.record(Event::Fault {
+            fault: name.clone(),
+            on: true,
+            is_harmless: properties.is_harmless,
+        });
         self.context.record_healthy();
         name
     }
@@ -438,7 +442,11 @@ impl Injector {
         });
         // Data that is lost for good stays lost, so that this fault never ends.
         if self.expected_outcome != ExpectedOutcome::Refuses || !properties.may_destroy_data {
-            self.context.recorder.record(Event::Fault { fault: name.clone(), on: false });
+            self.context.recorder.record(Event::Fault {
+                fault: name.clone(),
+                on: false,
+                is_harmless: properties.is_harmless,
+            });
         }
         self.context.record_healthy();
     }

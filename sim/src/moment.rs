@@ -126,8 +126,8 @@ impl Moment {
                 let text = format!("at {node} on {} from revision {}", describe::keys(&watch.keys), watch.start);
                 self.watches.insert(*watcher, (event.at, text));
             }
-            Event::Fault { fault, on: true } => drop(self.faults.insert(fault.clone(), event.at)),
-            Event::Fault { fault, on: false } => drop(self.faults.remove(fault)),
+            Event::Fault { fault, on: true, .. } => drop(self.faults.insert(fault.clone(), event.at)),
+            Event::Fault { fault, on: false, .. } => drop(self.faults.remove(fault)),
             _ => {}
         }
         None
@@ -323,7 +323,7 @@ mod tests {
             node(sent(5)),
             node(sent(6)),
             Event::Node { node: n2, event: received },
-            Event::Fault { fault: "pause/1 on n2".into(), on: true },
+            Event::Fault { fault: "pause/1 on n2".into(), on: true, is_harmless: false },
         ];
         let stamped = (0..).zip(events).map(|(sequence, event)| Stamped { at: Nanos(sequence), sequence, event });
         let text = Moment::after(&stamped.collect::<Vec<_>>()).to_string();

@@ -117,7 +117,7 @@ pub fn idle_faults(plan: &Plan, run: &Run) -> Vec<String> {
 /// The id of the fault that begins with this event.
 pub fn injected_fault(event: &Stamped) -> Option<&str> {
     match &event.event {
-        Event::Fault { fault, on: true } => Some(describe::id_of_fault(fault)),
+        Event::Fault { fault, on: true, .. } => Some(describe::id_of_fault(fault)),
         _ => None,
     }
 }

@@ -154,6 +154,7 @@ impl Ops {
         let (mut ops, mut active_faults) = (Ops::default(), 0u64);
         for stamped in history {
             match &stamped.event {
+                Event::Fault { is_harmless: true, .. } => {}
                 Event::Fault { on: true, .. } => active_faults += 1,
                 Event::Fault { on: false, .. } => active_faults = active_faults.saturating_sub(1),
                 Event::Return { outcome: Outcome::Ok(_), .. } => {
@@ -365,7 +366,7 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
             None => scenario.workload.mix.contest > 0,
         },
-        has_trials: scenario.faults.iter().any(|entry| entry.fault.properties().is_harmless),
+        has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
         expected_outcome: scenario.expect.outcome,
     }
 }

@@ -16,11 +16,13 @@ const SCENARIOS: [&str; 5] =
 #[test]
 #[ignore = "it is for tests/plant; without a planted bug, the sweeps show more"]
 fn no_run_has_a_violation() {
+    // A few seeds of the swarm come first, because they find most bugs, and the test ends at the first violation.
     let swarm = |seed| ("mixed/swarm", seed);
     let first = (1..=SWARM_SEEDS / 4).map(swarm);
     let rest = (SWARM_SEEDS / 4 + 1..=SWARM_SEEDS).map(swarm);
     for (name, seed) in first.chain(SCENARIOS.map(|name| (name, 1))).chain(rest) {
-        let plan = Plan::new(Scenario::load(Path::new(name)).expect("it is built in"), seed);
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../scenarios/{name}.toml"));
+        let plan = Plan::new(Scenario::load(&file).expect("it is valid"), seed);
         let summary = Summary::new(name, &plan, &runner::run(&plan, &|_| {}), Duration::ZERO);
         assert_ne!(summary.result, RunResult::Violated, "{name}, seed {seed}: {:#?}", summary.why);
     }

@@ -2,7 +2,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use detcd_sim::{
-    history::{Answer, Body, Contender, Contest, Maintenance, OpId, Outcome, RaftStatus, Request, Text},
+    history::{Answer, Body, Contender, Contest, OpId, Outcome, RaftStatus, Request, Text},
     model::{Member, Model, Refusal, contest},
     seed::Seed,
     workload::{Channel, Wire},
@@ -35,8 +35,9 @@ impl Comparison {
         tokio::spawn(connection);
         let wire =
             Wire { channel: Channel::from(sender), origin: origin(address), op: OpId(0), requires_leader: false };
-        let Outcome::Ok(Answer { member, .. }) = wire.call(&Request::Leases).await else {
-            panic!("etcd does not answer")
+        let outcome = wire.call(&Request::Leases).await;
+        let Outcome::Ok(Answer { member, .. }) = outcome else {
+            panic!("etcd at {address} does not list its leases: {outcome:?}")
         };
         Comparison { seed: Seed(seed), wire, model: Model::default(), member }
     }
@@ -88,9 +89,7 @@ impl Comparison {
                 self.model.read(request, self.model.state(), &member)
             }
         };
-        let has_revision =
-            request.has_header() && !matches!(request, Request::Maintenance(Maintenance::Members { .. }));
-        (if has_revision { self.model.state().revision } else { 0 }, result)
+        (if request.has_revision() { self.model.state().revision } else { 0 }, result)
     }
 
     /// The header is that of the first step.

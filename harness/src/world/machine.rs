@@ -171,6 +171,6 @@ impl Machine {
 
     fn record(&self, fault: &str, on: bool) {
         let fault = format!("{fault} on {}", self.name).into();
-        self.world.inside().recorder.record(Event::Fault { fault, on });
+        self.world.inside().recorder.record(Event::Fault { fault, on, is_harmless: false });
     }
 }

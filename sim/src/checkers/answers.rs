@@ -125,9 +125,7 @@ impl Answers {
         if request.writes() || request.waits() || request.reads_keys() && request.earliest_revision().is_none() {
             return Ok(());
         }
-        let has_revision =
-            request.has_header() && !matches!(request, Request::Maintenance(Maintenance::Members { .. }));
-        let is_at = |state: &State| answer.revision == if has_revision { state.revision } else { 0 };
+        let is_at = |state: &State| answer.revision == if request.has_revision() { state.revision } else { 0 };
         if !self.moments(past).any(|(state, _)| is_at(state)) {
             return Err("a revision that the member had during the call".into());
         }

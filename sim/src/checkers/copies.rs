@@ -46,8 +46,9 @@ impl Copies {
         if right.as_ref() == Ok(backup) {
             return Ok(CHECKED);
         }
-        let subject = format!("a copy of {node} with entries up to {last}");
-        let violation = Violation::new(subject, describe::result(&right), describe::body(backup));
+        let subject = format!("a copy of {node}, started as a new cluster");
+        let expected = format!("what the cluster had after entry {last}: {}", describe::result(&right));
+        let violation = Violation::new(subject, expected, describe::body(backup));
         violation.at_event(copy.sequence).at_index(*last).report()
     }
 }

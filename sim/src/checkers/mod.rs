@@ -71,8 +71,8 @@ pub struct CheckerConfig {
     pub has_short_queues: bool,
     /// Whether clients take locks, or campaign.
     pub has_contests: bool,
-    /// Whether the scenario has odd requests, downgrades or drills.
-    pub has_trials: bool,
+    /// Whether the scenario starts copies of members' disks.
+    pub has_copies: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
 }
@@ -102,8 +102,8 @@ pub const CHECKERS: [(&str, Make); 21] = [
     ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
     ("answers", |config| make(answers::Answers::new(config))),
     ("own_writes", |config| make(own_writes::OwnWrites::new(config))),
-    ("trials", |config| make(trials::Trials).filter(|_| config.has_trials)),
-    ("copies", |config| make(copies::Copies::new(config)).filter(|_| config.has_trials)),
+    ("trials", |_| make(trials::Trials)),
+    ("copies", |config| make(copies::Copies::new(config)).filter(|_| config.has_copies)),
     ("durability", |_| make(durability::Durability::default())),
     ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
     ("log_matching", |_| make(log_matching::LogMatching::default())),
@@ -126,8 +126,9 @@ pub const CHECKERS: [(&str, Make); 21] = [
     }),
 ];
 
-/// Checkers that see only what some faults record. Whether these must take effect is up to the scenario.
-pub const OF_FAULTS: [&str; 2] = ["trials", "copies"];
+/// Checkers that see only what some faults record. Whether these must take effect is up to the scenario, so such a checker is
+/// left out of the results if it had nothing to check.
+const OF_FAULTS: [&str; 2] = ["trials", "copies"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))
@@ -170,7 +171,10 @@ impl Checkers {
 
     /// What each checker has found until now, by its name.
     pub fn so_far(&self) -> Vec<(&'static str, Verdict)> {
-        self.checkers.iter().map(|running| (running.name, running.verdict())).collect()
+        let is_idle = |(name, verdict): &(&str, Verdict)| {
+            OF_FAULTS.contains(name) && matches!(verdict, Verdict::Holds { checked: 0, .. })
+        };
+        self.checkers.iter().map(|running| (running.name, running.verdict())).filter(|row| !is_idle(row)).collect()
     }
 
     /// Ends the run. Returns what each checker found, by its name.

@@ -131,7 +131,7 @@ impl Recovery {
             {
                 (self.config_index, self.voters) = (index.0, voters.len());
             }
-            Event::Fault { on, .. } => {
+            Event::Fault { on, is_harmless: false, .. } => {
                 self.active_faults = if *on { self.active_faults + 1 } else { self.active_faults.saturating_sub(1) };
             }
             Event::Phase(Phase::Recovery) => self.begins_at = Some(event.at),

@@ -13,7 +13,9 @@ impl Checker for Trials {
         if expected.iter().any(|pattern| fits(pattern, got.trim_end())) {
             return Ok(CHECKED);
         }
-        Violation::new(&**subject, expected.join(", or "), &**got).report()
+        let legend =
+            if expected.iter().any(|pattern| pattern.contains('…')) { " (… stands for anything)" } else { "" };
+        Violation::new(&**subject, expected.join(", or ") + legend, &**got).report()
     }
 }
 

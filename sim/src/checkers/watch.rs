@@ -125,7 +125,7 @@ impl Watch {
                 self.members[*node].is_running = false;
                 self.disturbed_at = event.at;
             }
-            Event::Fault { on, .. } => {
+            Event::Fault { on, is_harmless: false, .. } => {
                 self.active_faults = if *on { self.active_faults + 1 } else { self.active_faults.saturating_sub(1) };
                 self.disturbed_at = event.at;
             }

@@ -188,7 +188,7 @@ fn faults_after(plan: &Plan, run: &Run, end: Nanos) -> Vec<String> {
 fn faults_between(run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = BTreeMap::new();
     for stamped in run.history.iter().take_while(|stamped| stamped.at < end) {
-        if let Event::Fault { fault, on } = &stamped.event {
+        if let Event::Fault { fault, on, .. } = &stamped.event {
             let id = describe::id_of_fault(fault);
             if *on {
                 faults.insert(id.to_owned(), (stamped.at, fault.to_string()));

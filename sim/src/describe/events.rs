@@ -79,7 +79,7 @@ pub fn event(event: &Event) -> (Subject, String) {
             let may_follow = if error.definite { "" } else { " (it may still be done)" };
             (Subject::Operator, format!("change {change} failed: {}{may_follow}", error.why))
         }
-        Event::Fault { fault, on } => (Subject::Faults, format!("{fault} {}", if *on { "begins" } else { "ends" })),
+        Event::Fault { fault, on, .. } => (Subject::Faults, format!("{fault} {}", if *on { "begins" } else { "ends" })),
         Event::Healthy { nodes, .. } if nodes.is_empty() => (Subject::Run, "faults affect every quorum".into()),
         Event::Healthy { nodes, .. } => (Subject::Run, format!("no fault affects this quorum: {}", list(nodes))),
         Event::Delayed { from, to, until } => {
@@ -338,6 +338,6 @@ mod tests {
         assert_eq!(trace(TraceId(OpId::new(4, 6).0)), "c4#6");
         assert_eq!(trace(TraceId(CHANGE_TRACE | 2)), "change 2");
         check(&Event::Return { op: OpId::new(4, 6), outcome: Outcome::Failed("no".into()) }, "c4 c4#6 fails: no");
-        check(&Event::Fault { fault: "kill/1 on n2".into(), on: false }, "fault kill/1 on n2 ends");
+        check(&Event::Fault { fault: "kill/1 on n2".into(), on: false, is_harmless: false }, "fault kill/1 on n2 ends");
     }
 }

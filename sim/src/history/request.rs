@@ -343,6 +343,11 @@ impl Request {
         self.entrant().is_some() || matches!(self, Request::Contest(Contest::Observe { .. }))
     }
 
+    /// Whether the answer tells the revision of its member's store.
+    pub fn has_revision(&self) -> bool {
+        self.has_header() && !matches!(self, Request::Maintenance(Maintenance::Members { .. }))
+    }
+
     /// Whether the answer tells its member and term.
     pub fn has_header(&self) -> bool {
         use Maintenance::{Defragment, Page, Serving, Snapshot};

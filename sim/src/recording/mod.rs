@@ -195,7 +195,7 @@ impl Record {
             Event::Unsynced { node, what, .. } => self.add("unsynced", node.0 as u64, &**what),
             Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
             Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
-            Event::Fault { fault, on } => self.add("fault", u64::from(*on), &**fault),
+            Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
             Event::Healthy { .. } => {} // it follows from the faults
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),

@@ -130,7 +130,7 @@ fn leader(history: &[Stamped]) -> String {
 fn active_faults(history: &[Stamped]) -> Vec<String> {
     let mut active = BTreeMap::new();
     for stamped in history {
-        if let Event::Fault { fault, on } = &stamped.event {
+        if let Event::Fault { fault, on, .. } = &stamped.event {
             if *on {
                 active.insert(fault.clone(), stamped.at)
             } else {

@@ -108,8 +108,8 @@ pub fn perfetto(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
                 let called = calls.remove(op);
                 called.into_iter().for_each(|(begin, text)| trace.overlapping(&text, CLIENTS, begin, now));
             }
-            Event::Fault { fault, on: true } => drop(faults.insert(fault.clone(), now)),
-            Event::Fault { fault, on: false } => {
+            Event::Fault { fault, on: true, .. } => drop(faults.insert(fault.clone(), now)),
+            Event::Fault { fault, on: false, .. } => {
                 let begin = faults.remove(fault).unwrap_or(now);
                 describe::nodes_of_fault(fault).for_each(|node| trace.overlapping(fault, node.0, begin, now));
             }
@@ -195,9 +195,9 @@ mod tests {
             end(1, Outcome::Unknown("timeout".into())),
             end(2, Outcome::Ok(Answer { member: 7, revision: 1, term: 2, body: failed })),
             call(3, cas),
-            Event::Fault { fault: "kill/1 on n2".into(), on: true },
+            Event::Fault { fault: "kill/1 on n2".into(), on: true, is_harmless: false },
             Event::Killed { node: NodeNumber(2), power_loss: false },
-            Event::Fault { fault: "kill/1 on n2".into(), on: false },
+            Event::Fault { fault: "kill/1 on n2".into(), on: false, is_harmless: false },
         ];
         let stamped = |(sequence, event)| Stamped { at: Nanos(sequence * 1_000), sequence, event };
         (0..).zip(events).map(stamped).collect()

@@ -255,7 +255,7 @@ mod tests {
     #[test]
     fn contradicting_calls_are_shown_with_the_leader_and_the_faults() {
         let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
-        let fault = |on| Event::Fault { fault: "kill/1 on n2".into(), on };
+        let fault = |on| Event::Fault { fault: "kill/1 on n2".into(), on, is_harmless: false };
         let returned = || Event::Return { op: OpId::new(1, 1), outcome: Outcome::Failed(String::new()) };
         let leads = Event::Node { node: NodeNumber(1), event: leads };
         let events = [leads, fault(true), fault(false), returned(), fault(true), returned(), returned()];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    checkers::{OF_FAULTS, Verdict},
+    checkers::Verdict,
     coverage::Coverage,
     describe,
     failure::{Failed, Failure},
@@ -193,9 +193,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     for (name, verdict) in &run.checkers {
         match verdict {
             Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
-            Verdict::Holds { checked: 0, .. } if !OF_FAULTS.contains(name) => {
-                missing.push(format!("{name} had nothing to check"));
-            }
+            Verdict::Holds { checked: 0, .. } => missing.push(format!("{name} had nothing to check")),
             _ => {}
         }
     }
@@ -215,7 +213,12 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         }
     }
     let is_told = |stats: &FaultStats| expect.must_take_effect.contains(&stats.name);
-    if run.faults.iter().all(|stats| stats.effective == 0) && !run.faults.iter().all(is_told) {
+    let is_trial = |stats: &FaultStats| {
+        scenario.faults.iter().any(|entry| entry.name == stats.name && entry.fault.properties().is_harmless)
+    };
+    let only_trials = run.faults.iter().all(is_trial);
+    let counts = |stats: &FaultStats| stats.effective > 0 && (only_trials || !is_trial(stats));
+    if !run.faults.iter().any(counts) && !run.faults.iter().all(is_told) {
         let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
         missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
     }
@@ -248,7 +251,7 @@ fn refused_change<'a>(name: &str, history: &'a [Stamped]) -> Option<&'a str> {
     let (mut is_on, mut last) = (false, None);
     for Stamped { event, .. } in history {
         match event {
-            Event::Fault { fault, on } if is_own(fault) => is_on = *on,
+            Event::Fault { fault, on, .. } if is_own(fault) => is_on = *on,
             Event::OperatorReturn { outcome: Err(error), .. } if is_on => last = Some(&*error.why),
             _ => {}
         }

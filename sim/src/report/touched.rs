@@ -156,8 +156,8 @@ pub fn faults(history: &[Stamped], begin: u64, members: Option<&BTreeSet<NodeNum
     let (mut active, mut over) = (BTreeMap::new(), Vec::new());
     for Stamped { sequence, event, .. } in history {
         match event {
-            Event::Fault { fault, on: true } => drop(active.insert(fault, *sequence)),
-            Event::Fault { fault, on: false } => {
+            Event::Fault { fault, on: true, .. } => drop(active.insert(fault, *sequence)),
+            Event::Fault { fault, on: false, .. } => {
                 let begun = active.remove(fault).filter(|_| *sequence >= begin);
                 over.extend(begun.map(|number| (fault, number)));
             }
@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn only_faults_that_strike_a_member_meanwhile_are_told() {
-        let fault = |text: &str, on| Event::Fault { fault: text.into(), on };
+        let fault = |text: &str, on| Event::Fault { fault: text.into(), on, is_harmless: false };
         let events = [
             fault("f1/1 kill on n1", true),
             fault("f1/1 kill on n1", false),

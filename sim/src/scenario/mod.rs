@@ -496,6 +496,7 @@ impl Expect {
     /// `operations` is the number of calls that clients can make.
     fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64) -> Expect {
         let outcome = Expect::read_outcome(fields, faults);
+        let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
         let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
         let doc = "operations that must be acknowledged; by default a third of all that clients call";
         let default = (operations / 3).max(1);
@@ -505,12 +506,12 @@ impl Expect {
                 format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
             fields.wrong("acknowledged_min", expected);
         }
-        let under_default = if faults.is_empty() { 0 } else { (operations / 60).max(1) };
+        let under_default = if is_harmed { (operations / 60).max(1) } else { 0 };
         let doc = "operations that must be acknowledged while a fault is on; by default a sixtieth of all that clients \
                    call, or 0 if there is no fault";
         let under_fault_min =
             fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
-        if faults.is_empty() && under_fault_min > 0 {
+        if !is_harmed && under_fault_min > 0 {
             fields.wrong("under_fault_min", "there is no fault; expected 0");
         }
         let must_take_effect =

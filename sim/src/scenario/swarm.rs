@@ -272,12 +272,12 @@ const MAY_MISS: [&str; 10] = [
     "when = ",
 ];
 
-/// Faults that harm no member, each with the most election timeouts that it may take. They come on top of the others.
+/// Faults that harm no member, each with the most milliseconds that it may take. They come on top of the others.
 const TRIALS: [(&str, u64); 4] = [
-    ("kind = 'odd_requests', requests = [5, 30]", 10),
-    ("kind = 'recovery_drill', rounds = [1, 5]", 10),
-    ("kind = 'takeover_drill', rounds = 1", 10),
-    ("kind = 'downgrade'", 35),
+    ("kind = 'odd_requests', requests = [5, 30]", 3_000),
+    ("kind = 'recovery_drill', rounds = [1, 5]", 2_000),
+    ("kind = 'takeover_drill', rounds = 1", 2_000),
+    ("kind = 'downgrade'", 10_000),
 ];
 
 /// Triggers of a power loss.
@@ -364,8 +364,8 @@ fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_quick: bool) -
     if is_quick || !draw.chance(40) {
         return Vec::new();
     }
-    let (fault, most) = draw.one_of(&TRIALS);
-    let duration_ms = most * ms;
+    let fitting: Vec<_> = TRIALS.into_iter().filter(|(_, duration_ms)| ms + duration_ms <= run_ms).collect();
+    let (fault, duration_ms) = draw.one_of(&fitting);
     let at_ms = draw.between(ms, run_ms - duration_ms);
     vec![format!("  {{ name = 'trial', {fault}, on = 'any', at_ms = [{at_ms}], duration_ms = {duration_ms} }}")]
 }

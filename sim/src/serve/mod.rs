@@ -50,7 +50,8 @@ const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Clients may remove members, whose processes end then.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
 /// The checkers that need no calls of clients, or only some at the end.
-const CHECKERS: [&str; 8] = [
+const CHECKERS: [&str; 9] = [
+    "trials",
     "durability",
     "state_machine_safety",
     "log_matching",

@@ -1,6 +1,6 @@
 //! Turns a gRPC call into a request to the JSON gateway, and its answer back. So clients and checkers need not know which
 //! of the two a call takes.
-use std::sync::LazyLock;
+use std::{fmt::Display, sync::LazyLock};
 
 use bytes::{BufMut, Bytes};
 use detcd_node::{api::TRACE_KEY, proto::DESCRIPTORS};
@@ -15,7 +15,10 @@ use tonic::{Code, Status, body::Body};
 /// The flag and the length before each message of gRPC.
 const PREFIX_BYTES: usize = 5;
 
-/// Methods and their paths below `/v3/`. Streams that do not end are left out.
+/// How the error begins for a whole answer that no correct gateway gives.
+pub const UNREADABLE: &str = "the gateway's answer cannot be read";
+
+/// The methods that clients call, and their paths below `/v3/`. Streams that do not end, and the operator's calls, always use gRPC.
 const ROUTES: [(&str, &str); 23] = [
     ("Range", "kv/range"),
     ("Put", "kv/put"),
@@ -90,8 +93,6 @@ impl Route {
 
     /// A stream has an object for each message, with the field `result`, and one with `error` if it fails.
     fn add_messages(&self, text: &[u8], is_success: bool, messages: &mut Vec<u8>) -> Result<(), Status> {
-        let unreadable =
-            |error: serde_json::Error| Status::internal(format!("the gateway's answer cannot be read: {error}"));
         for object in serde_json::Deserializer::from_slice(text).into_iter::<Value>() {
             let object = object.map_err(unreadable)?;
             let result = match self.method.is_server_streaming() {
@@ -106,11 +107,17 @@ impl Route {
             messages.put_u32(message.len() as u32);
             messages.extend(message);
         }
-        Ok(())
+        if is_success { Ok(()) } else { Err(unreadable("it has the status of an error, but no error in its body")) }
     }
 }
 
 fn status(error: &Value) -> Status {
-    let code = error["code"].as_i64().map_or(Code::Internal, |code| Code::from(code as i32));
-    Status::new(code, error["message"].as_str().unwrap_or("the gateway's error has no message"))
+    match (error["code"].as_i64(), error["message"].as_str()) {
+        (Some(code), Some(message)) => Status::new(Code::from(code as i32), message),
+        _ => unreadable(format_args!("its error {error} lacks a code or a message")),
+    }
+}
+
+fn unreadable(why: impl Display) -> Status {
+    Status::internal(format!("{UNREADABLE}: {why}"))
 }

@@ -212,9 +212,9 @@ impl Cluster {
         self.node(number).state.lock().member
     }
 
-    /// See [`ClusterOptions::is_monitored`].
-    pub fn is_monitored(&self, number: NodeNumber) -> bool {
-        !self.node(number).state.lock().config.listen_metrics_urls.is_empty()
+    /// The configuration of the next process on this machine.
+    pub fn config(&self, number: NodeNumber) -> Config {
+        self.node(number).state.lock().config.clone()
     }
 
     pub fn is_paused(&self, number: NodeNumber) -> bool {

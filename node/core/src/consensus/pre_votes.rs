@@ -4,6 +4,8 @@
 //! The member would then begin an election long after the voter has found a leader, and that leader would lose its role.
 //! So the context of a pre-vote has the time of the question, and the answer repeats it. etcd does not repeat it, and its
 //! answers always count.
+//!
+//! Time is counted in ticks. So an answer that waited while this process was paused still counts, and may cost one election.
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 

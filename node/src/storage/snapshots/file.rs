@@ -1,10 +1,10 @@
 //! Writes the file of a snapshot, which carries its own checksum.
 //!
 //! bbolt's pages have no checksum, so the file has one for all of them. It is in [`CHECKSUM_PLACE`], bytes of the first page that
-//! bbolt does not use, and counts them as zeros.
+//! bbolt does not use. While the checksum is computed, these bytes are zero.
 //!
-//! The checksum has no name of its own. So it is always that of this very file, however many tasks write snapshots of one
-//! index, and a rename replaces both in one step.
+//! The checksum is not in a second file, because two tasks may write snapshots of one index, and one rename must replace data and
+//! checksum together.
 //!
 //! If etcd changes the file, it leaves the checksum as it was. `load.rs` knows such a file by its transaction number.
 use std::{io, path::Path, sync::Arc};

@@ -198,12 +198,12 @@ impl World {
             Act::InjectFault => self.inject_fault(),
             Act::Restart { member, fault } => {
                 self.start(member);
-                self.emit(Event::Fault { fault, on: false });
+                self.emit(Event::Fault { fault, on: false, is_harmless: false });
                 self.emit_healthy();
             }
             Act::Join { fault } => {
                 self.isolated = None;
-                self.emit(Event::Fault { fault, on: false });
+                self.emit(Event::Fault { fault, on: false, is_harmless: false });
                 self.emit_healthy();
             }
             Act::Phase(phase) => self.emit(Event::Phase(phase)),
@@ -457,13 +457,13 @@ impl World {
         let lasts = 600 + self.below(800);
         if self.below(3) == 0 {
             let fault: Text = format!("isolate n{}", target + 1).into();
-            self.emit(Event::Fault { fault: fault.clone(), on: true });
+            self.emit(Event::Fault { fault: fault.clone(), on: true, is_harmless: false });
             self.isolated = Some(target);
             self.emit_healthy();
             self.later(lasts, Act::Join { fault });
         } else {
             let fault: Text = format!("kill n{}", target + 1).into();
-            self.emit(Event::Fault { fault: fault.clone(), on: true });
+            self.emit(Event::Fault { fault: fault.clone(), on: true, is_harmless: false });
             self.kill(target);
             self.emit_healthy();
             self.later(lasts, Act::Restart { member: target, fault });

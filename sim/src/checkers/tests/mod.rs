@@ -39,7 +39,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
     has_quota: false,
     has_short_queues: false,
     has_contests: false,
-    has_trials: false,
+    has_copies: false,
     expected_outcome: ExpectedOutcome::Converges,
 };
 

@@ -80,7 +80,7 @@ fn recovery_needs_a_quorum_of_the_newest_configuration() {
         let voters = (1..=5).map(MemberId).collect();
         let event = NodeEvent::ConfChangeApplied { index: Index(index), voters, learners: vec![], valid: true };
         history.insert(from, Event::Node { node: leaders[0], event });
-        history.insert(from, Event::Fault { fault: "isolated".into(), on: true });
+        history.insert(from, Event::Fault { fault: "isolated".into(), on: true, is_harmless: false });
         check(RECOVERY, &history.events)
     };
     assert!(matches!(verdict(1), Verdict::Holds { .. }), "a member that restarts applies an old configuration again");
@@ -139,7 +139,7 @@ fn a_late_answer_breaks_bounded_latency() {
         history.events.remove(at);
         history.events.retain(|event| event.at < Nanos(15_000 * cluster::MS) || event.at >= late || !is_tick(event));
         let to = history.events.iter().position(|event| event.at >= late).expect("the run goes on");
-        history.insert(to, Event::Fault { fault: "late".into(), on: true });
+        history.insert(to, Event::Fault { fault: "late".into(), on: true, is_harmless: false });
         true
     });
 }

@@ -1,6 +1,9 @@
 //! Damages the files of a machine on which nothing runs. Unlike bit rot, it aims at the bytes that give a file its structure.
 use std::path::{Path, PathBuf};
 
+use detcd_node::host::Open;
+use xxhash_rust::xxh3::Xxh3;
+
 use crate::{
     seed::Draw,
     world::disk::{SECTOR, SimDisk},
@@ -77,6 +80,16 @@ pub fn flip_bit(disk: &SimDisk, file: &Path, draw: &mut Draw) -> String {
     format!("bit {bit} of byte {offset} of {} is wrong", file.display())
 }
 
+/// A hash of the names and bytes of the log and the snapshots.
+pub async fn fingerprint(disk: &SimDisk) -> u64 {
+    let mut hash = Xxh3::new();
+    for file in [list(disk, LOG).await, list(disk, SNAPSHOTS).await].concat() {
+        hash.update(file.as_os_str().as_encoded_bytes());
+        hash.update(&disk.contents(&file).unwrap_or_default());
+    }
+    hash.digest()
+}
+
 /// The files in a directory, without temporary ones.
 pub async fn list(disk: &SimDisk, dir: &str) -> Vec<PathBuf> {
     let names = disk.new_process().list(Path::new(dir)).await.unwrap_or_default();
@@ -90,7 +103,7 @@ pub async fn write(disk: &SimDisk, path: &Path, bytes: Vec<u8>) {
     let _ = disk.remove_file(path); // there may be none
     let process = disk.new_process();
     let written = async {
-        process.open(path, detcd_node::host::Open::Create).await?.write_sync(0, bytes).await?;
+        process.open(path, Open::Create).await?.write_sync(0, bytes).await?;
         process.sync_dir(dir).await
     };
     written.await.expect("the disk has no fault");

@@ -10,6 +10,8 @@ use crate::{
     world::addresses::client_url,
 };
 
+/// How many election timeouts the last request may take after the end of the fault.
+const CANCEL_ELECTIONS: u32 = 2;
 const WRONG_TARGET: &str = "400 …invalid downgrade target version…";
 
 #[derive(Debug, Clone)]
@@ -40,6 +42,12 @@ impl Fault for Downgrade {
         }
         let may_begin = refuse_mistakes(injection).await.is_some();
         let is_done = may_begin && go_down_and_up(injection).await.is_some();
+        if may_begin && !is_done {
+            // The cluster is left as it was, if it can be reached.
+            let url = client_url(injection.target());
+            let timeout = CANCEL_ELECTIONS * injection.context.election;
+            request("CANCEL", "").make(injection.context.operator.net(), &url, timeout).await;
+        }
         state.lock().may_be_downgrading = may_begin && !is_done;
         u64::from(is_done)
     }
@@ -65,8 +73,11 @@ async fn go_down_and_up(injection: &Injection<'_>) -> Option<()> {
 }
 
 async fn ask(injection: &Injection<'_>, action: &str, version: &str, expected: &[&str]) -> Option<()> {
-    let body = format!(r#"{{"action":"{action}","version":"{version}"}}"#);
-    judge(injection, &Exchange::post("maintenance/downgrade", &body), expected).await
+    judge(injection, &request(action, version), expected).await
+}
+
+fn request(action: &str, version: &str) -> Exchange {
+    Exchange::post("maintenance/downgrade", &format!(r#"{{"action":"{action}","version":"{version}"}}"#))
 }
 
 async fn judge(injection: &Injection<'_>, exchange: &Exchange, expected: &[&str]) -> Option<()> {

@@ -1,9 +1,10 @@
 //! What both drills do with a member on an isolated machine: disturb its start, and ask what it serves.
 use std::{net::IpAddr, time::Duration};
 
-use detcd_core::limits::Limits;
+use detcd_core::{event::NodeEvent, limits::Limits};
 use detcd_node::{config::Config, host::Net};
 
+use super::damage;
 use crate::{
     executor,
     history::{Body, OpId, Outcome, Request},
@@ -17,11 +18,13 @@ use crate::{
 
 /// A member that neither serves nor ends in this time never will.
 pub const PATIENCE: Duration = Duration::from_secs(3);
-/// About as long as a start and a stop take together.
-const START_AND_STOP_US: u64 = 25_000;
+/// A member that stops waits for open requests, at most as long as these may take.
+const STOP_TIME_MAX: Duration = Duration::from_secs(10);
+/// About as long as a start and a stop take together, without the heartbeat interval before the first election.
+const START_AND_STOP: Duration = Duration::from_millis(15);
 const IO: [(IoKind, u64); 4] = [(IoKind::Read, 20), (IoKind::Write, 20), (IoKind::Sync, 30), (IoKind::Entry, 50)];
 
-/// Elections are quick, so that no lease ends before the member was asked.
+/// Elections are quick, so that a drill takes little time.
 pub fn config(name: &str, ip: IpAddr, peer_url: &str) -> Config {
     let client_urls = vec![format!("http://{ip}:2379")];
     Config {
@@ -32,7 +35,7 @@ pub fn config(name: &str, ip: IpAddr, peer_url: &str) -> Config {
         heartbeat_ms: 10,
         election_ms: 50,
         segment_bytes: 16 << 10,
-        limits: Limits { directory_conflict_ms: 200, ..Limits::DEFAULT },
+        limits: Limits { directory_conflict_ms: 200, join_timeout_ms: 600, ..Limits::DEFAULT },
         ..Config::new(name, "/data")
     }
 }
@@ -41,7 +44,7 @@ pub fn config(name: &str, ip: IpAddr, peer_url: &str) -> Config {
 /// be full, too. Returns what happened.
 pub async fn disturb(machine: &mut IsolatedMachine, config: &Config, draw: &mut Draw) -> String {
     if draw.chance(40) {
-        let after = Duration::from_micros(draw.below(START_AND_STOP_US));
+        let after = Duration::from_micros(draw.below(usual_time(config).as_micros() as u64));
         executor::timeout(after, start_and_stop(machine, config)).await;
         machine.power_off();
         return format!("a power loss {after:?} after the start");
@@ -63,12 +66,34 @@ pub async fn disturb(machine: &mut IsolatedMachine, config: &Config, draw: &mut 
     format!("an error of {disk} in operation {} of the kind {io:?}", earlier + 1)
 }
 
+fn usual_time(config: &Config) -> Duration {
+    START_AND_STOP + Duration::from_millis(config.heartbeat_ms)
+}
+
 /// A member without a quorum is stopped before it serves.
 async fn start_and_stop(machine: &mut IsolatedMachine, config: &Config) {
     machine.start(config);
-    machine.wait(Duration::from_micros(START_AND_STOP_US), |progress| progress.serves).await;
+    machine.wait(usual_time(config), |progress| progress.serves).await;
     machine.ask_to_stop();
-    machine.wait(PATIENCE, |_| false).await;
+    let has_ended = machine.wait(STOP_TIME_MAX, |_| false).await.end.is_some();
+    assert!(has_ended, "the member of a drill does not end within {STOP_TIME_MAX:?} after it was asked to stop");
+}
+
+/// Returns the event [`NodeEvent::Recovered`], or why there is none.
+pub async fn wait_until_recovered(machine: &IsolatedMachine) -> Result<NodeEvent, String> {
+    match machine.wait(PATIENCE, |progress| progress.recovered.is_some()).await {
+        Progress { recovered: Some(recovered), .. } => Ok(recovered),
+        Progress { end: Some(Err(error)), .. } => Err(format!("refuses: {error}")),
+        _ => Err(format!("neither starts nor ends within {PATIENCE:?}")),
+    }
+}
+
+/// The outcome of a start, with a remark if the member says that nothing was changed, and that is not true.
+pub async fn with_changes(machine: &IsolatedMachine, fingerprint_before: u64, outcome: String) -> String {
+    if outcome.contains("nothing was changed") && damage::fingerprint(machine.disk()).await != fingerprint_before {
+        return format!("changes files, and {outcome}");
+    }
+    outcome
 }
 
 /// The error says why the member does not serve.

@@ -21,8 +21,8 @@ use crate::{executor, workload::Channel};
 const TRACE: u64 = 1 << 62;
 /// How a connection of HTTP/2 begins, with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// After this silence a connection counts as left open.
-const QUIET: Duration = Duration::from_millis(200);
+/// A connection counts as left open after a silence of this part of the timeout.
+const QUIET_DIVISOR: u32 = 5;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
@@ -67,8 +67,8 @@ impl Exchange {
         let (method, path) = self.send.split_once(' ').expect("a method and a path");
         let answer = async {
             match method {
-                "BYTES" => self.send_bytes(net, url, b"").await,
-                "FRAMES" => self.send_bytes(net, url, PREFACE).await,
+                "BYTES" => self.send_bytes(net, url, b"", timeout / QUIET_DIVISOR).await,
+                "FRAMES" => self.send_bytes(net, url, PREFACE, timeout / QUIET_DIVISOR).await,
                 "GRPC" => self.call(net, url, path).await,
                 _ => self.request(net, url, method, path).await,
             }
@@ -123,12 +123,12 @@ impl Exchange {
     }
 
     /// The text is `closed` or `open`, and what has arrived until then.
-    async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8]) -> Option<Told> {
+    async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8], quiet: Duration) -> Option<Told> {
         let mut io = net.connect(ConnectionKind::Client, url).await.ok()?;
         let _ = io.write_all(&[first, &self.bytes()].concat()).await; // the member may close the connection before it has read everything
         let mut received = Vec::new();
         let end = loop {
-            match executor::timeout(QUIET, io.read_buf(&mut received)).await {
+            match executor::timeout(quiet, io.read_buf(&mut received)).await {
                 None => break "open",
                 Some(Ok(0) | Err(_)) => break "closed",
                 Some(Ok(_)) => {}

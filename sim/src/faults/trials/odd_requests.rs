@@ -78,7 +78,7 @@ impl Fault for OddRequests {
 
     /// Returns how many requests were answered.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
-        let is_monitored = injection.context.cluster.is_monitored(injection.target());
+        let is_monitored = !injection.context.cluster.config(injection.target()).listen_metrics_urls.is_empty();
         let applies = |row: &&Row| match row.to {
             Port::Clients | Port::Peers => true,
             Port::Metrics | Port::Browsers => is_monitored,
@@ -126,28 +126,48 @@ async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<
         headers: row.exchange.headers.iter().map(|(name, value)| (name.clone(), fill(value))).collect(),
         ..row.exchange.clone()
     };
-    let context = injection.context;
-    let target = injection.target();
-    let surroundings = || {
-        let state = context.state.lock();
-        let is_calm = state.active.len() == 1 && context.works(target);
-        (
-            is_calm.then_some(state.injected.len()),
-            context.cluster.member(target),
-            context.cluster.net.stats().segments_lost,
-        )
-    };
-    let (faults_before, member, lost_before) = surroundings();
-    let told = make(injection, &exchange, row.to).await?;
-    let (faults, member_after, lost) = surroundings();
-    let is_undisturbed = faults.is_some() && faults == faults_before && lost == lost_before;
-    let is_same_member = member == member_after && names.iter().any(|(_, id)| *id == member.to_string());
-    if is_excuse(&told.text) || !is_same_member || (exchange.is_bare() && !is_undisturbed) {
+    let before = Surroundings::of(injection);
+    let mut answer = make(injection, &exchange, row.to).await.map(|told| told.text);
+    // Only a member that is healthy now owes an answer.
+    if answer.is_none() {
+        make(injection, &Exchange::get("/health"), Port::Clients).await.filter(|told| told.text.starts_with("200"))?;
+        answer = make(injection, &exchange, row.to).await.map(|told| told.text);
+    }
+    let after = Surroundings::of(injection);
+    let is_undisturbed = before.is_calm && before == after;
+    let is_same_member = names.iter().any(|(_, id)| *id == after.member.to_string());
+    let may_be_forged = answer.is_none() || exchange.is_bare();
+    let answer = answer.unwrap_or_else(|| "no answer, twice".to_owned());
+    if is_excuse(&answer) || !is_same_member || (may_be_forged && !is_undisturbed) {
         return None;
     }
     let expected: Vec<_> = row.answer.split(" | ").map(fill).collect();
-    injection.record_trial(&format!("{target}, {exchange}"), &expected, &told.text);
+    injection.record_trial(&format!("{}, {exchange}", injection.target()), &expected, &answer);
     Some(())
+}
+
+/// What could explain that a connection breaks or stays silent.
+#[derive(PartialEq, Eq)]
+struct Surroundings {
+    /// No other fault is on, and there is time for a whole request.
+    is_calm: bool,
+    faults: usize,
+    lost_segments: u64,
+    member: u64,
+}
+
+impl Surroundings {
+    fn of(injection: &Injection<'_>) -> Surroundings {
+        let context = injection.context;
+        let has_time = injection.time_left() > TIMEOUT_ELECTIONS * context.election;
+        let state = context.state.lock();
+        Surroundings {
+            is_calm: has_time && state.active.len() == 1 && context.works(injection.target()),
+            faults: state.injected.len(),
+            lost_segments: context.cluster.net.stats().segments_lost,
+            member: context.cluster.member(injection.target()),
+        }
+    }
 }
 
 async fn make(injection: &Injection<'_>, exchange: &Exchange, port: Port) -> Option<Told> {

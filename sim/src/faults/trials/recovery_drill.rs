@@ -63,7 +63,6 @@ fn begin_anew(config: &mut Config, state: ClusterState, listed: &str) {
     config.initial_cluster_state = state;
     config.initial_cluster =
         vec![InitialMember { name: listed.into(), peer_urls: vec!["http://10.0.0.99:2380".into()] }];
-    config.limits.join_timeout_ms = 600;
     config.limits.peer_connect_timeout_ms = 1;
 }
 
@@ -83,6 +82,7 @@ struct Drill<'a> {
     machine: IsolatedMachine,
     config: Config,
     image: Image,
+    member: u64,
     /// The last entry in the copy's `db`.
     applied: u64,
 }
@@ -99,7 +99,7 @@ impl Fault for RecoveryDrill {
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("rounds", "how often at most the copy is started with trouble", 0..=10_000, &mut self.rounds);
+        fields.span("rounds", "how often at most the copy is started with trouble", 1..=10_000, &mut self.rounds);
     }
 
     fn properties(&self) -> Properties {
@@ -127,8 +127,12 @@ impl<'a> Drill<'a> {
         let target = injection.target();
         let net = IsolatedNet::new(injection.seed.child("isolated", 0));
         let machine = net.machine(target, node_ip(target.0));
-        let config = Config { force_new_cluster: true, ..drill::config("copy", node_ip(target.0), &peer_url(target)) };
-        Drill { injection, net, machine, config, image: injection.context.disk(target).image(), applied: 0 }
+        // The shortest time to live of a lease follows from these.
+        let Config { heartbeat_ms, election_ms, .. } = injection.context.cluster.config(target);
+        let config = drill::config("copy", node_ip(target.0), &peer_url(target));
+        let config = Config { force_new_cluster: true, heartbeat_ms, election_ms, ..config };
+        let image = injection.context.disk(target).image();
+        Drill { injection, net, machine, config, image, member: injection.context.cluster.member(target), applied: 0 }
     }
 
     /// Returns what the copy serves. `None` if its log does not make it a member yet, or not any more.
@@ -137,24 +141,32 @@ impl<'a> Drill<'a> {
         if damage::list(self.machine.disk(), damage::LOG).await.is_empty() {
             return None;
         }
+        let cluster = self.injection.context.recorder.members();
+        let is_member = cluster.voters.contains(&self.member) || cluster.learners.contains(&self.member);
         self.machine.start(&self.without_force());
-        let progress = self.machine.wait(PATIENCE / 30, |progress| progress.recovered.is_some()).await;
-        if let Some(Err(error)) = &progress.end {
-            self.record("without trouble", &["starts"], &format!("refuses: {error}"));
-        }
-        let NodeEvent::Recovered { commit, last, entries, applied, .. } = progress.recovered? else { return None };
+        let recovered = drill::wait_until_recovered(&self.machine).await;
+        // A new member with an empty log asks its peers first.
+        let got = recovered.as_ref().err().map_or("starts", String::as_str);
+        self.record("without trouble", &["starts", "refuses: cannot join the cluster…"], got);
+        let NodeEvent::Recovered { commit, last, entries, applied, members, .. } = recovered.ok()? else { return None };
+        let knows_itself = members.voters.iter().chain(&members.learners).any(|id| id.0 == self.member);
+        let is_initial = self.injection.context.cluster.has_initial_flags(self.injection.target());
+        let must_serve = is_member && (knows_itself || is_initial);
         self.applied = applied.0;
         self.put_copy_back();
         let served = self.serve().await;
         let (members, backup) = match served {
             Ok(served) => served,
             Err(error) => {
-                self.record("without trouble", &["refuses: …removed member…"], &error);
+                self.record(
+                    "without trouble",
+                    &[if must_serve { "serves" } else { "refuses: …removed member…" }],
+                    &error,
+                );
                 return None;
             }
         };
-        let member = self.injection.context.cluster.member(self.injection.target());
-        let alone = Body::Members { voters: vec![member], learners: Vec::new() };
+        let alone = Body::Members { voters: vec![self.member], learners: Vec::new() };
         self.record("without trouble", &[describe::body(&alone)], &describe::body(&members));
         let right = text(&members, &backup);
         let term = entries.last().map(|(term, _)| term.0);
@@ -178,8 +190,9 @@ impl<'a> Drill<'a> {
                 expected.extend(REFUSALS);
             }
         }
+        let before = damage::fingerprint(self.machine.disk()).await;
         let got = text_of(self.serve().await);
-        self.record(&trouble, &expected, &got);
+        self.record(&trouble, &expected, &drill::with_changes(&self.machine, before, got).await);
     }
 
     fn without_force(&self) -> Config {
@@ -253,8 +266,11 @@ impl<'a> Drill<'a> {
         self.machine.wait(Duration::from_millis(1_100), |_| false).await;
         let got =
             self.ask(Maintenance::Alarms { kind: None }).await.map_or_else(|error| error, |it| describe::body(&it));
-        let member = self.injection.context.cluster.member(self.injection.target());
-        self.record(if is_memory { "little memory" } else { "little space" }, &[format!("…NOSPACE…{member:x}…")], &got);
+        self.record(
+            if is_memory { "little memory" } else { "little space" },
+            &[format!("…NOSPACE…{:x}…", self.member)],
+            &got,
+        );
         self.machine.memory = None;
         self.machine.disk().set_capacity(None);
     }

@@ -28,6 +28,8 @@ use crate::{
 const FIRST_VALUE: &[u8] = b"value 0";
 /// The time between two comparisons of the members' data.
 const COMPARE: Duration = Duration::from_millis(50);
+/// Enough for a member to apply its log.
+const APPLYING: Duration = Duration::from_millis(2);
 /// Members dial each other ten times a second.
 const MEETING: Duration = Duration::from_millis(250);
 /// A leader looks at the versions of the members every four seconds.
@@ -153,14 +155,11 @@ impl<'a> Drill<'a> {
             machine.kill();
             machine.disk().restore(&image);
             let trouble = format!("{}: {}", member.name, damage::anything(machine.disk(), draw).await);
-            let before = machine.disk().image().digest();
+            let before = damage::fingerprint(machine.disk()).await;
             machine.start(config);
-            let got = match machine.wait(PATIENCE / 30, |progress| progress.recovered.is_some()).await.end {
-                Some(Err(error)) if machine.disk().image().digest() == before => format!("refuses: {error}"),
-                Some(Err(error)) => format!("changes files, and refuses: {error}"),
-                _ => "starts".to_owned(),
-            };
-            machine.wait(Duration::from_millis(2), |_| false).await;
+            let got = drill::wait_until_recovered(machine).await.err().unwrap_or_else(|| "starts".to_owned());
+            machine.wait(APPLYING, |_| false).await;
+            let got = drill::with_changes(machine, before, got).await;
             self.record(&trouble, &["starts", "refuses: …"], &got);
         }
     }

@@ -207,7 +207,7 @@ impl Timeline {
                 push(&mut timeline.messages, [place_of(events, message.sent_by), at]);
             }
             match &stamped.event {
-                Event::Fault { fault, on } => timeline.add_fault(at, fault, *on, stats),
+                Event::Fault { fault, on, .. } => timeline.add_fault(at, fault, *on, stats),
                 Event::Call { op, .. } => drop(calls.insert(*op, at)),
                 Event::Return { op, outcome } => {
                     let outcome = match outcome {

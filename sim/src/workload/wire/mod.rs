@@ -9,7 +9,7 @@ use http::Uri;
 use pb::{kv_client::KvClient, lease_client::LeaseClient};
 use tonic::{Code, Status, metadata::MetadataValue};
 
-use super::{Channel, convert};
+use super::{Channel, convert, gateway::UNREADABLE};
 use crate::{
     history::{Answer, Body, Compact, Grant, Lease, NO_CONNECTION, OpId, Outcome, Request, TimeToLive},
     model::is_refusal,
@@ -135,6 +135,9 @@ pub fn unanswered(request: &Request, why: String) -> Outcome {
 fn failure(request: &Request, status: &Status) -> Outcome {
     if let Some(at) = status.message().find(NO_CONNECTION) {
         return Outcome::Failed(status.message()[at..].to_owned()); // nothing was sent
+    }
+    if status.message().starts_with(UNREADABLE) {
+        return Outcome::Ok(without_header(Body::Malformed(status.message().to_owned())));
     }
     let text = format!("{:?}: {}", status.code(), status.message());
     let definite = match status.code() {
