@@ -12,4 +12,6 @@ const script = await bundle('src/main.tsx', { format: 'iife', target: 'es2022', 
 const style = await bundle('src/style.css')
 const parts = { '{{style}}': style, '{{script}}': script.replaceAll('</script', '<\\/script') }
 const page = (await readFile('src/page.html', 'utf8')).replace(/\{\{(style|script)\}\}/g, (place) => parts[place])
-await writeFile('dist/page.html', page)
+// The simulator contains this file, so cargo builds it again after every write.
+const before = await readFile('dist/page.html', 'utf8').catch(() => '')
+if (page !== before) await writeFile('dist/page.html', page)
