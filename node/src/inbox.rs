@@ -148,6 +148,7 @@ pub struct Handle {
     published: Arc<Mutex<Published>>,
     next_number: Arc<AtomicU64>,
     has_known_leader: Arc<AtomicBool>,
+    is_new: Arc<AtomicBool>,
     pub limits: Limits,
     pub member: MemberId,
     pub cluster: ClusterId,
@@ -171,6 +172,7 @@ impl Handle {
             published: Arc::new(Mutex::new(published)),
             next_number: Arc::new(AtomicU64::new(1)),
             has_known_leader: Arc::default(),
+            is_new: Arc::default(),
             limits,
             member,
             cluster,
@@ -215,6 +217,15 @@ impl Handle {
     /// Whether this member has known a leader since its start.
     pub fn has_known_leader(&self) -> bool {
         self.has_known_leader.load(Ordering::Relaxed)
+    }
+
+    /// Whether this member has never caught up with its cluster. Its store then says nothing about the cluster's.
+    pub fn is_new(&self) -> bool {
+        self.is_new.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_new(&self, is_new: bool) {
+        self.is_new.store(is_new, Ordering::Relaxed);
     }
 
     /// A number that this node has not used since its start.

@@ -104,6 +104,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let mut limits = config.limits;
     limits.request_timeout_ms += 2 * config.election_ms;
     let handle = Handle::new(metadata, replica.status(), replica.state_machine(), limits, turns);
+    handle.set_new(replica.status().term <= Term(1));
     storage.time_syncs(host.clock.clone(), metrics.clone());
     let (urls, snapshots) = (&config.advertise_peer_urls, storage.snapshots().clone());
     let context = peers::Context::new(host.clone(), handle.clone(), urls, directory, snapshots, metrics.clone());
@@ -338,6 +339,7 @@ async fn announce(host: Host, handle: Handle) {
     while handle.read().await.is_err() {
         host.clock.sleep(Duration::from_millis(100)).await;
     }
+    handle.set_new(false);
     host.probe.note(NodeEvent::Serving);
 }
 

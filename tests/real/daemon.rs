@@ -198,6 +198,24 @@ fn metrics_are_complete_and_well_formed() {
 }
 
 #[test]
+fn a_new_member_answers_serializable_reads_only_after_it_has_caught_up() {
+    let mut cluster = Cluster::prepare(&binaries::detcd(), &Addresses::reserve(3));
+    let read = |cluster: &Cluster, bound: Duration| {
+        let range = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+        let call = async { kv(cluster.members[0].site()).await.range(range).await };
+        runtime().block_on(async { timeout(bound, call).await.is_ok_and(|answer| answer.is_ok()) })
+    };
+    cluster.member(0).launch();
+    cluster.member(0).wait_logged("this member");
+    assert!(!read(&cluster, Duration::from_secs(1)), "its empty store is not the cluster's");
+    cluster.member(1).launch();
+    cluster.member(0).wait_ready();
+    assert!(read(&cluster, READY_BOUND));
+    cluster.member(1).kill9();
+    assert!(read(&cluster, READY_BOUND), "it needs no quorum any more");
+}
+
+#[test]
 fn large_requests_are_served_if_the_operator_allows_them() {
     const BYTES: usize = 30 << 20;
     let mut cluster = Cluster::prepare(&binaries::detcd(), &Addresses::reserve(3));

@@ -159,8 +159,9 @@ impl Api {
         .await
     }
 
+    /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.
     async fn current(&self, serializable: bool) -> Result<View, RequestError> {
-        if serializable { self.handle.view().await } else { self.handle.read().await }
+        if serializable && !self.handle.is_new() { self.handle.view().await } else { self.handle.read().await }
     }
 
     /// Reads and answers. `work` is the number of records that `read` looks at, and `returned` that in the answer, both at the
