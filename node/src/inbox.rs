@@ -219,7 +219,7 @@ impl Handle {
         self.has_known_leader.load(Ordering::Relaxed)
     }
 
-    /// Whether this member has never caught up with its cluster. Its store then says nothing about the cluster's.
+    /// Whether this member started without having seen an election, and has not caught up since. Its store may be empty.
     pub fn is_new(&self) -> bool {
         self.is_new.load(Ordering::Relaxed)
     }
