@@ -56,6 +56,8 @@ pub struct Config {
     /// How much history remains after automatic compactions. `None`: there are none.
     pub retention: Option<Retention>,
     pub corruption_checks: CorruptionChecks,
+    /// Whether a member whose data is damaged or differs is repaired without an operator, see `repair.rs`.
+    pub auto_repair: bool,
     /// Time between two checkpoints of leases. `None`: the leader writes none.
     pub lease_checkpoint_ms: Option<u64>,
     /// Whether a conf change is rejected if it could cost the quorum.
@@ -215,6 +217,7 @@ impl Config {
             quota_bytes: Some(limits::QUOTA_BYTES),
             retention: None,
             corruption_checks: CorruptionChecks::default(),
+            auto_repair: false,
             lease_checkpoint_ms: None,
             strict_reconfig_check: true,
             keep_alive: KeepAlive::DEFAULT,

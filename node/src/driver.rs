@@ -508,7 +508,7 @@ impl Driver {
         };
         let reason = self.exit.take_if(|_| done)?;
         let text = match &reason {
-            ExitReason::Stopped => "asked to".to_owned(),
+            ExitReason::Stopped | ExitReason::Repair => "asked to".to_owned(),
             ExitReason::Failed(failure) => failure.to_string(),
         };
         self.note(NodeEvent::Stopped { reason: text });

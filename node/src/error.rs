@@ -1,5 +1,8 @@
 //! Why a node does not start, or stops: each says what, where and what to do, in one line.
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use detcd_core::{
     replica::Halt,
@@ -11,12 +14,25 @@ use detcd_core::{
 pub enum ExitReason {
     /// It was asked to stop.
     Stopped,
+    /// It has stopped to be repaired. The host is to start it again at once, as a new process.
+    Repair,
     Failed(Failure),
 }
 
 /// What to do with a member whose data cannot be used. The data of other members may turn out to be worse.
 const REPLACE: &str = "remove this member from the cluster and add it anew with a new --data-dir, but keep this one until the \
                        cluster is healthy, because it may be the last copy; if this is the only member, restore a snapshot";
+
+const REPAIR: &str = "--auto-repair fetches the data from the other members; or ";
+
+fn repair_first(damaged: &Path) -> &'static str {
+    if is_snapshot(damaged) { REPAIR } else { "" }
+}
+
+/// Whether it is the snapshot in use, or one that is about to be.
+pub(crate) fn is_snapshot(path: &Path) -> bool {
+    path.ends_with("snap/db") || path.to_string_lossy().ends_with(".snap.db")
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -28,7 +44,7 @@ pub enum Failure {
     Damaged { path: PathBuf, offset: u64, reason: String },
     #[error("the log in {path} is inconsistent: {reason}; nothing was changed; {REPLACE}")]
     Log { path: PathBuf, reason: String },
-    #[error("{path} is damaged: {reason}; nothing was changed; {REPLACE}")]
+    #[error("{path} is damaged: {reason}; nothing was changed; {}{REPLACE}", repair_first(path))]
     DamagedFile { path: PathBuf, reason: String },
     #[error(
         "{path} was restored from a copy of a running member's db, which ends at revision {revision} and lacks all later writes; \
@@ -73,7 +89,7 @@ pub enum Failure {
     ForeignData { member: MemberId, peer: MemberId, url: String, reason: String },
     #[error(
         "the data of member {member} differs from that of member {peer} at revision {revision}; HashKV of a third member (etcdctl \
-         endpoint hashkv) shows which one is wrong; if it is this one, {REPLACE}"
+         endpoint hashkv) shows which one is wrong; if it is this one, {REPAIR}{REPLACE}"
     )]
     DifferentData { member: MemberId, peer: MemberId, revision: Revision },
     #[error(

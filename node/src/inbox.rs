@@ -20,7 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    background, error::Failure, host::Threads, overview::Overview, storage::snapshots::Written, watch_queue::WatchQueue,
+    background, error::Failure, host::Threads, overview::Overview, repair_order::RepairOrder,
+    storage::snapshots::Written, watch_queue::WatchQueue,
 };
 
 /// Commands of this length or longer are encoded on another thread, in bytes.
@@ -127,6 +128,7 @@ struct Inbox {
 pub struct Handle {
     inbox: Arc<Inbox>,
     pub overview: Overview,
+    pub repair: Arc<RepairOrder>,
 }
 
 impl Deref for Handle {
@@ -139,7 +141,7 @@ impl Deref for Handle {
 
 impl Handle {
     pub fn new(overview: Overview) -> Handle {
-        Handle { inbox: Arc::default(), overview }
+        Handle { inbox: Arc::default(), overview, repair: Arc::default() }
     }
 
     pub fn push(&self, input: DriverInput) {

@@ -1,6 +1,6 @@
 //! The gRPC services. A test generates them from `node/proto`. The messages are those of the core.
 #![allow(clippy::all)]
-pub use detcd_core::proto::{authpb, mvccpb};
+pub use detcd_core::proto::{authpb, detcdpb, mvccpb};
 
 /// All messages and methods, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!("proto/types.bin");

@@ -8,7 +8,10 @@ use detcd_core::{
     state_machine::membership::{Member, cluster_id},
     types::{Index, MemberId, Term},
 };
-use futures::future::{Either, select};
+use futures::{
+    FutureExt,
+    future::{Either, select},
+};
 use tokio::sync::Notify;
 
 use crate::{
@@ -24,7 +27,7 @@ use crate::{
     metrics::{MeasuredDisk, Metrics},
     overview::Overview,
     peers::{self, FoundCluster, Peers, find_cluster, refuse_second_bootstrap},
-    room,
+    repair, room,
     shutdown::{ShutdownSender, ShutdownSignal, shutdown_signal},
     storage::checkpoint::Checkpoints,
     storage::{
@@ -52,23 +55,44 @@ pub async fn run_with(
     wrap: impl FnOnce(Replica) -> Box<dyn Step>,
 ) -> ExitReason {
     // A member may be stopped while it reads its log or looks for its cluster.
-    let (Started { mut driver, handle, shutdown }, stop) = match select(pin!(start(&config, &host, wrap)), stop).await {
-        Either::Left((Ok(started), stop)) => (started, stop),
+    let stop = stop.shared();
+    let Started { mut driver, handle, shutdown } = match select(pin!(start(&config, &host, wrap)), stop.clone()).await {
+        Either::Left((Ok(started), _)) => started,
         Either::Left((Err(failure), _)) => {
             host.probe.note(NodeEvent::Stopped { reason: failure.to_string() });
             return ExitReason::Failed(failure);
         }
         Either::Right(..) => return ExitReason::Stopped,
     };
+    let asked_to_stop = stop.clone();
     tasks::spawn(async move {
-        stop.await;
-        tracing::info!(target: "node", "stopping on request");
+        match select(stop, pin!(repair_is_ordered(&config, &host, &handle))).await {
+            Either::Left(..) => tracing::info!(target: "node", "stopping on request"),
+            Either::Right(..) => tracing::warn!(target: "repair", "stopping, to start again with a repair"),
+        }
         shutdown.send(&*host.clock, Duration::from_millis(handle.limits.request_timeout_ms)).await;
         handle.push(DriverInput::Stop);
     });
     let reason = (&mut driver).await;
     driver.discard();
-    reason
+    match reason {
+        ExitReason::Stopped if asked_to_stop.now_or_never().is_none() => ExitReason::Repair,
+        reason => reason,
+    }
+}
+
+/// Resolves once the next start will begin with a repair.
+async fn repair_is_ordered(config: &Config, host: &Host, handle: &Handle) {
+    loop {
+        handle.repair.given().await;
+        match storage::repair::order(config, &*host.disk).await {
+            Ok(()) => return,
+            Err(failure) => {
+                handle.repair.fail();
+                tracing::error!(target: "repair", %failure, "cannot begin the repair of this member");
+            }
+        }
+    }
 }
 
 /// A member that runs as soon as its driver is polled.
@@ -88,7 +112,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let measured = Host { disk: Arc::new(MeasuredDisk { disk, clock, metrics: metrics.clone() }), ..host.clone() };
     let opening = open(config, &measured, has_data);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
-    let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
+    let Opened { mut storage, metadata, recovered, remotes, identities, has_tried_repair } = opened;
     // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
     let is_first_start = recovered.hard_state.term == Term(1);
     let first_revision = is_first_start.then(|| recovered.snapshot.0.store.revision().0);
@@ -100,6 +124,10 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let checkpoints = Checkpoints::new(config, host.clone(), storage.snapshots().clone());
     let replica = Replica::new(replica_config(config, host, metadata), recovered);
     let handle = Handle::new(overview(config, host, metadata, &replica));
+    repair::accept_orders(config, &handle.repair, host.clock.now(), has_tried_repair);
+    if let Some(interval) = config.corruption_checks.interval {
+        checkpoints.verify_regularly(interval);
+    }
     storage.time_syncs(host.clock.clone(), metrics.clone());
     let (urls, snapshots) = (&config.advertise_peer_urls, storage.snapshots().clone());
     let context = peers::Context::new(host.clone(), handle.clone(), urls, directory, snapshots, metrics.clone());
@@ -113,9 +141,9 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     for listener in observers {
         tasks::spawn(http::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
     }
-    let checker = Checker::new(host.clone(), handle.clone());
+    let checker = api.checker.clone();
     let (shutdown, signal) = shutdown_signal();
-    let serve = serve_clients(checker.clone(), handle.clone(), api, clients, config.clone(), signal);
+    let serve = serve_clients(handle.clone(), api, clients, config.clone(), signal);
     tasks::spawn(serve);
     tasks::spawn(tick(host.clone(), handle.clone(), config.heartbeat_ms));
     look_after_the_store(config, host, &handle, checker);
@@ -136,17 +164,18 @@ fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica)
 
 /// Serves clients, after the check of the data if there is one.
 async fn serve_clients(
-    checker: Checker,
     handle: Handle,
     api: Api,
     listeners: Vec<(Box<dyn Listener>, Served)>,
     config: Config,
     signal: ShutdownSignal,
 ) {
-    if config.corruption_checks.at_start
-        && let Err(failure) = checker.check_at_start(handle.committed_at_start()).await
-    {
-        return handle.push(DriverInput::Fail(failure));
+    if config.corruption_checks.at_start {
+        match api.checker.check_at_start(handle.committed_at_start()).await {
+            Ok(true) => {}
+            Ok(false) => return,
+            Err(failure) => return handle.push(DriverInput::Fail(failure)),
+        }
     }
     for (listener, served) in listeners {
         tasks::spawn(api::serve(api.clone(), listener, served, config.keep_alive, signal.clone()));
@@ -217,12 +246,14 @@ struct Opened {
     remotes: Vec<Member>,
     /// The data directories of the other members, as far as a peer told them.
     identities: Identities,
+    has_tried_repair: bool,
 }
 
 /// Opens the data directory. Without data there, creates it for a new cluster or for a member that joins one.
 async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Failure> {
     if has_data {
-        let (mut storage, metadata, mut recovered) = Storage::open(config, host.disk.clone()).await?;
+        let repair::Opened { mut storage, metadata, mut recovered, has_tried_repair } =
+            repair::open(config, host).await?;
         if config.force_new_cluster {
             remove_others(&mut storage, metadata, &mut recovered).await?;
         }
@@ -234,7 +265,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
             (remotes, identities) = (found.members, found.identities);
             identities.remove(&metadata.member);
         }
-        return Ok(Opened { storage, metadata, recovered, remotes, identities });
+        return Ok(Opened { storage, metadata, recovered, remotes, identities, has_tried_repair });
     }
     let (metadata, recovered, remotes, identities) = match config.initial_cluster_state {
         ClusterState::New => {
@@ -248,7 +279,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
         }
     };
     let storage = Storage::create(config, host.disk.clone(), metadata, &recovered).await?;
-    Ok(Opened { storage, metadata, recovered, remotes, identities })
+    Ok(Opened { storage, metadata, recovered, remotes, identities, has_tried_repair: false })
 }
 
 /// Makes this member the only one of its cluster.

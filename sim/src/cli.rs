@@ -5,8 +5,8 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::{
     commands::{
-        bench, check_history, churn, common::EXIT_USAGE, determinism, diff, merge, power, run, serve, show, shrink,
-        sweep,
+        bench, check_history, churn, common::EXIT_USAGE, determinism, diff, fuzz, merge, power, run, serve, show,
+        shrink, sweep,
     },
     injected_bugs, program,
     scenario::built_in,
@@ -35,6 +35,7 @@ enum Command {
     Power(power::Args),
     Determinism(determinism::Args),
     CheckHistory(check_history::Args),
+    Fuzz(fuzz::Args),
     Churn(churn::Args),
     Bench(bench::Args),
     /// List the bugs that --inject-bug knows, and scenarios that find each
@@ -68,6 +69,7 @@ pub fn main() -> ExitCode {
         Command::Power(args) => power::main(&args),
         Command::Determinism(args) => determinism::main(&args),
         Command::CheckHistory(args) => check_history::main(&args),
+        Command::Fuzz(args) => fuzz::main(&args),
         Command::Churn(args) => churn::main(&args),
         Command::Bench(args) => bench::main(&args),
         Command::ListBugs => {

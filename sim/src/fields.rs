@@ -20,6 +20,8 @@ use toml::{
 use crate::seed::{Rng, Seed};
 
 pub const PPM_PER_PERCENT: i64 = 10_000;
+/// Further mistakes in a file are not reported.
+const MISTAKES_MAX: usize = 100;
 /// The longest piece of the file that an error message shows, in characters.
 const FOUND_CHARS_MAX: usize = 60;
 
@@ -93,8 +95,12 @@ impl<'a> Source<'a> {
     }
 
     pub fn note(&self, at: Range<usize>, field: String, found: Option<String>, expected: String) {
-        let line = self.text[..at.start].matches('\n').count() + 1;
-        self.mistakes.borrow_mut().push(Mistake { at: at.start, line, field, found, expected });
+        let mut mistakes = self.mistakes.borrow_mut();
+        // To find the lines of all mistakes in a large file would take very long.
+        if mistakes.len() < MISTAKES_MAX {
+            let line = self.text[..at.start].matches('\n').count() + 1;
+            mistakes.push(Mistake { at: at.start, line, field, found, expected });
+        }
     }
 
     pub fn is_clean(&self) -> bool {

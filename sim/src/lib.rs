@@ -7,6 +7,7 @@
 //! - `recording` keeps the `history` of a run and its hash. `checkers` check the history while the run goes on,
 //!   against the `model` of the API. `report` shows the result, and `sweeps` adds up those of many runs.
 //! - `linearizability` checks any history of a register or a key-value store, also from a file.
+//! - `fuzz` gives damaged input to the readers of files and messages.
 //! - `serve` runs a cluster for programs outside of the simulator, at real ports.
 //! - `runner` combines all this into one run. `commands` has the commands, and `cli` parses the command line.
 // Some of what only the commands need is in other modules.
@@ -22,6 +23,8 @@ pub mod executor;
 pub mod failure;
 pub mod faults;
 pub mod fields;
+#[cfg(feature = "commands")]
+mod fuzz;
 pub mod history;
 mod in_flight;
 pub mod injected_bugs;
@@ -36,6 +39,7 @@ pub mod outcome;
 mod own_write;
 mod program;
 pub mod recording;
+pub mod release;
 pub mod report;
 pub mod repro;
 pub mod runner;

@@ -9,6 +9,8 @@ use std::{
 pub const MEMORY_BYTES_MAX: usize = 3 << 30;
 
 static USED: AtomicUsize = AtomicUsize::new(0);
+/// The most that was used since [`peak_during`] began.
+static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 /// An allocator, with a count of the allocated bytes.
 pub struct Counted<A>(pub A);
@@ -18,10 +20,25 @@ pub fn used() -> usize {
     USED.load(Relaxed)
 }
 
+/// Also returns by how many bytes the allocated memory has grown meanwhile, at the most. No other thread should allocate much.
+pub fn peak_during<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    let before = used();
+    PEAK.store(before, Relaxed);
+    let result = work();
+    (result, PEAK.load(Relaxed).saturating_sub(before))
+}
+
+fn add(bytes: usize) {
+    let used = USED.fetch_add(bytes, Relaxed) + bytes;
+    if used > PEAK.load(Relaxed) {
+        PEAK.store(used, Relaxed);
+    }
+}
+
 // SAFETY: every call is passed on unchanged. Counting does not touch the caller's memory.
 unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        USED.fetch_add(layout.size(), Relaxed);
+        add(layout.size());
         unsafe { self.0.alloc(layout) }
     }
 
@@ -31,8 +48,8 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for Counted<A> {
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        USED.fetch_add(size, Relaxed);
         USED.fetch_sub(layout.size(), Relaxed);
+        add(size);
         unsafe { self.0.realloc(pointer, layout, size) }
     }
 }

@@ -15,6 +15,7 @@ use crate::{
     injector::{self, FaultStats, FaultStatsMap, Injector, InjectorOptions},
     model::is_refusal,
     recording::Recorder,
+    release,
     scenario::{Link, Network, Recovers, Scenario},
     schedule::Schedule,
     seed::Seed,
@@ -238,13 +239,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let recorder = recorder(&plan, &time);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let wrap = store_observer::wrap(
-        &recorder,
-        InjectedBug::wrap(plan.bug, seed),
-        plan.program.is_none(),
-        has_users(&scenario),
-    );
-    let cluster = Cluster::start(&cluster_options(&scenario), seed, Arc::new(recorder.clone()), wrap);
+    let cluster = start_cluster(&plan, &recorder);
     let clients = client_addresses(&plan);
     let operator = client_ip(OPERATOR_NUMBER);
     set_client_links(&cluster, &clients, link(scenario.network.clients));
@@ -299,6 +294,16 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     }
     sleep_until(&cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
     end_run(&cluster, &recorder, &shared, seed).await;
+}
+
+fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
+    let witnesses = store_observer::witnesses(recorder, plan.program.is_none(), has_users(&plan.scenario));
+    let wrap = store_observer::wrap(witnesses.clone(), InjectedBug::wrap(plan.bug, Seed(plan.seed)));
+    let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
+    if let Some(run) = release::LINKED.get() {
+        cluster.alternate_with(Arc::new(move |node, config, host, stop| run(config, host, stop, witnesses(node))));
+    }
+    cluster
 }
 
 fn recorder(plan: &Plan, time: &SimTime) -> Recorder {

@@ -5,10 +5,12 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use detcd_core::{
+    consensus::Entry,
     event::NodeEvent,
+    mvcc::Store,
     proto::etcdserverpb::InternalRaftRequest,
-    replica::{Input, Output, Persist, Status, Work},
-    state_machine::StateMachine,
+    replica::{Input, Output, Status, Work},
+    state_machine::{StateMachine, command::Command},
     types::TraceId,
 };
 use detcd_node::driver::Step;
@@ -23,35 +25,38 @@ use crate::{
     world::cluster::Wrap,
 };
 
-struct StoreObserver {
+/// Records what one node writes.
+#[derive(Clone)]
+pub struct Witness {
     node: NodeNumber,
-    replica: Box<dyn Step>,
     recorder: Recorder,
     calls_are_traced: bool,
     /// The requests whose users were recorded, by any node. `None` if the run has no users.
     named: Option<Arc<Mutex<BTreeSet<u64>>>>,
 }
 
-/// Wraps each replica that `inner` returns. Only if all `calls_are_traced`, a write without a trace id is the member's own.
-pub fn wrap(recorder: &Recorder, inner: Wrap, calls_are_traced: bool, has_users: bool) -> Wrap {
+/// The witness of each node. Only if all `calls_are_traced`, a write without a trace id is the member's own.
+pub fn witnesses(
+    recorder: &Recorder,
+    calls_are_traced: bool,
+    has_users: bool,
+) -> impl Fn(NodeNumber) -> Witness + Clone + Send + Sync + use<> {
     let (recorder, named) = (recorder.clone(), has_users.then(Arc::default));
-    Arc::new(move |node, replica| {
-        let observer = StoreObserver {
-            node,
-            replica: inner(node, replica),
-            recorder: recorder.clone(),
-            calls_are_traced,
-            named: named.clone(),
-        };
-        observer.record_store();
-        Box::new(observer)
-    })
+    move |node| Witness { node, recorder: recorder.clone(), calls_are_traced, named: named.clone() }
 }
 
-impl StoreObserver {
-    fn record_users(&self, persist: &Persist) {
+impl Witness {
+    /// The node has proposed this command without a trace id.
+    pub fn untraced(&self, request: u64, command: &Command) {
+        if let Some(write) = own_write::read(command).filter(|_| self.calls_are_traced) {
+            self.recorder.record(Event::OwnWrite { node: self.node, request, write });
+        }
+    }
+
+    /// The node writes these entries to its log.
+    pub fn entries(&self, entries: &[Entry]) {
         let Some(named) = &self.named else { return };
-        let requests = persist.entries.iter().filter_map(|entry| InternalRaftRequest::decode(entry.data.clone()).ok());
+        let requests = entries.iter().filter_map(|entry| InternalRaftRequest::decode(entry.data.clone()).ok());
         for header in requests.filter_map(|request| request.header) {
             if !header.username.is_empty() && named.lock().insert(header.id) {
                 let identity = Identity { user: header.username.into(), revision: header.auth_revision };
@@ -60,8 +65,7 @@ impl StoreObserver {
         }
     }
 
-    fn record_store(&self) {
-        let store = &self.replica.state_machine().store;
+    fn store(&self, store: &Store) {
         self.recorder.record(Event::Store {
             node: self.node,
             revision: store.revision().0,
@@ -71,33 +75,40 @@ impl StoreObserver {
     }
 }
 
+struct StoreObserver {
+    replica: Box<dyn Step>,
+    witness: Witness,
+}
+
+/// Wraps each replica that `inner` returns.
+pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, inner: Wrap) -> Wrap {
+    Arc::new(move |node, replica| {
+        let (replica, witness) = (inner(node, replica), witnesses(node));
+        witness.store(&replica.state_machine().store);
+        Box::new(StoreObserver { replica, witness })
+    })
+}
+
 impl Step for StoreObserver {
     fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         let before = out.len();
-        let write = match &input {
-            Input::Propose(proposal) if self.calls_are_traced && proposal.trace == TraceId(0) => {
-                own_write::read(&proposal.command.decode())
-            }
+        let untraced = match &input {
+            Input::Propose(proposal) if proposal.trace == TraceId(0) => Some(proposal.command.decode()),
             _ => None,
         };
-        watchdog::step(self.node, || self.replica.step(input, out));
-        let proposed = |output: &Output| match output {
-            Output::Note(NodeEvent::Proposed { trace: TraceId(0), request }) => Some(request.0),
-            _ => None,
-        };
-        if let Some(write) = write
-            && let Some(request) = out[before..].iter().find_map(proposed)
-        {
-            self.recorder.record(Event::OwnWrite { node: self.node, request, write });
-        }
+        watchdog::step(self.witness.node, || self.replica.step(input, out));
         for output in &out[before..] {
-            if let Output::Persist(persist) = output {
-                self.record_users(persist);
+            match (output, &untraced) {
+                (Output::Note(NodeEvent::Proposed { request, .. }), Some(command)) => {
+                    self.witness.untraced(request.0, command)
+                }
+                (Output::Persist(persist), _) => self.witness.entries(&persist.entries),
+                _ => {}
             }
         }
         let installs = |output: &Output| matches!(output, Output::Note(NodeEvent::SnapshotInstalled { .. }));
         if out[before..].iter().any(installs) {
-            self.record_store();
+            self.witness.store(&self.replica.state_machine().store);
         }
     }
 

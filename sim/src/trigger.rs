@@ -43,6 +43,7 @@ pub const NODE_EVENTS: &[&str] = &[
     "segment_removed",
     "leader_transfer_started",
     "removed",
+    "repairing",
 ];
 
 /// An event that a trigger can wait for.

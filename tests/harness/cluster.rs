@@ -268,6 +268,10 @@ impl Member {
         text.get(self.log_start as usize..).unwrap_or_default().to_owned()
     }
 
+    pub fn process_id(&mut self) -> u32 {
+        self.process.as_mut().expect("a running member").child().id()
+    }
+
     pub fn kill9(&mut self) {
         self.process.take().expect("a running member").kill9();
     }

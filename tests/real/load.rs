@@ -11,7 +11,9 @@ use rand_chacha::{
     rand_core::{Rng, SeedableRng},
 };
 use std::{
+    collections::BTreeSet,
     env,
+    error::Error,
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -20,7 +22,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 use tokio::{runtime::Runtime, sync::RwLock, time::timeout};
-use tonic::Status;
+use tonic::{Code, Status};
 
 const CLIENTS: usize = 8;
 const KEYS: u64 = 12;
@@ -63,6 +65,8 @@ pub struct Load {
     ledger: Mutex<Ledger>,
     /// The first acknowledgement that contradicts an earlier one.
     wrong_acknowledgement: Mutex<Option<String>>,
+    /// See [`Load::final_errors`].
+    final_errors: Mutex<BTreeSet<String>>,
     /// Each write holds it for reading. A check holds it for writing, so that no write runs meanwhile.
     writes: RwLock<()>,
     stop: AtomicBool,
@@ -70,7 +74,13 @@ pub struct Load {
 
 impl Load {
     pub fn start(runtime: &Runtime, sites: Vec<Site>) -> Arc<Load> {
+        Load::with_pauses(runtime, sites, Duration::ZERO)
+    }
+
+    /// Each client pauses after each write.
+    pub fn with_pauses(runtime: &Runtime, sites: Vec<Site>, pause: Duration) -> Arc<Load> {
         let load = Arc::new(Load {
+            final_errors: Mutex::default(),
             sites: Mutex::new(sites),
             ledger: Mutex::default(),
             wrong_acknowledgement: Mutex::default(),
@@ -78,7 +88,7 @@ impl Load {
             stop: AtomicBool::new(false),
         });
         for client in 0..CLIENTS {
-            runtime.spawn(load.clone().put_until_stopped(client));
+            runtime.spawn(load.clone().put_until_stopped(client, pause));
         }
         load
     }
@@ -97,7 +107,7 @@ impl Load {
     }
 
     /// Runs one client. It sends one write at a time, and goes to the next member when one fails.
-    async fn put_until_stopped(self: Arc<Load>, client: usize) {
+    async fn put_until_stopped(self: Arc<Load>, client: usize, pause: Duration) {
         let (mut member, mut connection) = (client, None);
         for number in 0u64.. {
             if self.stop.load(Ordering::Relaxed) {
@@ -116,6 +126,8 @@ impl Load {
             if !done {
                 (member, connection) = (member + 1, None);
                 tokio::time::sleep(Duration::from_millis(20)).await;
+            } else if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
         }
     }
@@ -123,7 +135,14 @@ impl Load {
     async fn put(&self, kv: &mut KvClient<Channel>, key: &str, value: &str) -> bool {
         self.ledger.lock().expect("no client panicked").sent(key, value);
         let request = PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() };
-        let Ok(Ok(response)) = timeout(CALL_BOUND, kv.put(request)).await else { return false };
+        let response = match timeout(CALL_BOUND, kv.put(request)).await {
+            Ok(Ok(response)) => response,
+            Ok(Err(status)) if status.code() != Code::Unavailable && !is_passing(&status) => {
+                self.final_errors.lock().expect("no client panicked").insert(status.to_string());
+                return false;
+            }
+            _ => return false,
+        };
         let revision = response.into_inner().header.expect("every response has a header").revision;
         let mut ledger = self.ledger.lock().expect("no client panicked");
         if let Err(why) = ledger.acknowledged(key, value, revision) {
@@ -134,6 +153,11 @@ impl Load {
 
     pub fn acknowledged(&self) -> usize {
         self.ledger.lock().expect("no client panicked").acknowledged_count()
+    }
+
+    /// Errors of members after which a client would not try again.
+    pub fn final_errors(&self) -> BTreeSet<String> {
+        self.final_errors.lock().expect("no client panicked").clone()
     }
 
     pub fn figures(&self) -> String {
@@ -147,7 +171,7 @@ impl Load {
     /// If that takes too long, because a run without writes would show nothing.
     pub fn await_progress(&self, before: usize) {
         let start = Instant::now();
-        while self.acknowledged() == before {
+        while self.acknowledged() <= before {
             assert!(start.elapsed() < SERVE_BOUND, "no write was acknowledged for {SERVE_BOUND:?} after a restart");
             sleep(Duration::from_millis(5));
         }
@@ -167,6 +191,12 @@ impl Load {
         }
         self.wrong_acknowledgement.lock().expect("no client panicked").clone().map_or(Ok(()), Err)
     }
+}
+
+/// Whether the connection has ended, or it is an error that etcd passes on from its library while it hands its leadership over or ends:
+/// "raft proposal dropped" and "raft: stopped".
+fn is_passing(status: &Status) -> bool {
+    status.source().is_some() || ["Service was not ready", "raft"].iter().any(|text| status.message().starts_with(text))
 }
 
 async fn connect(site: &Site) -> Result<KvClient<Channel>, Status> {

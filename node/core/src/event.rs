@@ -38,6 +38,8 @@ pub enum NodeEvent {
         digest: Digest,
         members: Box<Members>,
     },
+    /// Before it recovers, the node replaces its snapshot by a peer's of this position. If the log lacks that entry, it goes on from there.
+    Repairing { index: Index, term: Term },
     /// The member's role, term or known leader changed. `leader` is 0 if no leader is known.
     RoleChanged { role: Role, term: Term, leader: MemberId },
     /// A client's request got its id and is about to be proposed.
@@ -126,6 +128,7 @@ impl NodeEvent {
     pub fn name(&self) -> &'static str {
         match self {
             NodeEvent::Recovered { .. } => "recovered",
+            NodeEvent::Repairing { .. } => "repairing",
             NodeEvent::RoleChanged { .. } => "role_changed",
             NodeEvent::Proposed { .. } => "proposed",
             NodeEvent::Appended { .. } => "appended",

@@ -21,7 +21,7 @@ pub mod state_machine;
 pub mod types;
 pub mod watch;
 
-/// etcd's message types. A test generates them from `node/proto`.
+/// The message types. A test generates them from `node/proto`.
 #[allow(clippy::all, clippy::disallowed_types)]
 pub mod proto {
     pub mod mvccpb {
@@ -32,6 +32,9 @@ pub mod proto {
     }
     pub mod etcdserverpb {
         include!("proto/etcdserverpb.rs");
+    }
+    pub mod detcdpb {
+        include!("proto/detcdpb.rs");
     }
     pub mod membershippb {
         include!("proto/membershippb.rs");

@@ -3,6 +3,7 @@
 //! It turns flags into a [`Config`](detcd_node::config::Config), and files, sockets and clock into a
 //! [`Host`](detcd_node::host::Host). One thread runs the node, and `threads` says what runs elsewhere. The log's writes
 //! also have a thread of their own, and `memory` has another one.
+mod check_move;
 mod event_log;
 mod files;
 mod flags;
@@ -23,8 +24,8 @@ mod usage;
 use std::{
     future::Future,
     io::{self, Write},
-    os::unix::process::ExitStatusExt,
-    process::ExitCode,
+    os::unix::process::{CommandExt, ExitStatusExt},
+    process::{Command, ExitCode},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -51,12 +52,16 @@ fn main() -> ExitCode {
     if let Some(code) = tools::run(&line) {
         return code;
     }
-    let flags = match Flags::parse(line.into_iter().skip(1), std::env::vars_os()) {
+    let only_checks = line.get(1).is_some_and(|word| word == "check-move");
+    let flags = match Flags::parse(line.into_iter().skip(1 + usize::from(only_checks)), std::env::vars_os()) {
         Ok(Request::Run(flags)) => flags,
         Ok(Request::Help) => return print(&usage::text()),
         Ok(Request::Version) => return print(&version()),
         Err(error) => return fail(&error),
     };
+    if only_checks {
+        return check_move::run(*flags).unwrap_or_else(|error| fail(&error));
+    }
     if let Err(error) = log::start(&flags.log) {
         return fail(&error);
     }
@@ -82,6 +87,7 @@ fn main() -> ExitCode {
     match reason {
         ExitReason::Failed(failure) => fail_and_log(&failure, &log),
         ExitReason::Stopped => exit_by(signal),
+        ExitReason::Repair => fail_and_log(&start_again(), &log),
     }
 }
 
@@ -105,9 +111,18 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> (ExitReason, i32
     let signal = match &reason {
         ExitReason::Stopped => stopped.await.unwrap_or(libc::SIGTERM),
         // No signal came.
-        ExitReason::Failed(_) => libc::SIGTERM,
+        ExitReason::Failed(_) | ExitReason::Repair => libc::SIGTERM,
     };
     (reason, signal)
+}
+
+/// Replaces this process by a new one with the same id and arguments. Returns only if that fails.
+fn start_again() -> String {
+    // If an upgrade has replaced the file, only Linux still has the running program.
+    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut line = std::env::args_os();
+    let error = Command::new(&program).arg0(line.next().unwrap_or_default()).args(line).exec();
+    format!("cannot start {} again: {error}; start this member by hand, then its repair begins", program.display())
 }
 
 /// Waits for a signal to stop, and returns it.

@@ -145,6 +145,7 @@ pub const FLAGS: &[Flag] = &[
         "time between two comparisons of the members' data by the leader; 0 means never",
     ),
     duration("compact-hash-check-time", "1m", "the same for the hashes of the last compactions, with CompactHashCheck"),
+    switch("auto-repair", "false", "take the other members' data if this one's is damaged, or differs at a comparison"),
     switch("experimental-initial-corrupt-check", "false", "older name of the feature InitialCorruptCheck"),
     switch("experimental-compact-hash-check-enabled", "false", "older name of the feature CompactHashCheck"),
     switch("experimental-enable-lease-checkpoint", "false", "older name of the feature LeaseCheckpoint"),
@@ -182,7 +183,8 @@ pub const FLAGS: &[Flag] = &[
 pub fn text() -> String {
     let mut text = String::from(
         "Usage: detcd [flags]          run a member\n       detcd ctl COMMAND      the client, as etcdctl\n       \
-         detcd util COMMAND     work on files, as etcdutl\n\n\
+         detcd util COMMAND     work on files, as etcdutl\n       \
+         detcd check-move [flags]  say what would go wrong in place of the etcd with these flags\n\n\
          A replicated key-value store that is compatible with etcd's v3 API.\nAn environment \
          variable can replace each flag: ETCD_DATA_DIR is --data-dir.\n\n",
     );

@@ -85,6 +85,7 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
             LeaseServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
         ),
         "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),
+        "detcdpb.Repair" => Box::pin(async move { api.repair(request).await }),
         "v3lockpb.Lock" => Box::pin(
             LockServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
         ),

@@ -11,7 +11,7 @@ mod contenders;
 mod election;
 mod gateway;
 mod health;
-mod json;
+pub mod json;
 mod kv;
 mod late_data;
 mod leader;
@@ -22,6 +22,7 @@ mod maintenance;
 mod passwords;
 mod query;
 mod quota;
+mod repair;
 mod serve;
 mod small_frames;
 mod status;
@@ -50,6 +51,7 @@ use self::{
 pub use self::{serve::serve, web::Served};
 use crate::{
     config::{Config, WebAccess},
+    corruption::Checker,
     gate::{Credentials, Gate},
     host::{BoxFuture, Host, Origin},
     http::Pages,
@@ -72,6 +74,7 @@ const FIRST_LEADER_CHECK: Duration = Duration::from_millis(20);
 pub struct Api {
     pub gate: Gate,
     pub overview: Overview,
+    pub checker: Checker,
     pub pages: Arc<Pages>,
     pub passwords: Passwords,
     /// The user of this connection, by its certificate.
@@ -106,6 +109,7 @@ impl Api {
         Api {
             gate: Gate::new(handle.clone(), host.clock.clone()),
             overview: handle.overview.clone(),
+            checker: Checker::new(host.clone(), handle.clone(), config.auto_repair),
             pages: Arc::new(Pages::new(handle.clone(), metrics.clone(), host.clone())),
             passwords: Passwords::new(config.long_reads.div_ceil(2)),
             certificate_name: None,

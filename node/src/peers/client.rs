@@ -6,7 +6,7 @@ use futures::{
     FutureExt,
     future::{Either, select},
 };
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::{BodyExt, Limited};
 use hyper::{
@@ -34,6 +34,14 @@ pub enum AskError {
     Answer(String),
     #[error("no answer in time")]
     Late,
+    #[error("it answers {status}: {reason}")]
+    Rejected { status: StatusCode, reason: String },
+}
+
+impl AskError {
+    pub fn rejected(status: StatusCode, body: &[u8]) -> AskError {
+        AskError::Rejected { status, reason: String::from_utf8_lossy(body).trim().to_owned() }
+    }
 }
 
 /// Connects to the first of a member's URLs that answers, and returns it.

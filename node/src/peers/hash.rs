@@ -11,12 +11,15 @@ use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
 use serde::{Deserialize, Serialize};
 
-use super::client;
+use super::{RUN_HEADER, client, hex};
 use crate::{config::parse_url, host::Host, inbox::Handle};
 
 pub const PATH: &str = "/members/hashkv";
 /// The largest question, in bytes.
 const QUESTION_BYTES_MAX: usize = 4 << 10;
+/// How long this member waits for a revision that the other one has. Otherwise a follower could hardly be compared while clients write.
+const LAG_MAX: Duration = Duration::from_millis(500);
+const LAG_CHECK: Duration = Duration::from_millis(10);
 
 /// etcd leaves out what is 0.
 #[derive(Serialize, Deserialize, Default)]
@@ -46,6 +49,8 @@ pub struct PeerHash {
     pub hash: HistoryHash,
     /// The present revision of its store.
     pub present: Revision,
+    /// Identifies the run of its process. etcd has none.
+    pub run: Option<u64>,
 }
 
 /// Answers another member. An error has the status and the text of etcd's answer.
@@ -58,6 +63,10 @@ where
     let body = body.map_err(|_| rejected("error reading body".into()))?.to_bytes();
     let Question { revision } =
         serde_json::from_slice(&body).map_err(|_| rejected("error unmarshalling request".into()))?;
+    let end = host.clock.now() + LAG_MAX;
+    while handle.status().revision.0 < revision && host.clock.now() < end {
+        host.clock.sleep(LAG_CHECK).await;
+    }
     let hash = handle.hash(&*host.threads, Revision(revision)).await;
     let HistoryHash { hash, compacted, revision, .. } = hash.map_err(|error| rejected(error.to_string()))?;
     let answer = Answer {
@@ -86,11 +95,13 @@ pub async fn ask(
     if answer.status() != StatusCode::OK {
         return Err(String::from_utf8_lossy(answer.body()).trim().to_owned());
     }
+    let run = hex(answer.headers(), RUN_HEADER);
     let answer: Answer =
         serde_json::from_slice(answer.body()).map_err(|error| format!("its answer cannot be read: {error}"))?;
     let (compacted, revision) = (Revision(answer.compact_revision), Revision(answer.hash_revision));
     Ok(PeerHash {
         hash: HistoryHash { hash: answer.hash, alternative: None, compacted, revision },
         present: Revision(answer.header.revision),
+        run,
     })
 }

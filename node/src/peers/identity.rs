@@ -93,10 +93,18 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
         return Ok(());
     }
     let theirs = current_identities(context, headers);
-    let first_revision = headers.get(FIRST_REVISION).and_then(|first| first.to_str().ok()?.parse().ok());
-    let conflict = find_conflict(context.member, &context.directory, first_revision, peer.id, &theirs);
+    let conflict = find_conflict(context.member, &context.directory, first_revision(headers), peer.id, &theirs);
     peer.set_conflict(conflict, context.host.clock.now());
     conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
+}
+
+/// The same comparison for a member that does not run yet.
+pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers: &HeaderMap) -> Option<Conflict> {
+    find_conflict(own, directory, first_revision(headers), peer, &known_to(headers))
+}
+
+fn first_revision(headers: &HeaderMap) -> Option<i64> {
+    headers.get(FIRST_REVISION)?.to_str().ok()?.parse().ok()
 }
 
 /// Remembers the identity of a peer that has accepted this member. Before that it must not be remembered: the peer could be

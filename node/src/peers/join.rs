@@ -190,6 +190,11 @@ enum AskError {
     Failed(String),
 }
 
+/// The cluster of the member at `url`, and its members.
+pub async fn ask_for_members(host: &Host, url: &str) -> Result<(ClusterId, Vec<Member>), String> {
+    ask(host, url).await.map(|answer| (answer.cluster, answer.members)).map_err(|error| error.to_string())
+}
+
 async fn ask(host: &Host, url: &str) -> Result<Answer, AskError> {
     let failed = |reason: String| AskError::Failed(reason);
     let (address, _) = parse_url(url).ok_or_else(|| failed("no http:// or https:// URL with a port".into()))?;

@@ -24,6 +24,7 @@ use tokio::sync::OnceCell;
 use super::{
     Leader,
     client::{self, AskError, in_time, read_answer},
+    etcd_leader::EtcdLeader,
 };
 use crate::{
     config::parse_url,
@@ -63,6 +64,8 @@ struct LastLeader {
     id: MemberId,
     /// Its first request opens it.
     connection: Arc<SharedConnection>,
+    /// Replaces `connection` once the leader has answered as etcd does.
+    etcd: Option<Arc<EtcdLeader>>,
     asked_at: Duration,
 }
 
@@ -91,7 +94,7 @@ impl LeaseClient {
                 (TIME, LeaseInternalRequest { lease_time_to_live_request: Some(request) }.encode_to_vec())
             }
         };
-        let exchange = self.exchange(host, leader, path, body.into(), within);
+        let exchange = self.exchange(host, leader, path, body.into());
         let answer = in_time(host, within, exchange).await.map_err(|_| None)?;
         match answer.status() {
             StatusCode::OK => decode(call, answer.into_body()).ok_or(None),
@@ -111,20 +114,26 @@ impl LeaseClient {
         leader: &Leader,
         path: &str,
         body: Bytes,
-        within: Duration,
     ) -> Result<Response<Bytes>, AskError> {
-        let connection = self.connection(leader.id, host.clock.now());
+        let request = |url: &str, target: String| {
+            let (address, _) = parse_url(url).unwrap_or_default();
+            let head = Request::post(target).header(HOST, address).header(CONTENT_TYPE, "application/protobuf");
+            head.body(Full::new(body.clone())).map_err(|error| AskError::Answer(error.to_string()))
+        };
+        let (connection, etcd) = self.connection(leader.id, host.clock.now());
+        if let Some(etcd) = etcd {
+            let answer = etcd.ask(host, request(&etcd.url, path.to_owned())?, ANSWER_BYTES_MAX).await;
+            if !answer.as_ref().is_ok_and(is_of_etcd) {
+                self.last.lock().etcd.take_if(|known| Arc::ptr_eq(known, &etcd));
+            }
+            return answer;
+        }
         let Some((url, sender)) = connection.get_or_init(|| open(host, &leader.urls, self.life_sign_max)).await else {
             self.forget(&connection);
             return Err(io::Error::from(io::ErrorKind::NotConnected).into());
         };
         let mut sender = sender.clone();
-        let request = |target: String| {
-            let (address, _) = parse_url(url).unwrap_or_default();
-            let head = Request::post(target).header(HOST, address).header(CONTENT_TYPE, "application/protobuf");
-            head.body(Full::new(body.clone())).map_err(|error| AskError::Answer(error.to_string()))
-        };
-        let answer = match sender.send_request(request(format!("{url}{path}"))?).await {
+        let answer = match sender.send_request(request(url, format!("{url}{path}"))?).await {
             Ok(answer) => answer,
             Err(error) => {
                 self.forget(&connection);
@@ -132,7 +141,13 @@ impl LeaseClient {
                     return Err(error.into());
                 }
                 // A leader that runs etcd speaks only HTTP/1.
-                return client::ask(host, url, request(path.to_owned())?, within).await;
+                let etcd = Arc::new(EtcdLeader::new(url.clone()));
+                let answer = etcd.ask(host, request(url, path.to_owned())?, ANSWER_BYTES_MAX).await?;
+                let mut last = self.last.lock();
+                if last.id == leader.id && is_of_etcd(&answer) {
+                    last.etcd.get_or_insert(etcd);
+                }
+                return Ok(answer);
             }
         };
         let answer = read_answer(answer, ANSWER_BYTES_MAX).await?;
@@ -143,13 +158,13 @@ impl LeaseClient {
         Ok(answer)
     }
 
-    fn connection(&self, to: MemberId, now: Duration) -> Arc<SharedConnection> {
+    fn connection(&self, to: MemberId, now: Duration) -> (Arc<SharedConnection>, Option<Arc<EtcdLeader>>) {
         let mut last = self.last.lock();
         if last.id != to || now.saturating_sub(last.asked_at) > IDLE_MAX {
-            last.connection = Arc::default();
+            *last = LastLeader::default();
         }
         (last.id, last.asked_at) = (to, now);
-        last.connection.clone()
+        (last.connection.clone(), last.etcd.clone())
     }
 
     /// Lets the next request open a new connection.
@@ -159,6 +174,11 @@ impl LeaseClient {
             last.connection = Arc::default();
         }
     }
+}
+
+/// Members of detcd name no type in these answers.
+fn is_of_etcd(answer: &Response<Bytes>) -> bool {
+    answer.headers().contains_key(CONTENT_TYPE)
 }
 
 async fn open(

@@ -13,8 +13,11 @@
 //!
 //! A member that joins must talk to peers before its log lists them, and its peers must talk to it before theirs does.
 //! Such peers are *remotes*. They are dialled like members until the log says whether they are.
+mod appends;
 mod client;
+pub mod copy;
 mod dial;
+mod etcd_leader;
 mod hash;
 mod identity;
 mod join;
@@ -22,6 +25,7 @@ mod lease;
 mod outgoing;
 mod probing;
 mod promote;
+pub mod repair;
 mod requests;
 mod serve;
 mod snapshot;
@@ -54,7 +58,7 @@ use parking_lot::Mutex;
 
 pub use self::{
     hash::{PeerHash, ask as ask_for_hash},
-    join::{FoundCluster, find_cluster, refuse_second_bootstrap},
+    join::{FoundCluster, ask_for_members, find_cluster, refuse_second_bootstrap},
     lease::LeaseClient,
     promote::ask_to_promote,
     serve::{answer_while_starting, serve},
@@ -415,7 +419,11 @@ impl Peers {
 }
 
 fn cluster_id(headers: &HeaderMap) -> Option<ClusterId> {
-    u64::from_str_radix(headers.get("X-Etcd-Cluster-ID")?.to_str().ok()?, 16).ok().map(ClusterId)
+    hex(headers, "X-Etcd-Cluster-ID").map(ClusterId)
+}
+
+fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
+    u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
 
 /// A version's major and minor number.

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use http::Request;
 use http_body_util::Empty;
 use hyper::client::conn::http1::SendRequest;
+use prost_reflect::prost_types::Timestamp;
 
 use super::{
     Context, Peer,
@@ -52,7 +53,9 @@ async fn probe(
     Ok((connection, clock.now().saturating_sub(begun)))
 }
 
-/// etcd's answer.
+/// etcd's answer. Its members warn if the time is far from their own.
 pub fn answer(clock: &dyn Clock) -> String {
-    serde_json::json!({ "OK": true, "NowNano": clock.wall().as_nanos() as i64 }).to_string()
+    let now = clock.wall();
+    let now = Timestamp { seconds: now.as_secs() as i64, nanos: now.subsec_nanos() as i32 };
+    serde_json::json!({ "OK": true, "Now": now.to_string() }).to_string()
 }

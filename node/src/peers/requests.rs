@@ -32,8 +32,6 @@ enum SendError {
     Url(String),
     #[error(transparent)]
     Ask(#[from] AskError),
-    #[error("the peer answers {status}: {reason}")]
-    Rejected { status: StatusCode, reason: String },
 }
 
 /// Sends messages as requests whenever `peer` has had no stream from this member for some time.
@@ -97,8 +95,7 @@ async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mu
             };
             let answer = in_time(&context.host, within, exchange).await?;
             if !answer.status().is_success() {
-                let reason = String::from_utf8_lossy(answer.body()).trim().to_owned();
-                return Err(SendError::Rejected { status: answer.status(), reason });
+                return Err(AskError::rejected(answer.status(), answer.body()).into());
             }
             if !std::mem::replace(has_sent, true) {
                 warn(context, peer);

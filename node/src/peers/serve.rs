@@ -16,15 +16,15 @@ use detcd_core::{
     types::{ClusterId, MemberId, TraceId},
 };
 use futures::future::{Either, join_all, select};
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header::CONNECTION};
 use http_body::{Body, Frame};
 use http_body_util::Full;
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 
 use super::{
-    Context, MIN_CLUSTER_VERSION, Peer, RUN_HEADER, hash, identity, lease, outgoing, outgoing::Outgoing, parse_version,
-    probing, promote, requests, snapshot, version,
+    Context, MIN_CLUSTER_VERSION, Peer, RUN_HEADER, appends, copy, hash, hex, identity, lease, outgoing,
+    outgoing::Outgoing, parse_version, probing, promote, repair, requests, snapshot, version,
 };
 use crate::{
     accept::accept,
@@ -65,7 +65,12 @@ pub async fn answer_while_starting<T>(
         true => (StatusCode::SERVICE_UNAVAILABLE, "this member still reads its log\n"),
         false => (StatusCode::NOT_FOUND, "this member has no cluster yet\n"),
     };
-    let answer = move |_| async move { text(status, reason.to_owned()) };
+    let answer = move |_| async move {
+        let mut answer = text(status, reason.to_owned());
+        // This connection would go on answering so after the start, and etcd uses its connections again.
+        answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        answer
+    };
     let accepting = listeners.iter_mut().map(|listener| accept_peers(&mut **listener, clock.clone(), answer));
     match select(pin!(start), join_all(accepting.map(Box::pin))).await {
         Either::Left((started, _)) => started,
@@ -111,6 +116,7 @@ pub enum Answer {
     /// An endless stream of raft messages.
     Stream(outgoing::Body),
     Text(Full<Bytes>),
+    Pieces(snapshot::Outgoing),
 }
 
 impl Body for Answer {
@@ -124,16 +130,18 @@ impl Body for Answer {
         match &mut *self {
             Answer::Stream(body) => Pin::new(body).poll_frame(cx),
             Answer::Text(text) => Pin::new(text).poll_frame(cx),
+            Answer::Pieces(pieces) => Pin::new(pieces).poll_frame(cx),
         }
     }
 }
 
 async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answer> {
     let is_about_lease = lease::handles_path(request.uri().path());
-    let mut response = match answer(context, request).await {
-        Ok(answer) => Response::new(answer),
-        Err((status, reason)) => text(status, reason),
+    let response = match request.uri().path() {
+        copy::PATH => copy(context, &request).await,
+        _ => answer(context, request).await.map(Response::new),
     };
+    let mut response = response.unwrap_or_else(|(status, reason)| text(status, reason));
     // As in etcd, these answers do not say whose they are. There may be very many.
     if is_about_lease {
         return response;
@@ -152,7 +160,10 @@ type Rejection = (StatusCode, String);
 async fn answer(context: &Context, request: Request<Incoming>) -> Result<Answer, Rejection> {
     let path = request.uri().path();
     if let Some(from) = path.strip_prefix("/raft/stream/message/") {
-        return stream(context, &request, from).await.map(Answer::Stream);
+        return Ok(Answer::Stream(Outgoing::attach(&receiver(context, &request, from)?)));
+    }
+    if let Some(from) = path.strip_prefix(appends::PATH) {
+        return Ok(Answer::Pieces(appends::stream(context.host.clock.clone(), receiver(context, &request, from)?)));
     }
     if let Some(learner) = path.strip_prefix("/members/promote/") {
         method(&request, Method::POST)?;
@@ -183,6 +194,12 @@ async fn answer(context: &Context, request: Request<Incoming>) -> Result<Answer,
                 check_cluster_id(context, request.headers())?;
             }
             Ok(Answer::json(hash::answer(&context.host, &context.handle, request.into_body()).await?))
+        }
+        repair::PATH => {
+            method(&request, Method::POST)?;
+            check_cluster_id(context, request.headers())?;
+            repair::answer(&context.host, &context.handle, request.into_body()).await?;
+            Err((StatusCode::NO_CONTENT, String::new()))
         }
         "/raft/snapshot" => snapshot(context, request).await,
         "/members" => {
@@ -247,6 +264,20 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
     }
 }
 
+/// Only a member gets the data.
+async fn copy(context: &Context, request: &Request<Incoming>) -> Result<Response<Answer>, Rejection> {
+    method(request, Method::GET)?;
+    let headers = request.headers();
+    check_cluster(context, headers)?;
+    let from = hex(headers, "X-Server-From").map(MemberId).ok_or_else(unknown_sender)?;
+    let membership = context.table.lock().membership.clone();
+    if membership.get(from).is_none() {
+        return Err(if membership.is_removed(from) { gone() } else { unknown_sender() });
+    }
+    let copied = copy::answer(context, headers).await;
+    Ok(copied.map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))?.map(Answer::Pieces))
+}
+
 /// Another member asks on behalf of its client, because only the leader knows whether the learner has caught up.
 async fn promote(context: &Context, headers: &HeaderMap, learner: MemberId) -> Result<Answer, Rejection> {
     let gate = Gate::new(context.handle.clone(), context.host.clock.clone());
@@ -287,8 +318,8 @@ fn text(status: StatusCode, text: String) -> Response<Answer> {
     response
 }
 
-/// Checks the request in etcd's order. Then, as etcd does not, compares the two members' data directories.
-async fn stream(context: &Context, request: &Request<Incoming>, from: &str) -> Result<outgoing::Body, Rejection> {
+/// The peer that asks for a stream. Checks the request in etcd's order. Then, as etcd does not, compares the two members' data directories.
+fn receiver(context: &Context, request: &Request<Incoming>, from: &str) -> Result<Arc<Peer>, Rejection> {
     method(request, Method::GET)?;
     let headers = request.headers();
     check_cluster(context, headers)?;
@@ -298,7 +329,7 @@ async fn stream(context: &Context, request: &Request<Incoming>, from: &str) -> R
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch\n".into()));
     }
     check_sender(context, headers, &peer)?;
-    Ok(Outgoing::attach(&peer))
+    Ok(peer)
 }
 
 /// The peer that makes a request. It may have been added although this member's log does not say so yet.
@@ -328,10 +359,6 @@ fn check_sender(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(
         return Err((StatusCode::LOCKED, reason));
     }
     Ok(())
-}
-
-fn hex(headers: &HeaderMap, name: &str) -> Option<u64> {
-    u64::from_str_radix(headers.get(name)?.to_str().ok()?, 16).ok()
 }
 
 fn check_cluster(context: &Context, headers: &HeaderMap) -> Result<(), Rejection> {

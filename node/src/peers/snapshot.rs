@@ -62,8 +62,6 @@ enum SendError {
     Stalled,
     #[error("the peer restarted meanwhile")]
     Restarted,
-    #[error("the peer answers {status}: {reason}")]
-    Rejected { status: StatusCode, reason: String },
 }
 
 /// Sends a snapshot to the member that `message` names, and tells the replica whether it arrived.
@@ -106,7 +104,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
     // Only detcd members say their run, and only they expect a checksum.
     let checksum = peer.incoming.run.lock().is_some();
     let moved = Arc::new(AtomicU64::new(0));
-    let body = body(head, SnapshotEncoder::of(snapshot).await, checksum, moved.clone());
+    let body = body(Some(head), SnapshotEncoder::of(snapshot).await, checksum, moved.clone());
     let request = Request::post("/raft/snapshot").header("Content-Type", "application/octet-stream");
     let mut request = identify(context, request, address).header("X-Raft-To", peer.id.to_string());
     if checksum {
@@ -122,8 +120,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
     if answer.status().is_success() {
         return Ok(());
     }
-    let reason = String::from_utf8_lossy(answer.body()).trim().to_owned();
-    Err(SendError::Rejected { status: answer.status(), reason })
+    Err(AskError::rejected(answer.status(), answer.body()).into())
 }
 
 /// Value of `moved` after the last piece.
@@ -159,9 +156,9 @@ async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError
     }
 }
 
-type Outgoing = http_body_util::combinators::UnsyncBoxBody<Bytes, std::convert::Infallible>;
+pub type Outgoing = http_body_util::combinators::UnsyncBoxBody<Bytes, std::convert::Infallible>;
 
-fn body(head: Vec<u8>, encoder: SnapshotEncoder, checksum: bool, moved: Arc<AtomicU64>) -> Outgoing {
+pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, moved: Arc<AtomicU64>) -> Outgoing {
     struct Sending {
         head: Option<Vec<u8>>,
         encoder: Option<SnapshotEncoder>,
@@ -170,7 +167,7 @@ fn body(head: Vec<u8>, encoder: SnapshotEncoder, checksum: bool, moved: Arc<Atom
         moved: Arc<AtomicU64>,
     }
     let checksum = checksum.then(Checksum::default);
-    let start = Sending { head: Some(head), encoder: Some(encoder), checksum, moved };
+    let start = Sending { head, encoder: Some(encoder), checksum, moved };
     let pieces = stream::unfold(start, |mut sending| async move {
         if let Some(head) = sending.head.take() {
             return Some((Ok(Frame::data(Bytes::from(head))), sending));

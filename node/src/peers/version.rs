@@ -8,19 +8,47 @@ use http::{Request, StatusCode};
 use http_body_util::Empty;
 use serde::Deserialize;
 
-use super::client;
+use super::{
+    RUN_HEADER,
+    client::{self, AskError},
+};
 use crate::{config::parse_url, host::Host, overview::Overview};
 
 pub const VERSION_PATH: &str = "/version";
 /// The text is "true" or "false". Members of earlier releases know neither this path nor entries about downgrades.
 pub const DOWNGRADE_PATH: &str = "/downgrade/enabled";
-/// The answer is empty. Members of earlier releases know neither this path nor entries about users and roles.
+/// The answer is empty. Members of earlier releases know neither this path nor entries about users and roles. etcd knows only
+/// the entries.
 pub const USERS_PATH: &str = "/detcd/users";
 const USERS_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 struct Version {
     etcdserver: String,
+    #[serde(default)]
+    etcdcluster: String,
+}
+
+/// What a member says of its versions.
+pub struct Told {
+    pub server: String,
+    pub cluster: String,
+    pub is_detcd: bool,
+}
+
+/// Asks the member at these peer URLs. The error says why there is no answer.
+pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told, String> {
+    let asked = async {
+        let (url, _) = client::in_time(host, within, async { Ok(client::dial(host, urls).await?) }).await?;
+        let (address, _) = parse_url(url).unwrap_or_default();
+        let request = Request::get(VERSION_PATH).header("Host", address).body(Empty::<Bytes>::new());
+        client::ask(host, url, request.map_err(|error| AskError::Answer(error.to_string()))?, within).await
+    };
+    let answer = asked.await.map_err(|error| error.to_string())?;
+    let version = serde_json::from_slice(answer.body());
+    let Version { etcdserver, etcdcluster } =
+        version.map_err(|_| AskError::rejected(answer.status(), answer.body()).to_string())?;
+    Ok(Told { server: etcdserver, cluster: etcdcluster, is_detcd: answer.headers().contains_key(RUN_HEADER) })
 }
 
 /// As which version of etcd a member can behave, by its answer to [`VERSION_PATH`].
@@ -41,7 +69,7 @@ pub async fn member_without_users(host: &Host, overview: &Overview) -> Option<Me
     answers.into_iter().find(|(_, answer)| *answer == Err(Some(StatusCode::NOT_FOUND))).map(|(member, _)| member)
 }
 
-/// The error is the status of the response, if there was one.
+/// The error is the status of the response, if a member of detcd has sent one.
 type Answer = Result<Bytes, Option<StatusCode>>;
 
 async fn answers(host: &Host, overview: &Overview, path: &str, within: Duration) -> Vec<(MemberId, Answer)> {
@@ -58,7 +86,7 @@ async fn ask(host: &Host, urls: &[String], path: &str, within: Duration) -> Answ
         match client::ask(host, url, request, within).await {
             Ok(answer) if answer.status() == StatusCode::OK => return Ok(answer.into_body()),
             Ok(answer) => {
-                status = Some(answer.status());
+                status = Some(answer.status()).filter(|_| answer.headers().contains_key(RUN_HEADER));
                 tracing::debug!(target: "peers", url, path, status = %answer.status(), "a member has no answer")
             }
             Err(error) => tracing::debug!(target: "peers", url, path, %error, "cannot ask a member"),

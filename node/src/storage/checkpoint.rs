@@ -1,6 +1,6 @@
 //! Decides when a checkpoint is due, and writes it in a task of its own. The driver then installs it between two writes
 //! of the log.
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use detcd_core::{
     event::NodeEvent,
@@ -12,6 +12,7 @@ use detcd_core::{
 
 use crate::{
     config::Config,
+    error::Failure,
     host::Host,
     storage::snapshots::{Snapshots, Written},
     tasks,
@@ -54,8 +55,11 @@ impl Checkpoints {
 
     pub fn is_due(&self, log_bytes: u64, state_machine: &StateMachine, now: Millis) -> bool {
         let (applied, in_use) = (state_machine.applied(), self.snapshots.index_in_use());
-        if !matches!(self.stage, Stage::Idle) || now < self.retry_at || applied <= in_use {
+        if !matches!(self.stage, Stage::Idle) || now < self.retry_at || applied < in_use {
             return false;
+        }
+        if applied == in_use || self.snapshots.is_damaged() {
+            return self.snapshots.is_damaged();
         }
         // `db` still claims to be complete, from the last stop. Without this checkpoint, a copy of it would soon lack newer writes.
         if self.snapshots.claims_to_be_complete() {
@@ -143,6 +147,26 @@ impl Checkpoints {
         tasks::spawn(async move {
             if let Err(error) = snapshots.drop_received(index).await {
                 tracing::warn!(target: "snapshots", %index, %error, "cannot remove an unused received snapshot");
+            }
+        });
+    }
+
+    /// Reads the snapshot in use again and again, so that damage is found while the data is still in memory.
+    pub fn verify_regularly(&self, interval: Duration) {
+        let (snapshots, clock) = (self.snapshots.clone(), self.host.clock.clone());
+        tasks::spawn(async move {
+            loop {
+                clock.sleep(interval).await;
+                let reason = match snapshots.verify().await {
+                    Ok(()) => continue,
+                    Err(Failure::DamagedFile { reason, .. }) => reason,
+                    Err(other) => other.to_string(),
+                };
+                let path = snapshots.dir().join("db");
+                tracing::error!(
+                    target: "corruption", path = %path.display(), reason,
+                    "a file of this member is damaged; writing it anew from memory; check the disk"
+                );
             }
         });
     }

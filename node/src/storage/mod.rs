@@ -10,6 +10,8 @@
 //! | `snapshots/load.rs` | a file as a state machine |
 //! | `snapshots/receive.rs` | stores a snapshot that a leader sends |
 //! | `checkpoint.rs` | decides when a checkpoint is due, and writes it beside the driver |
+//! | `repair.rs` | replaces the snapshot by a peer's, before the member starts |
+//! | `survey.rs` | looks at the directory of a running etcd |
 //! | `disk.rs` | what the log and the snapshots share: directories, errors |
 //!
 //! This module decides the order in which things become durable.
@@ -34,7 +36,9 @@
 pub mod checkpoint;
 pub mod directory_id;
 mod disk;
+pub(crate) mod repair;
 pub mod snapshots;
+pub(crate) mod survey;
 mod wal;
 
 use std::{io, path::PathBuf, sync::Arc};
@@ -47,6 +51,7 @@ use detcd_core::{
 };
 use futures::future::join;
 
+pub use self::wal::Replay;
 use self::{
     snapshots::{Snapshots, Written},
     wal::{NewSegment, OpenedLog, Sizes, SyncTimer, Wal, segments},
@@ -142,6 +147,8 @@ impl Storage {
         // which snapshot counts.
         wal.rewrite_tail().await?;
         snapshots.clean_up(start, &loaded).await?;
+        // A crash may have kept the snapshot, and lost the record that its entries are committed.
+        wal.raise_commit(applied);
         recovered.snapshot = Snapshot(Box::new(loaded.state_machine));
         Ok((Storage { wal, snapshots }, metadata, recovered))
     }

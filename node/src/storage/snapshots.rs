@@ -53,7 +53,7 @@ pub use self::{
     encoder::SnapshotEncoder,
     file::Checksum,
     load::Loaded,
-    receive::{Pieces, ReceiveError, receive},
+    receive::{Pieces, ReceiveError, receive, receive_at},
 };
 use crate::{
     background,
@@ -81,6 +81,8 @@ struct Shared {
     index_in_use: AtomicU64,
     /// See [`Snapshots::claims_to_be_complete`].
     claims_to_be_complete: AtomicBool,
+    /// See [`Snapshots::is_damaged`].
+    is_damaged: AtomicBool,
     /// Held from the first change of a name until the directory is synced. A sync that fails would otherwise lose the
     /// names that another task has changed meanwhile, and the next sync would not write them.
     renaming: AsyncMutex<()>,
@@ -111,6 +113,7 @@ impl Snapshots {
             db: Mutex::default(),
             index_in_use: AtomicU64::default(),
             claims_to_be_complete: AtomicBool::default(),
+            is_damaged: AtomicBool::default(),
             renaming: AsyncMutex::default(),
             received: Mutex::default(),
             temporary_names: AtomicU64::default(),
@@ -242,6 +245,20 @@ impl Snapshots {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
 
+    /// Reads `db` again and compares its checksum. After an error a checkpoint is due, which replaces the file.
+    pub async fn verify(&self) -> Result<(), Failure> {
+        if self.index_in_use() == Index(0) {
+            return Ok(());
+        }
+        let verified = load::verify(&*self.disk, &self.dir.join("db")).await;
+        verified.inspect_err(|_| self.shared.is_damaged.store(true, Relaxed))
+    }
+
+    /// Whether [`Snapshots::verify`] has failed since `db` was written.
+    pub fn is_damaged(&self) -> bool {
+        self.shared.is_damaged.load(Relaxed)
+    }
+
     async fn load(&self, name: &str, names: &[String]) -> Result<Loaded, Failure> {
         let loaded = load::load(&*self.disk, &self.dir.join(name)).await?;
         if let Some(found) = loaded.unchecked {
@@ -269,6 +286,20 @@ impl Snapshots {
         Ok(())
     }
 
+    pub(super) async fn has_received(&self, index: Index) -> Result<bool, Failure> {
+        let names = self.names().await.map_err(|error| failed("list", &self.dir, error))?;
+        Ok(index > Index(0) && names.contains(&snap::db_name(index)))
+    }
+
+    /// As [`Snapshots::install_received`], but the old file stays. Returns its new path.
+    pub(super) async fn install_and_keep_old(&mut self, index: Index) -> io::Result<PathBuf> {
+        let kept = self.dir.join("before-repair.db");
+        match self.disk.rename(&self.dir.join("db"), &kept).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => self.install_received(index).await.map(|()| kept),
+        }
+    }
+
     /// Removes a received snapshot that is not needed. Its `.snap` file may stay, because it does not count without a
     /// record in the log.
     pub async fn drop_received(&self, index: Index) -> io::Result<()> {
@@ -281,6 +312,7 @@ impl Snapshots {
     async fn rename_to_db(&self, path: &Path) -> io::Result<()> {
         let lock = self.disk.lock(path).await?;
         self.disk.rename(path, &self.dir.join("db")).await?;
+        self.shared.is_damaged.store(false, Relaxed);
         // The lock keeps the old file open. To close it frees its space, which may take long.
         if let Some(old) = self.shared.db.lock().replace(lock) {
             background::discard(old);
@@ -357,7 +389,8 @@ impl Snapshots {
 
     async fn rename_checkpoint(&mut self, Written { record, db, snap, is_last }: &Written) -> io::Result<bool> {
         // The last checkpoint replaces one of the same index, because that does not claim to be complete.
-        if record.index < self.index_in_use() || record.index == self.index_in_use() && !is_last {
+        let replaces_equal = *is_last || self.is_damaged();
+        if record.index < self.index_in_use() || record.index == self.index_in_use() && !replaces_equal {
             return Ok(false);
         }
         let _renaming = self.shared.renaming.lock().await;
@@ -394,7 +427,7 @@ fn has_db(names: &[String]) -> bool {
     names.iter().any(|name| name == "db")
 }
 
-fn record_of(state_machine: &StateMachine) -> SnapshotRecord {
+pub(super) fn record_of(state_machine: &StateMachine) -> SnapshotRecord {
     let configuration: Configuration = state_machine.membership.configuration();
     SnapshotRecord { index: state_machine.applied(), term: state_machine.applied_term(), configuration }
 }

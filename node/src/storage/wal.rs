@@ -37,7 +37,8 @@ use detcd_core::{
     types::{Index, MemberId},
 };
 
-use self::{replay::Replay, segment::Segment};
+pub use self::replay::Replay;
+use self::segment::Segment;
 
 use crate::{
     background,
@@ -286,6 +287,13 @@ impl Wal {
         );
         self.put_snapshot_record(record);
         self.flush().await
+    }
+
+    /// Notes that the entries up to here are committed. This becomes durable with the next fsync.
+    pub fn raise_commit(&mut self, commit: Index) {
+        if commit > self.hard_state.commit {
+            self.put_hard_state(HardState { commit, ..self.hard_state });
+        }
     }
 
     fn put_snapshot_record(&mut self, record: &SnapshotRecord) {

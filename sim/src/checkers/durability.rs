@@ -87,6 +87,7 @@ impl Durability {
                 member.log.replace_by_snapshot(index.0);
                 member.verified = 0;
             }
+            NodeEvent::Repairing { index, term } => member.log.repair(index.0, term.0),
             NodeEvent::ConfChangeApplied { voters, .. } => member.set_voters(voters),
             NodeEvent::SnapshotInstalled { index, members, .. } => {
                 member.set_voters(&members.voters);

@@ -68,6 +68,7 @@ impl LogMatching {
             NodeEvent::PersistStarted { persist, term, vote, .. } => {
                 member.log.persist(persist.0, HardState { term: term.0, vote: vote.0 });
             }
+            NodeEvent::Repairing { index, term } => member.log.repair(index.0, term.0),
             NodeEvent::Persisted { persist } => member.log.persisted(persist.0),
             NodeEvent::RoleChanged { role, term, .. } => member.leads_in = (role == Role::Leader).then_some(term.0),
             NodeEvent::Recovered { term, vote, commit, before, ref entries, .. } => {

@@ -1,11 +1,12 @@
 //! `check-history`: is a recorded history linearizable?
 use std::{
-    io::{self, Read},
+    fs::File,
+    io,
     path::{Path, PathBuf},
 };
 
 use super::common::usage_error;
-use crate::linearizability::{self, Budget, Verdict};
+use crate::linearizability::{self, Budget, Verdict, read_all};
 
 /// Check recorded histories for linearizability.
 ///
@@ -36,7 +37,7 @@ pub fn main(args: &Args) -> u8 {
     for path in &args.files {
         let is_input = path == Path::new("-");
         let name = if is_input { "standard input".to_owned() } else { path.display().to_string() };
-        let bytes = match if is_input { read_input() } else { std::fs::read(path) } {
+        let bytes = match if is_input { read_all(io::stdin().lock()) } else { File::open(path).and_then(read_all) } {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
                 return usage_error(format!("{name}: this is a folder; name a file, such as the history.edn in it"));
@@ -67,10 +68,4 @@ pub fn main(args: &Args) -> u8 {
     }
     // A violation counts more than an undecided history.
     if codes.contains(&1) { 1 } else { codes.into_iter().max().unwrap_or(0) }
-}
-
-fn read_input() -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    io::stdin().lock().read_to_end(&mut bytes)?;
-    Ok(bytes)
 }

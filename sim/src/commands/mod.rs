@@ -8,6 +8,7 @@ pub mod determinism;
 pub mod diff;
 mod fork;
 mod fresh;
+pub mod fuzz;
 mod luck;
 pub mod merge;
 pub mod power;

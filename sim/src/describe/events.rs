@@ -216,6 +216,9 @@ fn rare_node_event(event: &NodeEvent) -> String {
         NodeEvent::DiskStalled { stalled_ms } => {
             format!("gives up its leadership, because its disk has stood still for {stalled_ms} ms")
         }
+        NodeEvent::Repairing { index, term } => {
+            format!("repairs itself with a peer's snapshot at entry {} of term {}", index.0, term.0)
+        }
         NodeEvent::Serving => "serves clients".into(),
         NodeEvent::Stopped { reason } => format!("stops: {reason}"),
         other => unreachable!("{} is described above", other.name()),

@@ -92,7 +92,12 @@ impl Fault for SlowFsync {
             let extra = self.extra_ms.millis();
             let armed: Vec<_> = disks.iter().map(|disk| disk.slow_sync(1, extra)).collect();
             injection.wait_for_end().await;
-            disks.iter().zip(armed).map(|(disk, fault)| disk.remove_fault(fault)).sum()
+            let slowed = disks.iter().zip(armed).map(|(disk, fault)| disk.remove_fault(fault)).sum();
+            // The fault lasts as long as an fsync that it has slowed down.
+            let last = disks.iter().map(|disk| disk.idle_at()).max().unwrap_or_default();
+            let latest = (injection.context.time.now() + extra).min(injection.context.end);
+            injection.sleep_until(last.min(latest)).await;
+            slowed
         }
     }
 }

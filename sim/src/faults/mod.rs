@@ -4,8 +4,8 @@
 //! injection. To add a kind, write both in the file of its family and add a template to the `kinds` of that file. The
 //! scenario reader, the JSON Schema, the schedule and the reports follow.
 //!
-//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs` and `trials/`
-//!   are the families,
+//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs` and
+//!   `trials/` are the families,
 //! - `fields.rs` reads, draws and lists the fields of a fault from one description,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
@@ -25,6 +25,7 @@ pub mod partition;
 mod process;
 pub mod quorum;
 mod reconfigure;
+mod repair;
 mod trials;
 
 use std::fmt::Debug;
@@ -45,6 +46,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         corruption::kinds(),
         mistakes::kinds(),
         membership::kinds(),
+        repair::kinds(),
         trials::kinds(),
     ];
     families.into_iter().flatten().collect()

@@ -42,6 +42,6 @@ pub use self::{
     models::{Answer, Kv, KvAction, KvOp, RegisterAction, RegisterOp, Registers, Value},
     operation::{Model, Operation},
     search::{Budget, check_history},
-    text::decode,
+    text::{decode, read_all},
     verdict::{Stuck, Verdict, Violation},
 };

@@ -1,6 +1,6 @@
 //! The text of a file, however it is encoded: UTF-8, UTF-16 with a byte order mark, and either of them compressed with
 //! gzip.
-use std::io::Read;
+use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
@@ -15,14 +15,32 @@ const OTHERS: [(&[u8], &str); 5] = [
     (b"\x28\xb5\x2f\xfd", "a text instead of a file of zstd: unpack it first, for example with `zstdcat`"),
 ];
 
+/// The size of a history, also after unpacking.
+const BYTES_MAX: u64 = 2 << 30;
+
+/// Reads a history's bytes, up to its limit.
+pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
+    read_up_to(source, BYTES_MAX)
+}
+
+fn read_up_to(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut source) = (Vec::new(), source.take(bytes_max));
+    source.read_to_end(&mut bytes)?;
+    match source.into_inner().read(&mut [0])? {
+        0 => Ok(bytes),
+        _ => {
+            Err(io::Error::other(format!("it has more than {} MiB; check its keys in several files", bytes_max >> 20)))
+        }
+    }
+}
+
 /// `file` is the file's name in errors.
 pub fn decode(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
     let start = Excerpt { file, line: 1, text: "" };
     if bytes.starts_with(b"\x1f\x8b") {
-        let mut unpacked = Vec::new();
-        let read = MultiGzDecoder::new(&bytes[..]).read_to_end(&mut unpacked);
-        read.map_err(|error| start.expected(format!("a whole file of gzip, but unpacking failed ({error})")))?;
-        bytes = unpacked;
+        let unpacked = read_all(MultiGzDecoder::new(&bytes[..]));
+        bytes = unpacked
+            .map_err(|error| start.expected(format!("a whole file of gzip, but unpacking failed ({error})")))?;
     }
     if let Some((_, expected)) = OTHERS.iter().find(|(begin, _)| bytes.starts_with(begin)) {
         return Err(start.expected(*expected));
@@ -53,4 +71,15 @@ fn utf8(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
         text.drain(..'\u{feff}'.len_utf8());
     }
     Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        assert_eq!(read_up_to(io::repeat(b' ').take(1 << 20), 1 << 20).unwrap().len(), 1 << 20);
+        assert!(read_up_to(io::repeat(b' '), 1 << 20).unwrap_err().to_string().contains("more than 1 MiB"));
+    }
 }

@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 use super::Scenario;
 
 /// Names and texts, in the order of the names.
-const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
+pub const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
 /// How many similar names an error shows.
 const SIMILAR_MAX: usize = 3;
 

@@ -7,6 +7,7 @@
 //! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm.rs` draws a scenario from a seed.
 pub mod built_in;
 mod fault_entry;
+mod file;
 mod limits;
 mod network;
 mod swarm;
@@ -14,7 +15,7 @@ mod swarm;
 pub(crate) mod tests;
 mod upkeep;
 
-use std::{collections::BTreeSet, fs, io, path::Path};
+use std::{collections::BTreeSet, io, path::Path};
 
 use clap::ValueEnum;
 use detcd_core::limits::{
@@ -22,8 +23,10 @@ use detcd_core::limits::{
 };
 use toml::de::DeTable;
 
+use self::file::{read_text, too_large};
 pub use self::{
     fault_entry::{FaultEntry, Timing},
+    file::FILE_BYTES_MAX,
     network::{Link, Network},
 };
 use crate::{
@@ -231,7 +234,7 @@ impl Scenario {
             let error = io::Error::other("it is a folder; expected a scenario file");
             return Err(ScenarioError::Unreadable { file, error });
         }
-        match fs::read_to_string(path) {
+        match read_text(path) {
             Ok(text) => Scenario::parse(&file, &text),
             Err(error) if error.kind() == io::ErrorKind::NotFound => match built_in::read(&file) {
                 Some(text) => Scenario::parse(&file, &text),
@@ -270,6 +273,9 @@ impl Scenario {
     pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         let failed =
             |source: Source| ScenarioError::Mistakes { file: file.to_owned(), mistakes: source.into_mistakes() };
+        if text.len() > FILE_BYTES_MAX {
+            return Err(ScenarioError::Unreadable { file: file.to_owned(), error: too_large() });
+        }
         let source = Source::new(text);
         let (document, errors) = DeTable::parse_recoverable(text);
         let note = |error: &toml::de::Error, text| source.note(error.span().unwrap_or(0..0), String::new(), None, text);

@@ -225,7 +225,9 @@ fn mix(draw: &mut Draw, has_focus: bool) -> Vec<String> {
 
 fn upkeep(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
     let draw_time = |name| draw.chance(25).then(|| format!("{name} = {}", draw.between(2, 7) * ms));
-    ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect()
+    let times: Vec<_> =
+        ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect();
+    [times, vec![format!("auto_repair = {}", draw.chance(40))]].concat()
 }
 
 /// Faults that neither stop nodes nor destroy their data. They are drawn together with all others. `5E` stands for five
@@ -259,7 +261,8 @@ const STOPPING: [&str; 15] = [
     "kind = 'one_io_error', io = 'sync', after = [0, 20]",
 ];
 /// Changes by an operator.
-const OPERATOR: [&str; 8] = [
+const OPERATOR: [&str; 9] = [
+    "kind = 'repair'",
     "kind = 'replace_member'",
     "kind = 'replace_member', as = 'voter'",
     "kind = 'update_peer_urls'",
@@ -289,7 +292,8 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'misdirected_write'",
 ];
 /// A fault whose text contains one of these may find nothing to do in a whole run, such as a snapshot to damage.
-const MAY_MISS: [&str; 10] = [
+const MAY_MISS: [&str; 11] = [
+    "'repair'",
     "'one_io_error'",
     "'disk_full'",
     "'clock_jump'",

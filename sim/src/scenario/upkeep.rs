@@ -27,10 +27,12 @@ pub(super) fn read(fields: &mut Fields) -> Upkeep {
     if retention_time.is_some() && revisions.is_some() {
         fields.wrong("retention_revisions", "expected either retention_revisions or retention_ms, not both");
     }
+    let auto_repair = fields.flag("auto_repair", "whether a member whose snapshot is damaged takes a peer's", false);
     let doc = "the size of the store at which members raise the alarm NOSPACE; an empty one has 20,480 bytes";
     Upkeep {
         retention: retention_time.map(Retention::Time).or(revisions.map(|kept| Retention::Revisions(kept as i64))),
         corruption_checks,
+        auto_repair,
         quota_bytes: fields.optional_number("quota_bytes", doc, 22_000..=QUOTA_BYTES, None),
     }
 }

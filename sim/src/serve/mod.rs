@@ -138,7 +138,8 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     let recorder = Recorder::new(time.clone(), Checkers::new(checkers), None);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let wrap = store_observer::wrap(&recorder, InjectedBug::wrap(plan.bug, seed), false, false);
+    let wrap =
+        store_observer::wrap(store_observer::witnesses(&recorder, false, false), InjectedBug::wrap(plan.bug, seed));
     let options = runner::cluster_options(&scenario);
     let options = ClusterOptions { advertised: client_urls, ..options };
     let cluster = Cluster::start(&options, seed, Arc::new(recorder.clone()), wrap);

@@ -8,9 +8,18 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::{api::TRACE_KEY, host::Net, proto::etcdserverpb as pb};
+use detcd_node::{
+    api::TRACE_KEY,
+    host::Net,
+    proto::{
+        detcdpb::{BeginRequest, Comparison},
+        etcdserverpb as pb,
+    },
+};
+use http::uri::PathAndQuery;
 use parking_lot::Mutex;
-use tonic::{Code, Status};
+use tonic::{Code, Status, client::Grpc};
+use tonic_prost::ProstCodec;
 
 use super::{Channel, Wire, accounts::PASSWORDS};
 use crate::{
@@ -73,6 +82,17 @@ impl Operator {
         let request = pb::MemberListRequest { linearizable };
         let list = || async { Ok(self.cluster(node).await?.member_list(request).await?.into_inner().members) };
         Some(self.within(self.as_root(node, list)).await.ok()?.into_iter().map(peer).collect())
+    }
+
+    /// Asks this node to have a member repaired. Returns whether it has certainly given the order within this time.
+    pub async fn repair(&self, node: NodeNumber, member: u64, within: Duration) -> bool {
+        let begin = || async {
+            let mut client = Grpc::with_origin(self.connect(node).await?, Channel::origin(node));
+            client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            let (request, path) = (BeginRequest { member }, PathAndQuery::from_static("/detcdpb.Repair/Begin"));
+            client.unary(tonic::Request::new(request), path, ProstCodec::<_, Comparison>::default()).await
+        };
+        executor::timeout(within, self.as_root(node, begin)).await.is_some_and(|answer| answer.is_ok())
     }
 
     async fn send(&self, change: u64, node: NodeNumber, what: OperatorRequest) -> Result<Vec<Peer>, Status> {

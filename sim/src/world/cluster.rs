@@ -3,17 +3,19 @@
 //! A process that ended by itself is treated like one that was killed: none of its pending operations takes effect
 //! later.
 mod busy;
+mod exits;
 mod flags;
 
 use std::{sync::Arc, time::Duration};
 
 use detcd_core::{limits::Limits, replica::Replica, state_machine::membership::Member};
 use detcd_node::{
+    Stop,
     config::{ClusterState, Config, CorruptionChecks, InitialMember, Retention},
     driver::Step,
-    error::{ExitReason, Failure},
+    host::Host,
 };
-use futures::{FutureExt, channel::oneshot};
+use futures::{FutureExt, channel::oneshot, future::LocalBoxFuture};
 use parking_lot::Mutex;
 
 use self::flags::{config, initial_member};
@@ -66,12 +68,17 @@ pub struct ClusterOptions {
 pub struct Upkeep {
     pub retention: Option<Retention>,
     pub corruption_checks: CorruptionChecks,
+    pub auto_repair: bool,
     /// `None` for the default, which no run reaches.
     pub quota_bytes: Option<u64>,
 }
 
 /// Wraps a node's replica, so that a caller can observe or change what each step does.
 pub type Wrap = Arc<dyn Fn(NodeNumber, Replica) -> Box<dyn Step> + Send + Sync>;
+
+/// Runs a node of another version. Returns how it has ended, and why.
+pub type OtherVersion =
+    Arc<dyn Fn(NodeNumber, Config, Host, Stop) -> LocalBoxFuture<'static, (ExitKind, String)> + Send + Sync>;
 
 #[derive(Clone)]
 pub struct Cluster {
@@ -82,10 +89,11 @@ pub struct Cluster {
 }
 
 /// One machine, and the process on it.
+#[derive(Clone)]
 pub struct Node {
     pub machine: Machine,
     /// The latest process. It may have ended.
-    process: Mutex<Process>,
+    process: Arc<Mutex<Process>>,
     state: Arc<Mutex<ProcessState>>,
     turn: Delay,
     wrap: Wrap,
@@ -101,6 +109,8 @@ struct ProcessState {
     apart: Option<Unobserved>,
     /// See [`Cluster::never_ask_others`].
     asks_nobody: bool,
+    /// See [`Cluster::alternate_with`].
+    other_version: Option<OtherVersion>,
     /// Counts the processes of this machine.
     incarnation: u64,
     running: bool,
@@ -138,31 +148,6 @@ pub struct Peer {
     pub name: Arc<str>,
     pub urls: Vec<Arc<str>>,
     pub learner: bool,
-}
-
-fn exit_kind(failure: &Failure) -> ExitKind {
-    match failure {
-        Failure::Removed { .. } => ExitKind::Removed,
-        Failure::Join { .. } => ExitKind::Stranded,
-        Failure::Disk { .. } => ExitKind::DiskAtStart,
-        Failure::LogWrite { .. } => ExitKind::Disk,
-        Failure::InstallSnapshot { .. } => ExitKind::SnapshotDisk,
-        Failure::Damaged { .. } | Failure::Log { .. } | Failure::DamagedFile { .. } | Failure::LostLog { .. } => {
-            ExitKind::Damage
-        }
-        Failure::Halted(_) => ExitKind::Halted,
-        Failure::AlreadyBootstrapped { .. }
-        | Failure::OtherCluster { .. }
-        | Failure::ForeignData { .. }
-        | Failure::DifferentData { .. }
-        | Failure::Duplicate { .. }
-        | Failure::WrongMember { .. } => ExitKind::Foreign,
-        Failure::Locked { .. }
-        | Failure::Listen { .. }
-        | Failure::NotInCluster { .. }
-        | Failure::OldCopy { .. }
-        | Failure::Unsupported { .. } => ExitKind::Other,
-    }
 }
 
 impl Cluster {
@@ -318,6 +303,11 @@ impl Cluster {
         self.nodes.iter().for_each(|node| node.state.lock().asks_nobody = true);
     }
 
+    /// From now on every second process of each machine is of this version.
+    pub fn alternate_with(&self, other: OtherVersion) {
+        self.nodes.iter().for_each(|node| node.state.lock().other_version = Some(other.clone()));
+    }
+
     /// The number of tasks of this machine's process.
     pub fn tasks(&self, number: NodeNumber) -> usize {
         self.node(number).process.lock().tasks()
@@ -419,7 +409,7 @@ impl Cluster {
             state.running = true;
         }
         self.report_start(node);
-        *node.process.lock() = start_process(&node.machine, &node.state, node.turn, &node.wrap);
+        node.start_process();
     }
 
     fn report_start(&self, node: &Node) {
@@ -480,6 +470,7 @@ impl Node {
             member,
             apart: None,
             asks_nobody: false,
+            other_version: None,
             incarnation: 0,
             running: member != 0,
             stop: None,
@@ -492,26 +483,28 @@ impl Node {
         };
         let state = Arc::new(Mutex::new(state));
         create_root(&machine);
-        let process = Mutex::new(start_process(&machine, &state, turn, &wrap));
-        Node { machine, process, state, turn, wrap }
+        let node = Node { machine, process: Arc::new(Mutex::new(Process::current())), state, turn, wrap };
+        node.start_process();
+        node
+    }
+
+    fn start_process(&self) {
+        *self.process.lock() = Process::start(run_process(self.clone()));
     }
 }
 
-fn start_process(machine: &Machine, state: &Arc<Mutex<ProcessState>>, turn: Delay, wrap: &Wrap) -> Process {
-    Process::start(run_process(machine.clone(), state.clone(), turn, wrap.clone()))
-}
-
 /// Runs a process until it ends by itself, then cleans up after it.
-async fn run_process(machine: Machine, state: Arc<Mutex<ProcessState>>, turn: Delay, wrap: Wrap) {
+async fn run_process(node: Node) {
+    let Node { machine, state, turn, wrap, .. } = node.clone();
     let (stop, stopped) = oneshot::channel();
-    let (incarnation, config, apart) = {
+    let (incarnation, config, apart, other_version) = {
         let mut state = state.lock();
         if !state.running {
             return;
         }
         state.incarnation += 1;
         state.stop = Some(stop);
-        (state.incarnation, state.config.clone(), state.apart.clone())
+        (state.incarnation, state.config.clone(), state.apart.clone(), state.other_version.clone())
     };
     let mut host = machine.host(incarnation, &config);
     if let Some(unobserved) = apart {
@@ -520,19 +513,27 @@ async fn run_process(machine: Machine, state: Arc<Mutex<ProcessState>>, turn: De
     let number = machine.number;
     let turns = busy::Turns::new(&machine, incarnation, &state, turn);
     let wrap = move |replica| turns.wrap(wrap(number, replica));
-    let (kind, reason) = match detcd_node::run_with(config, host, Box::pin(stopped.map(drop)), wrap).await {
-        ExitReason::Stopped => (ExitKind::Stopped, "it was asked to stop".to_owned()),
-        ExitReason::Failed(failure) => (exit_kind(&failure), failure.to_string()),
+    let stop = Box::pin(stopped.map(drop));
+    let (kind, reason) = match other_version.filter(|_| incarnation % 2 == machine.seed.child("version", 0).0 % 2) {
+        Some(run) => run(number, config, host, stop).await,
+        None => exits::describe(detcd_node::run_with(config, host, stop, wrap).await),
     };
     // Cut off the network and the disk, so that neither pending writes nor the process's remaining tasks have an
     // effect.
     machine.net.kill(machine.ip);
     machine.disk.kill(&mut machine.seed.child("exit", incarnation).rng());
     machine.observer.process_exited(number, kind);
-    {
-        let mut state = state.lock();
+    let mut state = state.lock();
+    if kind != ExitKind::Repair {
         let allowed = state.allowed_exits.iter().any(|kinds| kinds.contains(&kind));
         state.exit = Some(Exit { kind, reason, allowed });
+    } else if state.running {
+        // As the daemon, which replaces its process by a new one.
+        let member = state.member;
+        state.turn = None;
+        drop(state);
+        machine.observer.process_started(number, member);
+        node.start_process();
     }
 }
 

@@ -109,7 +109,7 @@ impl IsolatedMachine {
             machine.net.kill(machine.ip);
             machine.disk.kill(&mut rng);
             progress.lock().end = Some(match reason {
-                ExitReason::Stopped => Ok(()),
+                ExitReason::Stopped | ExitReason::Repair => Ok(()),
                 ExitReason::Failed(failure) => Err(failure.to_string()),
             });
         });

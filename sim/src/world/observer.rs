@@ -12,6 +12,8 @@ use super::{
 pub enum ExitKind {
     /// The process was asked to stop, as SIGTERM does.
     Stopped,
+    /// The process has made way for a new one, which begins with a repair.
+    Repair,
     /// The cluster has removed this member.
     Removed,
     /// The process found no member that knows it.

@@ -33,7 +33,7 @@ fn set_all(cluster: &mut Cluster, flag: &str, value: &str) {
 }
 
 /// Calls the gateway. An empty token is left out. The error is the text of the server.
-fn call(site: &Site, token: &str, path: &str, body: Value) -> Result<Value, String> {
+pub fn call(site: &Site, token: &str, path: &str, body: Value) -> Result<Value, String> {
     let headers = [("Authorization", token)];
     let headers = &headers[..usize::from(!token.is_empty())];
     let answer = http::send(site, &format!("POST /v3/{path}"), headers, &body.to_string());
@@ -42,7 +42,7 @@ fn call(site: &Site, token: &str, path: &str, body: Value) -> Result<Value, Stri
     if answer.status == 200 { Ok(body) } else { Err(body["message"].as_str().unwrap_or_default().to_owned()) }
 }
 
-fn log_in(site: &Site, name: &str, password: &str) -> Result<String, String> {
+pub fn log_in(site: &Site, name: &str, password: &str) -> Result<String, String> {
     let answer = call(site, "", "auth/authenticate", json!({ "name": name, "password": password }))?;
     Ok(answer["token"].as_str().expect("a token").to_owned())
 }

@@ -2,11 +2,13 @@
 use std::io;
 
 use bytes::Bytes;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
 
 use super::members;
 use crate::{
+    limits::SNAPSHOT_MESSAGE_BYTES_MAX,
     state_machine::membership::Configuration,
     types::{Index, MemberId, Term},
 };
@@ -123,6 +125,11 @@ impl Message {
 
     /// Copies everything out of `bytes`, so that the message does not keep the buffer alive.
     pub fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
+        if bytes.len() > STRUCTURE_BYTES_MAX && !has_little_structure(bytes) {
+            return Err(MessageError(format!(
+                "it has more than {STRUCTURE_BYTES_MAX} bytes beside the data of its entries"
+            )));
+        }
         let mut message = eraftpb::Message::default();
         message.merge_from_bytes(bytes).map_err(|error| MessageError(error.to_string()))?;
         Ok(Message(message))
@@ -138,6 +145,32 @@ impl Message {
     pub fn is_keep_alive(&self) -> bool {
         self.0.from == 0 && self.0.to == 0 && self.0.msg_type == MessageType::MsgHeartbeat
     }
+}
+
+/// Bytes of a message beside the data of its entries. Each of them may take 50 bytes of memory when it is decoded.
+const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;
+/// The fields with a message's entries, and with an entry's data.
+const ENTRIES: u32 = 7;
+const DATA: u32 = 4;
+
+/// Whether it is within [`STRUCTURE_BYTES_MAX`]. Allocates nothing.
+fn has_little_structure(message: &[u8]) -> bool {
+    let data_bytes = fields(message, ENTRIES).flat_map(|entry| fields(entry, DATA)).map(<[u8]>::len).sum::<usize>();
+    message.len() - data_bytes <= STRUCTURE_BYTES_MAX
+}
+
+/// The values of a field of bytes, up to the first damage.
+fn fields(mut message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        loop {
+            let (tag, kind) = decode_key(&mut message).ok()?;
+            if (tag, kind) == (wanted, WireType::LengthDelimited) {
+                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+                return message.split_off(..length);
+            }
+            skip_field(kind, tag, &mut message, DecodeContext::default()).ok()?;
+        }
+    })
 }
 
 /// Collects what protobuf writes. Protobuf writes a large field from where it is, so its bytes can be shared.
@@ -195,6 +228,18 @@ mod tests {
             |data: &&Bytes| parts.iter().any(|part| part.as_ptr() == data.as_ptr() && part.len() == data.len());
         assert_eq!(data.iter().filter(shared).count(), 2);
         assert_eq!(message.data_bytes(), 109_010);
+    }
+
+    #[test]
+    fn a_large_message_is_read_only_if_it_is_mostly_data() {
+        let is_read = |count, size| {
+            let entry = eraftpb::Entry { data: vec![b'd'; size].into(), index: 1, ..Default::default() };
+            let mut bytes = Vec::new();
+            Message(eraftpb::Message { entries: vec![entry].into(), ..Default::default() }).encode(&mut bytes);
+            Message::decode(&bytes.repeat(count)).is_ok()
+        };
+        assert!(is_read(1, 2 * STRUCTURE_BYTES_MAX) && is_read(10_000, 1_000));
+        assert!(!is_read(STRUCTURE_BYTES_MAX / 4, 1));
     }
 
     #[test]

@@ -22,6 +22,8 @@ use crate::{
     types::{LeaseId, Revision},
 };
 
+/// Leaves room for more writes than a cluster can ever make.
+const REVISION_MAX: i64 = i64::MAX - (1 << 48);
 const KEY_BYTES: usize = 17;
 const TOMBSTONE_KEY_BYTES: usize = 18;
 
@@ -66,7 +68,7 @@ impl RowKey {
         let number = |bytes: &[u8]| i64::from_be_bytes(bytes.try_into().expect("eight bytes"));
         let (main, sub) = (number(&key[..8]), number(&key[9..KEY_BYTES]));
         match u32::try_from(sub) {
-            Ok(sub) if main > 0 => Ok((Position { main, sub }, tombstone)),
+            Ok(sub) if (1..=REVISION_MAX).contains(&main) => Ok((Position { main, sub }, tombstone)),
             _ => Err(format!("the revision {main}, {sub} is not valid")),
         }
     }

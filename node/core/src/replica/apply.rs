@@ -107,6 +107,9 @@ impl Replica {
         let (index, term) = (Index(entry.index), Term(entry.term));
         let (request, change) = conf_change_entry::decode(&entry.data)?;
         let result = self.state_machine.apply_conf_change(index, term, change.clone());
+        if self.state_machine.membership.voters().next().is_none() {
+            return Err("no voter was added before it".to_owned());
+        }
         // A change that the state machine rejects has no effect on raft either, on every member alike.
         let valid = result.is_ok();
         self.consensus.apply_conf_change(index, valid.then_some(&change));

@@ -85,6 +85,25 @@ impl LogStart {
         Some(LogStart { index: record.index, term: record.term, configuration, ..LogStart::default() })
     }
 
+    /// The peer URLs of the members at this start, and those that the conf changes in `entries` name.
+    pub fn peer_urls(&self, entries: &[Entry]) -> BTreeSet<String> {
+        let members = self.described.iter().flat_map(Membership::members);
+        let mut urls: BTreeSet<_> = members.flat_map(|member| member.peer_urls.clone()).collect();
+        for entry in entries.iter().filter(|entry| entry.entry_type == EntryType::EntryConfChange) {
+            if let Ok((_, ConfChange::Add(Member { peer_urls, .. }) | ConfChange::UpdatePeers(_, peer_urls))) =
+                conf_change_entry::decode(&entry.data)
+            {
+                urls.extend(peer_urls);
+            }
+        }
+        urls
+    }
+
+    /// The first key that a client wrote with etcd's old v2 API.
+    pub fn client_key(&self) -> Option<&str> {
+        self.client_key.as_deref()
+    }
+
     /// Gives the state machine the members of its index. `entries` is the log after this start. Returns whether the backend had others.
     ///
     /// # Errors

@@ -72,6 +72,7 @@ impl Values {
             quota_bytes: self.quota()?,
             retention: self.retention()?,
             corruption_checks: self.corruption_checks()?,
+            auto_repair: self.switch("auto-repair")?,
             lease_checkpoint_ms: self.feature("LeaseCheckpoint")?.then_some(limits::LEASE_CHECKPOINT_MS),
             strict_reconfig_check: self.switch("strict-reconfig-check")?,
             keep_alive: self.keep_alive()?,

@@ -76,14 +76,40 @@ struct Chunks {
 pub async fn load(disk: &dyn Disk, path: &Path) -> Result<Loaded, Failure> {
     let file = disk.open(path, Open::Read).await.map_err(|error| failed("open", path, error))?;
     let file_bytes = file.len().await.map_err(|error| failed("read", path, error))?;
-    let damaged = |reason: String| Failure::DamagedFile { path: path.to_owned(), reason };
     let mut sum = FileChecksum::default();
     let Parsed { state_machine, is_of_running_member, used_bytes, transaction } =
         parse(&*file, file_bytes, path, &mut sum).await?;
-    let unchecked = match transaction {
+    let unchecked = check_sum(&*file, path, sum, used_bytes, transaction).await?;
+    Ok(Loaded { state_machine, is_of_running_member, unchecked })
+}
+
+/// Checks only the meta pages and the checksum. That needs little memory.
+pub async fn verify(disk: &dyn Disk, path: &Path) -> Result<(), Failure> {
+    let file = disk.open(path, Open::Read).await.map_err(|error| failed("open", path, error))?;
+    let damaged = |reason: String| Failure::DamagedFile { path: path.to_owned(), reason };
+    let mut reader = Reader::new(file.len().await.map_err(|error| failed("read", path, error))?);
+    while reader.used_bytes() == 0 {
+        if let Next::Bytes { offset, len } = reader.pull().map_err(|damage| damaged(damage.to_string()))? {
+            let bytes = read_exactly(&*file, offset, len).await.map_err(|error| failed("read", path, error))?;
+            reader.give(bytes);
+        }
+    }
+    check_sum(&*file, path, FileChecksum::default(), reader.used_bytes(), reader.transaction()).await.map(drop)
+}
+
+/// Returns [`Loaded::unchecked`].
+async fn check_sum(
+    file: &dyn File,
+    path: &Path,
+    sum: FileChecksum,
+    used_bytes: u64,
+    transaction: u64,
+) -> Result<Option<[u8; Checksum::BYTES]>, Failure> {
+    let damaged = |reason: String| Failure::DamagedFile { path: path.to_owned(), reason };
+    Ok(match transaction {
         bbolt::TRANSACTION => {
             let [carried, computed] =
-                sum.finish(&*file, used_bytes).await.map_err(|error| failed("read", path, error))?;
+                sum.finish(file, used_bytes).await.map_err(|error| failed("read", path, error))?;
             if carried != [0; Checksum::BYTES] && carried != computed {
                 return Err(damaged(format!("its checksum is {}, but it carries {}", hex(&computed), hex(&carried))));
             }
@@ -95,8 +121,7 @@ pub async fn load(disk: &dyn Disk, path: &Path) -> Result<Loaded, Failure> {
         }
         // etcd has written or changed the file. Parsing has checked its structure.
         _ => None,
-    };
-    Ok(Loaded { state_machine, is_of_running_member, unchecked })
+    })
 }
 
 struct Parsed {
@@ -154,7 +179,10 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
 }
 
 async fn read_chunk(file: &dyn File, offset: u64, file_bytes: u64) -> std::io::Result<Bytes> {
-    let len = CHUNK_BYTES.min(file_bytes - offset) as usize;
+    read_exactly(file, offset, CHUNK_BYTES.min(file_bytes - offset) as usize).await
+}
+
+async fn read_exactly(file: &dyn File, offset: u64, len: usize) -> std::io::Result<Bytes> {
     let bytes = file.read_at(offset, len).await?;
     if bytes.len() != len {
         return Err(std::io::ErrorKind::UnexpectedEof.into());

@@ -3,7 +3,12 @@
 use std::io;
 
 use bytes::Bytes;
-use detcd_core::{consensus::Message, format::snap, replica::Snapshot, types::Index};
+use detcd_core::{
+    consensus::Message,
+    format::snap,
+    replica::Snapshot,
+    types::{Index, Term},
+};
 
 use super::{Checksum, NewFile, Snapshots, load, record_of, snap_file};
 use crate::error::Failure;
@@ -46,6 +51,17 @@ pub async fn receive(
     checksum: bool,
 ) -> Result<Snapshot, ReceiveError> {
     let (index, term) = message.snapshot_position().ok_or(ReceiveError::NoSnapshot)?;
+    receive_at(snapshots, index, term, pieces, checksum).await
+}
+
+/// The same for a snapshot that is announced with this index and term.
+pub async fn receive_at(
+    snapshots: &Snapshots,
+    index: Index,
+    term: Term,
+    pieces: &mut impl Pieces,
+    checksum: bool,
+) -> Result<Snapshot, ReceiveError> {
     if !snapshots.shared.received.lock().insert(index) {
         return Err(ReceiveError::Busy(index));
     }

@@ -171,6 +171,10 @@ impl Replay {
         if first != index.0 + 1 {
             return Err(format!("entries {} to {} are missing", index.0 + 1, first - 1));
         }
+        let terms = std::iter::once(term.0.max(1)).chain(entries.iter().map(|entry| entry.term));
+        if let Some((_, entry)) = terms.zip(&entries).find(|(before, entry)| entry.term < *before) {
+            return Err(format!("entry {} has a lower term than the one before it", entry.index));
+        }
         let recovered = Recovered { hard_state, before: (index, term), entries, ..Recovered::default() };
         let (commit, last) = (hard_state.commit, recovered.last());
         if commit > last {
@@ -285,6 +289,13 @@ mod tests {
             replay.segment(&next.into(), true).is_ok()
         };
         assert_eq!([follows(0, 1), follows(1, 1), follows(0, 5)], [true, false, false]);
+    }
+
+    #[test]
+    fn terms_never_decrease() {
+        let mut replay = Replay::default();
+        replay.segment(&log(|writer, bytes| writer.entry(bytes, &Entry { term: 1, ..entry(4) })), true).unwrap();
+        assert_eq!(replay.finish(None).unwrap_err(), "entry 4 has a lower term than the one before it");
     }
 
     #[test]

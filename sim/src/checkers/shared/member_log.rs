@@ -85,6 +85,8 @@ pub struct MemberLog {
     has_started: bool,
     /// The scenario changed the content of the disk, so that what the member recovers proves nothing.
     is_tampered: bool,
+    /// Index and term of the snapshots with which it has begun a repair since it last recovered.
+    repairs: Vec<(u64, u64)>,
 }
 
 #[derive(Debug)]
@@ -148,8 +150,9 @@ impl MemberLog {
         let survivor = if std::mem::take(&mut self.is_tampered) || !self.has_started {
             Some(vec![EntryDigest::UNKNOWN; recovered.before as usize])
         } else {
-            self.survivor(recovered)
+            self.survivor(recovered).or_else(|| self.is_repaired(recovered).then(Vec::new))
         };
+        self.repairs.clear();
         let is_possible = survivor.is_some();
         self.memory = survivor.unwrap_or_else(|| self.durable.clone());
         self.memory.resize(recovered.before as usize, EntryDigest::UNKNOWN);
@@ -162,6 +165,23 @@ impl MemberLog {
         self.pending.clear();
         self.has_started = true;
         is_possible
+    }
+
+    /// The member puts a peer's snapshot of this position into use, before it recovers.
+    pub fn repair(&mut self, index: u64, term: u64) {
+        self.repairs.push((index, term));
+    }
+
+    /// Whether a repair has let the log go on from its snapshot. It may do so only if that drops no entry which follows the snapshot's
+    /// last one, and it must keep the vote.
+    fn is_repaired(&self, recovered: &RecoveredLog) -> bool {
+        let (old, new) = (self.durable_hard_state, recovered.hard_state);
+        let keeps_vote = new.term > old.term || new.term == old.term && [0, new.vote].contains(&old.vote);
+        let may_begin = |(index, term): &(u64, u64)| {
+            let drops_entries = self.durable.len() > *index as usize && self.durable[*index as usize - 1].term == *term;
+            recovered.before == *index && new.term >= *term && !drops_entries
+        };
+        keeps_vote && recovered.entries.is_empty() && self.repairs.iter().any(may_begin)
     }
 
     /// The scenario changed the content of the disk.
@@ -300,6 +320,21 @@ mod tests {
         check(recovered(HardState { term: 3, vote: 0 }, 9, &[2]), false);
         check(recovered(HardState { term: 3, vote: 0 }, 0, &[1, 1, 1, 1, 2, 2]), false);
         check(recovered(SECOND, 0, &[1, 1, 1, 1]), false);
+    }
+
+    #[test]
+    fn a_repair_keeps_the_vote_and_the_entries_after_its_snapshot() {
+        let is_possible = |(index, term), hard_state| {
+            let mut log = log();
+            log.persisted(2);
+            log.repair(index, term);
+            log.recover(&recovered(hard_state, index, &[]))
+        };
+        let third = HardState { term: 3, vote: 0 };
+        assert!(is_possible((9, 2), SECOND) && is_possible((9, 3), third));
+        assert!(is_possible((5, 3), third), "the entries from 5 on were not committed");
+        assert!(!is_possible((5, 2), SECOND), "entry 6 is lost");
+        assert!(!is_possible((9, 2), HardState { vote: 0, ..SECOND }) && !is_possible((9, 3), SECOND));
     }
 
     #[test]

@@ -60,6 +60,7 @@ pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[I
         watch_progress_ms: options.watch_progress_ms,
         retention: options.upkeep.retention,
         corruption_checks: options.upkeep.corruption_checks,
+        auto_repair: options.upkeep.auto_repair,
         quota_bytes: options.upkeep.quota_bytes.or(Some(QUOTA_BYTES)),
         lease_checkpoint_ms: Some(2 * options.election_ms),
         ..Config::new(&number.to_string(), "/data")

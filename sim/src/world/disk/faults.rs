@@ -264,6 +264,11 @@ impl SimDisk {
         })
     }
 
+    /// When the last operation in flight takes effect.
+    pub fn idle_at(&self) -> Duration {
+        self.0.with(|state, _| state.idle_at())
+    }
+
     /// Removes one fault. Returns the number of operations that it affected.
     pub fn remove_fault(&self, id: FaultId) -> u64 {
         self.0.with(|state, now| {

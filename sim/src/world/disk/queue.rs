@@ -103,6 +103,10 @@ impl<W> Queue<W> {
         self.jobs.pop_front_if(|job| job.due <= now)
     }
 
+    pub fn idle_at(&self) -> Duration {
+        self.idle_at
+    }
+
     pub fn is_empty(&self) -> bool {
         self.jobs.is_empty()
     }

@@ -297,6 +297,11 @@ impl DiskState {
         self.events.push(DiskEvent::PowerLost { sectors, entries });
     }
 
+    /// When the last operation in flight takes effect.
+    pub fn idle_at(&self) -> Duration {
+        self.files.values().map(|inode| inode.queue.idle_at()).fold(self.dir_queue.idle_at(), Duration::max)
+    }
+
     /// Ends the process. For each queue, `done` gets the number of operations in flight and returns how many of them
     /// still take effect. None is acknowledged, and all locks are released. Returns the first operation of each file
     /// that does not take effect.

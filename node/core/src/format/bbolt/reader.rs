@@ -140,6 +140,11 @@ impl Reader {
         self.totals.bytes
     }
 
+    /// See [`Totals::transaction`]; 0 until the metas are read.
+    pub fn transaction(&self) -> u64 {
+        self.meta.transaction
+    }
+
     /// Passes the bytes that [`Reader::pull`] requested. Without them, `pull` requests them again.
     ///
     /// If no bytes were requested, or if `bytes` has another length.

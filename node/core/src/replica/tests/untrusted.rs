@@ -276,6 +276,15 @@ fn an_entry_that_cannot_be_applied_is_not_replicated() {
     assert_eq!(members[0].replica.consensus.last_index(), last);
 }
 
+/// raft-rs panics at a configuration without voters.
+#[test]
+fn a_log_that_begins_with_a_learner_halts_the_member() {
+    let mut member = cluster(1).swap_remove(0);
+    member.replica = Replica::new(super::config(1), bootstrap_log(&[Member { is_learner: true, ..initial_member(1) }]));
+    member.tick();
+    assert!(member.outputs.iter().any(|output| matches!(output, Output::Halt(Halt::InvalidEntry { .. }))));
+}
+
 #[test]
 fn a_replicated_put_without_a_key_is_rejected() {
     for command in inapplicable().into_iter().skip(2).take(2) {

@@ -21,6 +21,7 @@ use super::{
     connection::Place,
     kv,
     options::Options,
+    repair,
     runtime::{block_on, interruption},
 };
 use crate::tools::{
@@ -59,8 +60,9 @@ const PREFIX_HELP: &str = "beginning of the keys that it writes and deletes";
 
 pub const CHECK: Command = group(
     "check",
-    "tests under load",
+    "tests of the cluster",
     &[
+        repair::DATA,
         command("perf", "", "check for a minute that the cluster keeps up with 150 to 15,000 puts a second", |args| {
             block_on(perf(args))
         })

@@ -9,6 +9,8 @@ use super::{
     calls::{Call, Response},
     client::{Client, connect, discover},
     kv,
+    member_id::id,
+    repair,
     runtime::block_on,
     status::TIMED_OUT,
 };
@@ -37,6 +39,7 @@ pub const MEMBER: Command = group(
         command("update", "ID --peer-urls=URL", "change the peer URLs of a member", |args| block_on(update(args)))
             .with(&[PEER_URLS]),
         command("remove", "ID", "remove a member", |args| block_on(remove(args))),
+        repair::REPAIR,
     ],
 );
 
@@ -135,12 +138,6 @@ fn peer_urls(args: &Args) -> Result<Vec<String>> {
     Some(args.list("peer-urls"))
         .filter(|urls| !urls.is_empty())
         .ok_or_else(|| Error::bad_arguments("member peer urls not provided"))
-}
-
-fn id(args: &Args) -> Result<u64> {
-    let [id] = args.texts("member ID is not provided")?;
-    let wrong = |why| Error::bad_arguments(format!("bad member ID arg ({why}), expecting ID in Hex"));
-    go::parse_hex(&id).map_err(|why| wrong(why).advise("the ids are in the first column of: member list"))
 }
 
 async fn promote(args: &Args) -> Result<()> {

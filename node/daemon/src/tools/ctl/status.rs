@@ -36,7 +36,7 @@ no leader|this member does not reach a quorum; see: endpoint status --cluster
 rpc not supported for learner|this member is a learner; name a voter in --endpoints, or promote it with: member promote ID
 mvcc: required revision has been compacted|the history before the last compaction is gone; ask for a later revision
 mvcc: database space exceeded|make room with del and compaction, then run: defrag, alarm disarm
-corrupt cluster|the data of a member differs; see: alarm list
+corrupt cluster|the data of a member differs; see: check data
 request is too large|the members' --max-request-bytes limits a request
 too many operations in txn request|the members' --max-txn-ops limits a transaction
 member not found|the ids are in the first column of: member list

@@ -1,0 +1,181 @@
+//! Decides from the members' hashes whose data is right.
+use std::collections::BTreeMap;
+
+pub use detcd_core::proto::detcdpb::Standing;
+use detcd_core::{
+    mvcc::HistoryHash,
+    state_machine::membership::Membership,
+    types::{MemberId, Revision},
+};
+
+use crate::peers::PeerHash;
+
+/// The hash of each member that was asked. `None` if it has not answered, or cannot hash up to this revision.
+pub type Answers = Vec<(MemberId, Option<PeerHash>)>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Comparison {
+    pub revision: Revision,
+    pub members: BTreeMap<MemberId, Compared>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Compared {
+    pub standing: Standing,
+    /// See [`PeerHash::run`].
+    pub run: Option<u64>,
+    pub has_answered: bool,
+}
+
+/// Whether two hashes show that the data is not the same. Only this member's own one has its alternative.
+pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
+    own.compacted == other.compacted && own.hash != other.hash && own.alternative != Some(other.hash)
+}
+
+impl Comparison {
+    /// Members whose hashes can be compared form groups with the same data. If there are several, that with a quorum of the voters is
+    /// right. `is_ahead` tells members that have revisions which the first one ought to have, too.
+    pub fn new(
+        membership: &Membership,
+        (first, own): (MemberId, PeerHash),
+        answers: &Answers,
+        is_ahead: impl Fn(PeerHash) -> bool,
+    ) -> Comparison {
+        let group_of = |answer: PeerHash| {
+            let hash = if differ(own.hash, answer.hash) { answer.hash.hash } else { own.hash.hash };
+            (is_ahead(answer) || answer.hash.compacted == own.hash.compacted).then_some((is_ahead(answer), hash))
+        };
+        let all = || answers.iter().copied().chain([(first, Some(own))]);
+        let mut votes = BTreeMap::<_, usize>::new();
+        for (member, answer) in all() {
+            if let Some(group) = answer.and_then(group_of) {
+                *votes.entry(group).or_default() += membership.voters().filter(|voter| voter.id == member).count();
+            }
+        }
+        let right = votes.iter().find(|(_, count)| votes.len() == 1 || **count >= quorum(membership));
+        let compared = |answer: Option<PeerHash>| {
+            let standing = match (answer.and_then(group_of), right) {
+                (None, _) => Standing::Unknown,
+                (Some(_), None) => Standing::Disputed,
+                (Some(group), Some((right, _))) if group == *right => Standing::Same,
+                (Some(_), Some(_)) => Standing::Differs,
+            };
+            Compared { standing, run: answer.and_then(|answer| answer.run), has_answered: answer.is_some() }
+        };
+        let members = all().map(|(member, answer)| (member, compared(answer))).collect();
+        Comparison { revision: own.hash.revision, members }
+    }
+
+    pub fn with(&self, standing: Standing) -> impl Iterator<Item = MemberId> {
+        self.members.iter().filter(move |(_, compared)| compared.standing == standing).map(|(member, _)| *member)
+    }
+
+    pub fn is_same(&self, member: MemberId) -> bool {
+        self.with(Standing::Same).any(|same| same == member)
+    }
+
+    /// The members whose data is wrong. Member 0 stands for the whole cluster, if no quorum has the same data.
+    pub fn corrupt(&self) -> Vec<MemberId> {
+        self.with(Standing::Differs).chain(self.with(Standing::Disputed).take(1).map(|_| MemberId(0))).collect()
+    }
+
+    /// Whether a quorum with the same data remains without this member.
+    pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
+        membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
+    }
+
+    /// Whether a member has answered with a hash that cannot be compared, because a compaction came in between.
+    pub fn met_compaction(&self) -> bool {
+        self.members.values().any(|member| member.has_answered && member.standing == Standing::Unknown)
+    }
+}
+
+fn quorum(membership: &Membership) -> usize {
+    membership.voters().count() / 2 + 1
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd_core::{
+        mvcc::{KeyRange, Store},
+        state_machine::membership::Member,
+        types::LeaseId,
+    };
+
+    use super::*;
+
+    const PRESENT: Revision = Revision(9);
+
+    /// The members from 1 on. The last ones are learners.
+    fn members(voters: u64, learners: u64) -> Membership {
+        let member = |id| Member { is_learner: id > voters, ..Member::undescribed(MemberId(id)) };
+        Membership::restore((1..=voters + learners).map(member).collect(), Default::default()).unwrap()
+    }
+
+    fn told(hash: HistoryHash) -> PeerHash {
+        PeerHash { hash, present: PRESENT, run: None }
+    }
+
+    fn answer(hash: u32, compacted: i64) -> Option<PeerHash> {
+        Some(told(HistoryHash { hash, alternative: None, compacted: Revision(compacted), revision: PRESENT }))
+    }
+
+    /// Member 1 has the hash 7.
+    fn compare(membership: &Membership, peers: &[Option<PeerHash>]) -> Comparison {
+        let answers = peers.iter().zip(2..).map(|(answer, member)| (MemberId(member), *answer)).collect();
+        Comparison::new(membership, (MemberId(1), answer(7, 3).unwrap()), &answers, |peer| peer.present > PRESENT)
+    }
+
+    #[test]
+    fn the_minority_is_corrupt() {
+        let corrupt = |voters, learners, peers: &[_]| {
+            Vec::from_iter(compare(&members(voters, learners), peers).corrupt().into_iter().map(|member| member.0))
+        };
+        let (same, other, third) = (answer(7, 3), answer(8, 3), answer(6, 3));
+        assert!(corrupt(3, 0, &[same, same]).is_empty());
+        assert_eq!(corrupt(3, 0, &[same, other]), [3]);
+        assert_eq!(corrupt(3, 0, &[other, other]), [1]);
+        assert_eq!(corrupt(3, 0, &[other, third]), [0], "three different hashes");
+        assert_eq!(corrupt(3, 0, &[None, other]), [0], "one of two");
+        assert_eq!(corrupt(1, 1, &[other]), [2], "a learner has no say");
+        assert_eq!(corrupt(2, 1, &[other, same]), [0], "a learner decides nothing");
+        assert!(corrupt(3, 0, &[same, answer(8, 2)]).is_empty(), "it has compacted at another revision");
+        let ahead = same.map(|same| PeerHash { present: Revision(10), ..same });
+        assert_eq!(corrupt(3, 0, &[same, ahead]), [3]);
+        assert_eq!(corrupt(3, 0, &[ahead, ahead]), [1]);
+    }
+
+    #[test]
+    fn a_member_can_be_spared_if_a_quorum_of_the_others_agrees() {
+        let (three, same, other) = (members(3, 0), answer(7, 3), answer(8, 3));
+        let spared = |peers: &[_]| [1, 2, 3].map(|member| compare(&three, peers).can_spare(&three, MemberId(member)));
+        assert_eq!(spared(&[same, same]), [true; 3]);
+        assert_eq!(spared(&[same, other]), [false, false, true]);
+        assert_eq!(spared(&[None, other]), [false; 3]);
+        assert!(compare(&three, &[same, answer(8, 2)]).met_compaction());
+        assert!(!compare(&three, &[same, None]).met_compaction());
+    }
+
+    #[test]
+    fn a_member_that_has_not_yet_compacted_a_store_without_keys_is_not_corrupt() {
+        let mut store = Store::default();
+        let mut writer = store.write();
+        writer.put(b"a", b"1", LeaseId(0));
+        writer.finish();
+        store.compact(Revision(2)).unwrap();
+        let mut writer = store.write();
+        writer.delete(&KeyRange::single("a".into()));
+        writer.finish();
+        let before = store.hash(Revision(3)).unwrap();
+        store.compact(Revision(3)).unwrap();
+        let after = store.hash_compaction(Revision(2));
+        assert_ne!(before.hash, after.hash, "as in etcd");
+        for (own, other) in [(before, after), (after, before)] {
+            let hash = HistoryHash { alternative: None, ..other };
+            assert!(!differ(own, hash));
+            assert!(differ(own, HistoryHash { hash: hash.hash ^ 1, ..hash }));
+            let answers = vec![(MemberId(2), Some(told(hash)))];
+            assert_eq!(Comparison::new(&members(2, 0), (MemberId(1), told(own)), &answers, |_| false).corrupt(), []);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! A member that is being repaired fetches a peer's data: `GET /detcd/snapshot`. The answer is a snapshot file and its checksum.
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use detcd_core::{
+    format::wal::Metadata,
+    replica::Snapshot,
+    state_machine::StateMachine,
+    types::{Index, MemberId, Term},
+};
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+
+use super::{
+    Context,
+    client::{AskError, connect, in_time, read_answer},
+    hex, identity,
+    snapshot::{self, Outgoing},
+};
+use crate::{
+    config::{Config, ETCD_VERSION, parse_url},
+    host::Host,
+    storage::{
+        directory_id::DirectoryId,
+        snapshots::{Pieces, SnapshotEncoder, Snapshots, receive_at},
+    },
+};
+
+pub const PATH: &str = "/detcd/snapshot";
+/// In hexadecimal: the index of the snapshot, and in the request the lowest one that is of use.
+const INDEX: &str = "X-Detcd-Index";
+const TERM: &str = "X-Detcd-Term";
+const REASON_BYTES_MAX: usize = 4 << 10;
+
+/// Answers a member. The error says why there is no snapshot for it now.
+pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<Outgoing>, String> {
+    let view = context.handle.view().await.map_err(|error| error.to_string())?;
+    if view.applied() < Index(hex(headers, INDEX).unwrap_or_default()) {
+        return Err(format!("it has applied only {} entries", view.applied()));
+    }
+    // No other member may learn of a conf change from this one before it is durable here.
+    if view.membership.configuration() != context.table.lock().membership.configuration() {
+        return Err("its members are just changing".to_owned());
+    }
+    let response = Response::builder()
+        .header("X-Server-From", context.member.to_string())
+        .header(INDEX, format!("{:x}", view.applied().0))
+        .header(TERM, format!("{:x}", view.applied_term().0));
+    let encoder = SnapshotEncoder::of(Snapshot(Box::new(StateMachine::clone(&view)))).await;
+    Ok(response.body(snapshot::body(None, encoder, true, Arc::default())).expect("our own headers are valid"))
+}
+
+/// The member that is being repaired.
+pub struct Asker<'a> {
+    pub host: &'a Host,
+    pub config: &'a Config,
+    pub ids: Metadata,
+    pub directory: &'a DirectoryId,
+}
+
+impl Asker<'_> {
+    /// Receives a snapshot of at least the index `from`. Also returns the member that has sent it.
+    pub async fn fetch(&self, url: &str, from: Index, into: &Snapshots) -> Result<(MemberId, Snapshot), String> {
+        let patience = Duration::from_millis(self.config.limits.snapshot_stall_timeout_ms);
+        let (head, body) = self.ask(url, from, patience).await.map_err(|error| error.to_string())?.into_parts();
+        let number = |name| hex(&head.headers, name).ok_or_else(|| format!("its answer lacks the header {name}"));
+        let (source, index, term) = (MemberId(number("X-Server-From")?), Index(number(INDEX)?), Term(number(TERM)?));
+        if let Some(conflict) = identity::conflict(self.ids.member, self.directory, source, &head.headers) {
+            return Err(conflict.to_string());
+        }
+        if index < from {
+            return Err(format!("its snapshot has only {index} entries"));
+        }
+        let mut download = Download { host: self.host, body, patience };
+        let snapshot = receive_at(into, index, term, &mut download, true).await.map_err(|error| error.to_string())?;
+        Ok((source, snapshot))
+    }
+
+    async fn ask(&self, url: &str, from: Index, patience: Duration) -> Result<Response<Incoming>, AskError> {
+        let (address, _) = parse_url(url).unwrap_or_default();
+        let request = Request::get(PATH)
+            .header("Host", address)
+            .header("X-Server-From", self.ids.member.to_string())
+            .header("X-Server-Version", ETCD_VERSION)
+            .header("X-Etcd-Cluster-ID", self.ids.cluster.to_string())
+            .header(INDEX, format!("{:x}", from.0));
+        let request = request.body(Empty::<Bytes>::new()).map_err(|error| AskError::Answer(error.to_string()))?;
+        let mut connection = in_time(self.host, patience, connect(self.host, url)).await?;
+        // The peer first walks through all its data, to know the size of the file.
+        let answered = async { Ok(connection.send_request(request).await?) };
+        let answer = in_time(self.host, 3 * patience, answered).await?;
+        let status = answer.status();
+        if status == StatusCode::OK {
+            return Ok(answer);
+        }
+        let reason = in_time(self.host, patience, read_answer(answer, REASON_BYTES_MAX)).await?.into_body();
+        Err(AskError::rejected(status, &reason))
+    }
+}
+
+struct Download<'a> {
+    host: &'a Host,
+    body: Incoming,
+    patience: Duration,
+}
+
+impl Pieces for Download<'_> {
+    async fn next(&mut self) -> Option<Result<Bytes, String>> {
+        let frame = in_time(self.host, self.patience, async { Ok(self.body.frame().await.transpose()?) }).await;
+        Some(frame.transpose()?.map(|frame| frame.into_data().unwrap_or_default()).map_err(|error| error.to_string()))
+    }
+}

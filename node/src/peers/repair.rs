@@ -1,0 +1,53 @@
+//! Orders another member to repair itself: `POST /detcd/repair`.
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd_core::types::ClusterId;
+use http::{Request, StatusCode};
+use http_body::Body;
+use http_body_util::{BodyExt, Full, Limited};
+use serde::{Deserialize, Serialize};
+
+use super::client::{self, AskError, in_time};
+use crate::{config::parse_url, host::Host, inbox::Handle, repair_order::OrderedBy};
+
+pub const PATH: &str = "/detcd/repair";
+const ORDER_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Order {
+    pub by: OrderedBy,
+    /// The run of the process whose data was compared. A later one may be repaired already, and ignores the order.
+    pub run: u64,
+}
+
+/// Answers another member. An error has the status and the text of the answer.
+pub async fn answer<B>(host: &Host, handle: &Handle, body: B) -> Result<(), (StatusCode, String)>
+where
+    B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
+{
+    let body = Limited::new(body, ORDER_BYTES_MAX).collect().await.ok();
+    let order = body.and_then(|body| serde_json::from_slice::<Order>(&body.to_bytes()).ok());
+    let order = order.ok_or((StatusCode::BAD_REQUEST, "error unmarshalling request\n".to_owned()))?;
+    if order.run != host.seed {
+        return Ok(());
+    }
+    handle.repair.give(order.by, host.clock.now()).map_err(|reason| (StatusCode::FORBIDDEN, format!("{reason}\n")))
+}
+
+/// The error says why the member at these URLs does not obey.
+pub async fn send(
+    host: &Host,
+    cluster: ClusterId,
+    urls: &[String],
+    order: Order,
+    within: Duration,
+) -> Result<(), AskError> {
+    let (url, _) = in_time(host, within, async { Ok(client::dial(host, urls).await?) }).await?;
+    let (address, _) = parse_url(url).unwrap_or_default();
+    let body = Full::new(Bytes::from(serde_json::to_vec(&order).expect("plain data")));
+    let request = Request::post(PATH).header("Host", address).header("X-Etcd-Cluster-ID", cluster.to_string());
+    let request = request.body(body).map_err(|error| AskError::Answer(error.to_string()))?;
+    let answer = client::ask(host, url, request, within).await?;
+    if answer.status().is_success() { Ok(()) } else { Err(AskError::rejected(answer.status(), answer.body())) }
+}

@@ -1,0 +1,145 @@
+//! The files of a repair.
+//!
+//! ```text
+//! member/repair                 empty; orders a repair at the next start
+//! member/snap/before-repair.db  the snapshot that the last repair has replaced
+//! ```
+//!
+//! The order in which things become durable:
+//! 1. The peer's snapshot, under the name of a received one.
+//! 2. The log's record that its entries are committed. If the log lacks its last entry, the log goes on from the snapshot, as
+//!    after one from a leader.
+//! 3. The new names of both snapshots.
+//! 4. The removal of the order.
+//!
+//! After a crash the repair begins again, and the old snapshot may be missing.
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+
+use detcd_core::{
+    format::wal::{HardState, Metadata},
+    replica::{Persist, Snapshot},
+    types::{Index, MemberId, PersistId},
+};
+
+use super::{
+    disk::failed,
+    open_wal,
+    snapshots::{Snapshots, record_of},
+    wal::OpenedLog,
+};
+use crate::{
+    config::Config,
+    error::{Failure, is_snapshot},
+    host::{Disk, Open},
+};
+
+const ORDER: &str = "repair";
+
+fn member_dir(config: &Config) -> PathBuf {
+    config.data_dir.join("member")
+}
+
+/// Orders a repair at the next start.
+pub async fn order(config: &Config, disk: &dyn Disk) -> Result<(), Failure> {
+    let (dir, path) = (member_dir(config), member_dir(config).join(ORDER));
+    match disk.open(&path, Open::Create).await {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(failed("create", &path, error)),
+        _ => disk.sync_dir(&dir).await.map_err(|error| failed("sync", &dir, error)),
+    }
+}
+
+pub async fn is_ordered(config: &Config, disk: &dyn Disk) -> Result<bool, Failure> {
+    let dir = member_dir(config);
+    match disk.list(&dir).await {
+        Ok(names) => Ok(names.iter().any(|name| name == ORDER)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(failed("list", &dir, error)),
+    }
+}
+
+/// Whether the failure is one of the snapshot in use.
+pub fn could_mend(failure: &Failure) -> bool {
+    matches!(failure, Failure::DamagedFile { path, .. } | Failure::Disk { action: "read", path, .. } if is_snapshot(path))
+}
+
+/// The files of a member whose snapshot is to be replaced.
+pub struct Patient {
+    disk: Arc<dyn Disk>,
+    member_dir: PathBuf,
+    log: OpenedLog,
+    snapshots: Snapshots,
+}
+
+impl Patient {
+    /// Reads the log, but not the snapshot.
+    pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<Patient, Failure> {
+        let (snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
+        let mut log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
+        log.wal.rewrite_tail().await?;
+        let mut patient = Patient { disk, member_dir: member_dir(config), log, snapshots };
+        // The log goes on from this one. A snapshot of the same index that is received now would take its name.
+        if patient.snapshots.has_received(patient.log_start()).await? {
+            patient.replace(patient.log_start()).await?;
+        }
+        Ok(patient)
+    }
+
+    pub fn metadata(&self) -> Metadata {
+        self.log.metadata
+    }
+
+    pub fn snapshots(&self) -> &Snapshots {
+        &self.snapshots
+    }
+
+    /// The index after which the log begins. An older snapshot is of no use.
+    pub fn log_start(&self) -> Index {
+        self.log.start.index
+    }
+
+    /// Of all members that the log knows, this one among them.
+    pub fn peer_urls(&self) -> BTreeSet<String> {
+        self.log.start.peer_urls(&self.log.recovered.entries)
+    }
+
+    /// Removes a received snapshot.
+    pub async fn reject(&self, index: Index) -> Result<(), Failure> {
+        self.snapshots
+            .drop_received(index)
+            .await
+            .map_err(|error| failed("remove a file in", self.snapshots.dir(), error))
+    }
+
+    /// Puts a received snapshot into use. Returns the new path of the old one.
+    pub async fn install(&mut self, snapshot: &Snapshot) -> Result<PathBuf, Failure> {
+        let OpenedLog { wal, recovered, .. } = &mut self.log;
+        let (record, old) = (record_of(&snapshot.0), recovered.hard_state);
+        let (index, term) = (record.index, record.term);
+        let is_in_log = recovered.before == (index, term)
+            || recovered.entries.iter().any(|entry| (entry.index, entry.term) == (index.0, term.0));
+        if !is_in_log && index <= old.commit {
+            let reason = format!("entry {index} is committed here with another term than on the other members");
+            return Err(Failure::Log { path: wal.path().to_owned(), reason });
+        }
+        let vote = if term > old.term { MemberId(0) } else { old.vote };
+        let hard_state = Some(HardState { term: term.max(old.term), vote, commit: index.max(old.commit) });
+        let snapshot = Some(record).filter(|_| !is_in_log);
+        let batch = Persist { id: PersistId(0), hard_state, entries: Vec::new(), snapshot, sync: true };
+        wal.append(&[batch]).await.map_err(|error| Failure::LogWrite { path: wal.path().to_owned(), error })?;
+        self.replace(index).await
+    }
+
+    async fn replace(&mut self, index: Index) -> Result<PathBuf, Failure> {
+        let replaced = self.snapshots.install_and_keep_old(index).await;
+        replaced.map_err(|error| Failure::InstallSnapshot { path: self.snapshots.dir().to_owned(), error })
+    }
+
+    /// Removes the order, and closes the files.
+    pub async fn finish(self) -> Result<(), Failure> {
+        let (dir, path) = (&self.member_dir, self.member_dir.join(ORDER));
+        match self.disk.remove(&path).await {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path, error)),
+            _ => self.disk.sync_dir(dir).await.map_err(|error| failed("sync", dir, error)),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! `fuzz`: gives damaged input to the readers of files and messages.
+use std::{
+    fs,
+    path::Path,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant, SystemTime},
+};
+
+use clap::builder::PossibleValuesParser;
+
+use super::{
+    common::{RUNS, progress_bar},
+    fresh,
+};
+use crate::{
+    fuzz::{READERS, Reader},
+    program,
+};
+
+/// Give damaged input to the readers of files and messages.
+///
+/// A reader may refuse an input. It must not panic, take longer than 20 s, or allocate more than 12 MiB and 400 bytes for each byte of
+/// the input. Each reader also gets inputs beyond its limits of size and nesting, which it must refuse.
+#[derive(clap::Args)]
+#[command(
+    after_help = "Exit codes:\n  0  every reader holds\n  1  a reader has failed; its input is saved in reports/runs"
+)]
+pub struct Args {
+    /// [default: all]
+    #[arg(value_parser = PossibleValuesParser::new(READERS.map(|reader| reader.name)))]
+    readers: Vec<String>,
+    /// How many inputs each reader gets
+    #[arg(long, default_value_t = 100_000)]
+    inputs: u64,
+    /// [default: a new one each day]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The number of the first input
+    #[arg(long, default_value_t = 0, value_name = "NUMBER")]
+    first: u64,
+}
+
+/// Time after which a reader hangs. It is counted in short sleeps, so that a pause of the whole process does not count.
+const HANG_SECONDS: u32 = 20;
+
+pub fn main(args: &Args) -> u8 {
+    let seed = args.seed.unwrap_or_else(|| fresh::first(SystemTime::now()));
+    println!("seed {seed}");
+    let chosen =
+        READERS.iter().filter(|reader| args.readers.is_empty() || args.readers.iter().any(|name| name == reader.name));
+    let failures = chosen.filter_map(|reader| fuzz(reader, seed, args).err()).inspect(|failure| println!("{failure}"));
+    u8::from(failures.count() > 0)
+}
+
+fn fuzz(reader: &'static Reader, seed: u64, args: &Args) -> Result<(), String> {
+    reader.try_limits().map_err(|why| format!("{}: FAILED: {why}", reader.name))?;
+    let (begun, present) = (Instant::now(), AtomicU64::new(args.first));
+    let (accepted, memory_bytes) = thread::scope(|scope| {
+        let trying = scope.spawn(|| try_inputs(reader, seed, args, &present));
+        let (bar, mut seen, mut still) = (progress_bar(args.inputs), args.first, 0);
+        while !trying.is_finished() {
+            thread::sleep(Duration::from_millis(100));
+            let now = present.load(Relaxed);
+            (seen, still) = (now, if now == seen { still + 1 } else { 0 });
+            bar.set_position(now - args.first);
+            if still == 10 * HANG_SECONDS {
+                println!("{}", failure(reader, seed, now, "it hangs"));
+                std::process::exit(1);
+            }
+        }
+        bar.finish_and_clear();
+        trying.join().expect("panics of the reader are caught")
+    })?;
+    let (name, inputs, seconds, kibibytes) =
+        (reader.name, args.inputs, begun.elapsed().as_secs(), memory_bytes.div_ceil(1_024));
+    println!(
+        "{name}: holds for {inputs} inputs, of which it accepts {accepted}; {seconds} s; at most {kibibytes} KiB for one"
+    );
+    Ok(())
+}
+
+/// Returns how many were accepted, and the most memory that one has needed.
+fn try_inputs(reader: &Reader, seed: u64, args: &Args, present: &AtomicU64) -> Result<(u64, usize), String> {
+    let (mut accepted, mut memory_bytes) = (0, 0);
+    for number in args.first..args.first.saturating_add(args.inputs) {
+        present.store(number, Relaxed);
+        let reading =
+            reader.try_input(&reader.input(seed, number)).map_err(|why| failure(reader, seed, number, &why))?;
+        accepted += u64::from(reading.is_accepted);
+        memory_bytes = memory_bytes.max(reading.memory_bytes);
+    }
+    Ok((accepted, memory_bytes))
+}
+
+/// Saves the input, and says how to repeat the failure.
+fn failure(reader: &Reader, seed: u64, number: u64, why: &str) -> String {
+    let (name, program) = (reader.name, program::name());
+    let path = Path::new(RUNS).join(format!("fuzz-{name}-{seed}-{number}"));
+    let saved = fs::create_dir_all(RUNS).and_then(|()| fs::write(&path, reader.input(seed, number)));
+    let saved = saved.map_or_else(|error| format!("cannot be saved: {error}"), |()| path.display().to_string());
+    format!(
+        "{name}: FAILED: {why}\n  input   {saved}\n  replay  {program} fuzz {name} --seed {seed} --first {number} --inputs 1"
+    )
+}

@@ -1,0 +1,92 @@
+//! Gives damaged input to the readers of files and messages. A reader may refuse it, but must not panic, hang or need much memory.
+//!
+//! Each input is a valid sample with some random changes, and depends only on the seed and its number. Where a format has checksums,
+//! half of the inputs get right ones, so that the code behind them is reached.
+mod backend;
+mod log;
+mod mutate;
+mod peers;
+mod requests;
+mod texts;
+
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::LazyLock,
+};
+
+use crate::{
+    memory,
+    seed::{Draw, Seed},
+};
+
+/// A reader may allocate so many bytes, and [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf reserves up to 10 MB for a
+/// length that a message only claims.
+pub const MEMORY_BASE_BYTES: usize = 12 << 20;
+pub const MEMORY_FACTOR: usize = 400;
+
+pub struct Reader {
+    pub name: &'static str,
+    /// Valid inputs.
+    samples: LazyLock<Vec<Vec<u8>>>,
+    /// Makes an input of a sample.
+    damage: fn(&[u8], &mut Draw) -> Vec<u8>,
+    /// Returns whether it accepts the input.
+    read: fn(&[u8]) -> bool,
+    /// Inputs beyond its limits of size and nesting.
+    excesses: fn() -> Vec<Vec<u8>>,
+}
+
+pub static READERS: [&Reader; 7] = [
+    &log::SEGMENT,
+    &log::SNAP,
+    &backend::BACKEND,
+    &peers::MESSAGE,
+    &requests::GATEWAY,
+    &texts::SCENARIO,
+    &texts::HISTORY,
+];
+
+/// What a reader has done with an input.
+pub struct Reading {
+    pub is_accepted: bool,
+    pub memory_bytes: usize,
+}
+
+impl Reader {
+    pub fn input(&self, seed: u64, number: u64) -> Vec<u8> {
+        let mut draw = Seed(seed).child(self.name, number).draws();
+        let sample = &self.samples[draw.below(self.samples.len() as u64) as usize];
+        (self.damage)(sample, &mut draw)
+    }
+
+    /// The error says what is wrong with the reader.
+    pub fn try_input(&self, input: &[u8]) -> Result<Reading, String> {
+        let (read, memory_bytes) = memory::peak_during(|| catch_unwind(AssertUnwindSafe(|| (self.read)(input))));
+        let is_accepted = read.map_err(|_| "it panics")?;
+        if memory_bytes > MEMORY_BASE_BYTES + MEMORY_FACTOR * input.len() {
+            return Err(format!("it needs {memory_bytes} bytes of memory for {} bytes of input", input.len()));
+        }
+        Ok(Reading { is_accepted, memory_bytes })
+    }
+
+    /// Checks that it accepts each sample, and refuses each excess with little more memory than that has itself.
+    pub fn try_limits(&self) -> Result<(), String> {
+        if let Some(at) = self.samples.iter().position(|sample| !(self.read)(sample)) {
+            return Err(format!("it refuses sample {at}"));
+        }
+        for (at, excess) in (self.excesses)().iter().enumerate() {
+            let Reading { is_accepted, memory_bytes } = self.try_input(excess)?;
+            if is_accepted || memory_bytes > MEMORY_BASE_BYTES + 40 * excess.len().min(1 << 20) + 2 * excess.len() {
+                return Err(format!("it does not refuse excess {at} at once: it needs {memory_bytes} bytes of memory"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// More than any stack could bear.
+const DEPTH: usize = 20_000;
+
+fn nested(before: &str, open: &str, close: &str, after: &str) -> Vec<u8> {
+    [before, &open.repeat(DEPTH), &close.repeat(DEPTH), after].concat().into_bytes()
+}

@@ -1,0 +1,61 @@
+//! The simulator's own files: scenarios and histories.
+use std::{io::Write, sync::LazyLock};
+
+use flate2::{Compression, write::GzEncoder};
+
+use super::{Reader, mutate, nested};
+use crate::{
+    linearizability::{self, Budget},
+    scenario::{self, Scenario, built_in},
+};
+
+pub static SCENARIO: Reader = Reader {
+    name: "scenario",
+    samples: LazyLock::new(|| built_in::ALL.iter().map(|(_, text)| text.as_bytes().to_vec()).collect()),
+    damage: mutate::bytes,
+    read: |input| Scenario::parse("fuzz", &String::from_utf8_lossy(input)).map_err(|error| error.to_string()).is_ok(),
+    excesses: || {
+        let large = "a = 1\n".repeat(scenario::FILE_BYTES_MAX / 6 + 1).into_bytes();
+        vec![nested("a = ", "[", "]", ""), nested("a = ", "{ a = ", "}", ""), nested("", "a.", "", "a = 1"), large]
+    },
+};
+
+pub static HISTORY: Reader = Reader {
+    name: "history",
+    samples: LazyLock::new(histories),
+    damage: mutate::bytes,
+    read: |input| {
+        let text = linearizability::decode("fuzz", input.to_vec());
+        text.and_then(|text| linearizability::check_text("fuzz", &text, None, Some(Budget(1_000)))).is_ok()
+    },
+    excesses: || vec![nested("{:process 0, :value ", "[", "]", "}"), nested(r#"{"client":1,"value":"#, "[", "]", "}")],
+};
+
+const EDN: &str = r#"{:type :invoke, :f :write, :value [1 3], :process 0, :time 5}
+#jepsen.history.Op{:type :info, :f :start, :value #{"n1" \a}, :process :nemesis} ; a comment
+{:type :invoke, :f :cas, :value [1 [3 4]], :process 1}
+{:type :ok, :f :write, :value [1 3], :process 0}
+{:type :info, :f :cas, :value [1 [3 4]], :process 1, :error [:timeout "a\"b"]}
+{:type :invoke, :f :read, :value [1 nil], :process 0}
+{:type :ok, :f :read, :value [1 4], :process 0}
+"#;
+const LOG: &str = "INFO  jepsen.util - 0\t:invoke\t:read\tnil\nINFO  jepsen.util - 2\t:invoke\t:cas\t[0 4]
+INFO  jepsen.util - 0\t:ok\t:read\tnil\nINFO  jepsen.util - 2\t:fail\t:cas\t[0 4]\n";
+const PORCUPINE: &str = r#"{:process 0, :type :invoke, :f :append, :key "0", :value "x"}
+{:process 1, :type :invoke, :f :get, :key "0", :value nil}
+{:process 0, :type :ok, :f :append, :key "0", :value "x"}
+{:process 1, :type :ok, :f :get, :key "0", :value "x"}
+"#;
+const JSON_LINES: &str = r#"{"client":3,"call":17,"op":"put","key":"a","value":"b"}
+{"client":4,"call":18,"op":"cas","key":"a","from":"b","to":"c"}
+{"return":17,"outcome":"unknown"}
+{"return":18,"outcome":"ok","swapped":true}
+"#;
+
+fn histories() -> Vec<Vec<u8>> {
+    let utf16 = std::iter::once(0xfeff).chain(LOG.encode_utf16()).flat_map(u16::to_le_bytes).collect();
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
+    gzip.write_all(PORCUPINE.as_bytes()).expect("a Vec grows");
+    let plain = [EDN, EDN, LOG, PORCUPINE, JSON_LINES, JSON_LINES].map(|text| text.as_bytes().to_vec());
+    plain.into_iter().chain([utf16, gzip.finish().expect("a Vec grows")]).collect()
+}

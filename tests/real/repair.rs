@@ -1,0 +1,198 @@
+//! One bit of one member's data changes. The member is named and repaired.
+use super::{
+    conf_changes,
+    load::Load,
+    operator::{make_leader, member_id},
+    runtime, skipped,
+};
+use detcd_tests::harness::{
+    Addresses, Cluster,
+    binaries::{detcd, etcd_is_under_test},
+    cluster::Member,
+    http,
+    process::{self, Output},
+    wait,
+};
+use regex::bytes::Regex;
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+/// No other bytes of a process or a file look like this. A flipped bit makes `WRONG` of it.
+const VALUE: &str = "the-value-whose-bit-flips-0";
+const WRONG: &str = "the-value-whose-bit-flips-1";
+
+/// Three members that have the value. Member 0 leads.
+fn start(flags: &[(&str, &str)]) -> Option<Cluster> {
+    if etcd_is_under_test() {
+        return None;
+    }
+    let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));
+    for member in &mut cluster.members {
+        flags.iter().for_each(|(flag, value)| member.set(flag, value));
+    }
+    cluster.start_all();
+    runtime().block_on(async {
+        make_leader(&cluster, 0).await;
+        conf_changes::put(&cluster.members[0].site(), "precious", VALUE.into()).await.expect("a put");
+    });
+    cluster.catch_up();
+    Some(cluster)
+}
+
+fn ctl(member: &Member, line: &str) -> Output {
+    let mut command = Command::new(detcd());
+    command.args(["ctl", "--endpoints", &member.address.endpoint()]).args(line.split(' '));
+    process::run(command, "", wait::BOUND)
+}
+
+fn own_value(member: &Member) -> String {
+    ctl(member, "get precious --consistency=s --print-value-only").stdout.trim().to_owned()
+}
+
+fn id(member: &Member) -> String {
+    format!("{:x}", runtime().block_on(member_id(member)))
+}
+
+fn snap_file(member: &Member, name: &str) -> PathBuf {
+    member.data_dir.join("member/snap").join(name)
+}
+
+fn places(bytes: &[u8], text: &str) -> Vec<u64> {
+    Regex::new(text).expect("plain text").find_iter(bytes).map(|found| found.start() as u64).collect()
+}
+
+fn has(path: &Path, text: &str) -> bool {
+    !places(&fs::read(path).unwrap_or_default(), text).is_empty()
+}
+
+fn flip_in_file(path: &Path) {
+    let place = places(&fs::read(path).expect("a snapshot"), VALUE)[0];
+    let file = File::options().write(true).open(path).expect("it can be written");
+    file.write_all_at(WRONG.as_bytes(), place).expect("it can be written");
+}
+
+/// Flips the bit in each copy of the value, because only the process knows which one is in its store.
+fn flip_in_memory(member: &mut Member) -> io::Result<()> {
+    let process = Path::new("/proc").join(member.process_id().to_string());
+    let memory = File::options().read(true).write(true).open(process.join("mem"))?;
+    member.pause();
+    for line in fs::read_to_string(process.join("maps"))?.lines().filter(|line| line.contains(" rw-p 00000000 00:00 "))
+    {
+        let mut bounds = line.split(['-', ' ']).map(|number| u64::from_str_radix(number, 16).expect("an address"));
+        let (start, end) = (bounds.next().expect("a start"), bounds.next().expect("an end"));
+        let mut bytes = vec![0; (end - start) as usize];
+        memory.read_exact_at(&mut bytes, start)?;
+        places(&bytes, VALUE).iter().try_for_each(|place| memory.write_all_at(WRONG.as_bytes(), start + place))?;
+    }
+    member.resume();
+    Ok(())
+}
+
+fn could_flip_in_memory(member: &mut Member) -> bool {
+    flip_in_memory(member).inspect_err(|error| skipped(&format!("cannot change a process's memory: {error}"))).is_ok()
+}
+
+#[test]
+fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
+    let Some(mut cluster) = start(&[("corrupt-check-time", "1s"), ("auto-repair", "true")]) else { return };
+    let runtime = runtime();
+    let load =
+        Load::with_pauses(&runtime, cluster.members.iter().map(Member::site).collect(), Duration::from_millis(10));
+    // A follower, and then the leader, which must find that it is the one that differs.
+    for wrong in [2, 0] {
+        runtime.block_on(make_leader(&cluster, 0));
+        let (id, checks) =
+            (id(&cluster.members[wrong]), |leader: &Member| leader.log_text().matches("same data").count());
+        if !could_flip_in_memory(cluster.member(wrong)) {
+            return;
+        }
+        let checks_before = checks(&cluster.members[0]);
+        let is_naming = |line: &str| line.contains("this member is corrupt") && line.contains(&id);
+        wait::until("the member is named", || cluster.members[0].log_text().lines().any(is_naming));
+        let log = cluster.members[0].log_text();
+        let passed = log.lines().take_while(|line| !is_naming(line)).filter(|line| line.contains("same data")).count();
+        assert!(passed <= checks_before + 1, "only a check that was under way may miss it: {log}");
+        cluster.members[wrong].wait_logged("repaired this member");
+        cluster.members[wrong].catch_up();
+        assert_eq!(own_value(&cluster.members[wrong]), VALUE);
+        assert!(has(&snap_file(&cluster.members[wrong], "before-repair.db"), WRONG));
+        assert_eq!(ctl(&cluster.members[1], "check data").code, Some(0));
+        load.await_progress(load.acknowledged());
+        runtime.block_on(load.check()).expect("no write is lost");
+    }
+    load.stop();
+    assert!(load.final_errors().is_empty(), "no alarm has stopped the puts: {:?}", load.final_errors());
+    // Once more within the hour.
+    if could_flip_in_memory(cluster.member(2)) {
+        wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));
+    }
+}
+
+#[test]
+fn one_command_repairs_the_member_and_disarms_its_alarm() {
+    let Some(mut cluster) = start(&[("corrupt-check-time", "1s")]) else { return };
+    let (right, wrong) = (id(&cluster.members[1]), id(&cluster.members[0]));
+    if !could_flip_in_memory(cluster.member(0)) {
+        return;
+    }
+    let member = &cluster.members[0];
+    wait::until("the alarm is raised", || ctl(member, "alarm list").stdout.contains("CORRUPT"));
+    let checked = ctl(member, "check data");
+    assert!(checked.code == Some(1) && checked.stdout.contains(&format!("{wrong}, m0, differs")), "{checked:?}");
+    let refused = ctl(member, &format!("member repair {right}"));
+    assert!(refused.code == Some(1) && refused.stderr.contains("must be a quorum"), "{refused:?}");
+    assert!(ctl(member, "member repair 123").stderr.contains("member not found"));
+    let repaired = ctl(member, &format!("member repair {wrong}"));
+    assert_eq!(repaired.code, Some(0), "{repaired:?}");
+    assert_eq!((own_value(member), ctl(member, "put k v").code), (VALUE.to_owned(), Some(0)));
+    assert!(has(&snap_file(member, "before-repair.db"), WRONG));
+    cluster.member(0).kill9();
+    cluster.member(0).restart();
+    assert_eq!(own_value(&cluster.members[0]), VALUE);
+}
+
+#[test]
+fn a_bit_in_the_file_of_a_running_member_is_found_and_the_file_is_written_anew() {
+    let Some(mut cluster) = start(&[("corrupt-check-time", "1s"), ("snapshot-count", "1")]) else { return };
+    let db = snap_file(&cluster.members[2], "db");
+    wait::until("a checkpoint has the value", || {
+        super::put_keys(cluster.members[0].address.client, 1);
+        has(&db, VALUE)
+    });
+    // A checkpoint that is under way may replace the file before it is read.
+    wait::until("the damage is found", || {
+        let is_found = cluster.members[2].log_text().contains("a file of this member is damaged");
+        if !is_found && has(&db, VALUE) {
+            flip_in_file(&db);
+        }
+        is_found
+    });
+    wait::until("the file is right again", || has(&db, VALUE));
+    cluster.member(2).kill9();
+    cluster.member(2).restart();
+}
+
+#[test]
+fn a_member_with_a_damaged_file_starts_only_with_auto_repair() {
+    let Some(mut cluster) = start(&[]) else { return };
+    cluster.member(2).stop();
+    flip_in_file(&snap_file(&cluster.members[2], "db"));
+    super::put_keys(cluster.members[0].address.client, 5);
+    let member = cluster.member(2);
+    member.launch();
+    assert_eq!(member.wait_ended(wait::BOUND).and_then(|status| status.code()), Some(1));
+    assert!(member.log_text().contains("--auto-repair fetches the data"), "{}", member.log_text());
+    member.set("auto-repair", "true");
+    member.restart();
+    assert_eq!(own_value(member), VALUE);
+    assert!(has(&snap_file(member, "before-repair.db"), WRONG));
+    assert_eq!(ctl(member, "check data").code, Some(0));
+    let stranger = http::get(member.address.peer, "/detcd/snapshot").expect("a response");
+    assert_eq!(stranger.status, 412, "only members get the data");
+}

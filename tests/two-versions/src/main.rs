@@ -1,0 +1,52 @@
+//! `cargo sim` with an earlier release of the node. The other files translate between its types and the present ones.
+mod config;
+mod events;
+mod host;
+mod replica;
+
+use std::{alloc::System, process::ExitCode};
+
+use detcd_node::{Stop, config::Config, host::Host};
+use detcd_sim::{
+    cli, memory,
+    release::{self, Witness},
+    world::observer::ExitKind,
+};
+use released_node::error::{ExitReason, Failure};
+
+#[global_allocator]
+static ALLOCATOR: memory::Counted<System> = memory::Counted(System);
+
+fn main() -> ExitCode {
+    release::LINKED.get_or_init(|| |config, host, stop, witness| Box::pin(run(config, host, stop, witness)));
+    cli::main()
+}
+
+async fn run(config: Config, host: Host, stop: Stop, witness: Witness) -> (ExitKind, String) {
+    released_node::tasks::start_with(detcd_node::tasks::spawn);
+    let wrap = |replica| replica::witnessed(replica, witness);
+    match released_node::run_with(config::released(config), host::released(host), stop, wrap).await {
+        ExitReason::Stopped => (ExitKind::Stopped, "the release was asked to stop".to_owned()),
+        ExitReason::Failed(failure) => (exit_kind(&failure), format!("the release says: {failure}")),
+    }
+}
+
+fn exit_kind(failure: &Failure) -> ExitKind {
+    use Failure::*;
+    match failure {
+        Removed { .. } => ExitKind::Removed,
+        Join { .. } => ExitKind::Stranded,
+        Disk { .. } => ExitKind::DiskAtStart,
+        LogWrite { .. } => ExitKind::Disk,
+        InstallSnapshot { .. } => ExitKind::SnapshotDisk,
+        Damaged { .. } | Log { .. } | DamagedFile { .. } | LostLog { .. } => ExitKind::Damage,
+        Halted(_) => ExitKind::Halted,
+        AlreadyBootstrapped { .. }
+        | OtherCluster { .. }
+        | ForeignData { .. }
+        | DifferentData { .. }
+        | Duplicate { .. }
+        | WrongMember { .. } => ExitKind::Foreign,
+        Locked { .. } | Listen { .. } | NotInCluster { .. } | OldCopy { .. } | Unsupported { .. } => ExitKind::Other,
+    }
+}
