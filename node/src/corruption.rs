@@ -45,26 +45,25 @@ impl Checker {
         Checker { host, handle, auto_repair }
     }
 
-    /// Returns whether this member may serve clients: it must not while its repair is about to begin. Fails if the data differs from
-    /// that of another member. Waits until everything is applied that was committed at the start. Members that do not answer prove
-    /// nothing.
-    pub async fn check_at_start(&self, committed: Index) -> Result<bool, Failure> {
+    /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until everything is applied
+    /// that was committed at the start. Members that do not answer prove nothing.
+    pub async fn check_at_start(&self, committed: Index) -> Result<(), Failure> {
         while self.handle.status().applied < committed {
             self.host.clock.sleep(STARTED_CHECK).await;
         }
-        let Ok(own) = self.own_hash().await else { return Ok(true) };
+        let Ok(own) = self.own_hash().await else { return Ok(()) };
         let (member, answers) = (self.handle.member, self.ask_peers(own.revision).await);
         let comparison = self.judge(own, &answers, |_| false);
         let other = answers.iter().find(|(_, answer)| answer.is_some_and(|answer| differ(own, answer.hash)));
         let Some((peer, _)) = other else {
             log_equal(&comparison);
-            return Ok(true);
+            return Ok(());
         };
         if self.auto_repair && comparison.is_same(member) {
-            return Ok(true);
+            return Ok(());
         }
         if comparison.corrupt().contains(&member) && self.repair_by_itself(&comparison, member).await {
-            return Ok(false);
+            self.handle.repair.failed().await;
         }
         Err(Failure::DifferentData { member, peer: *peer, revision: own.revision })
     }
@@ -190,8 +189,14 @@ impl Checker {
             return Err("it does not answer; if it refuses to start, start it with --auto-repair".to_owned());
         }
         let run = compared.run.ok_or("it runs etcd; remove it and add it again")?;
+        if !listed.is_learner && membership.voters().count() < 3 {
+            return Err("the cluster is too small to go on without it; restore a snapshot".to_owned());
+        }
         if !comparison.can_spare(&membership, member) {
             return Err("the other members must be a quorum, run, and have the same data; see: check data".to_owned());
+        }
+        if !comparison.with(Standing::Same).any(|other| other != member && comparison.members[&other].run.is_some()) {
+            return Err("only a member of detcd can give it the data; remove it and add it again".to_owned());
         }
         tracing::warn!(target: "repair", %member, ?by, "ordering the repair of this member");
         if member == self.handle.member {

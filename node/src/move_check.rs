@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use detcd_core::{
+    format::wal::Metadata,
     state_machine::{
         membership::{Member, Membership},
         version::MinorVersion,
@@ -47,12 +48,15 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
     if config.force_new_cluster {
         findings.push(Finding::Problem("--force-new-cluster would remove all other members; leave it out".to_owned()));
     }
-    match Survey::of(config, &*host.disk).await {
-        Ok(survey) => findings.extend(judge_files(config, &survey, memory_bytes)),
+    let survey = Survey::of(config, &*host.disk).await;
+    match &survey {
+        Ok(survey) => findings.extend(judge_room(config, survey, memory_bytes)),
         Err(failure) => findings.push(Finding::Problem(failure.to_string())),
     }
     match find_members(config, host).await {
         Ok((cluster, membership)) => {
+            let own = membership.members().find(|member| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url)));
+            findings.extend(survey.iter().map(|survey| judge_owner(config, survey, cluster, own)));
             let mut versions: Vec<_> = membership.members().zip(ask_for_versions(host, &membership).await).collect();
             versions.sort_by_key(|(member, _)| &member.name);
             let mut answering = Vec::new();
@@ -60,7 +64,7 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
                 answering.extend(version.is_ok().then_some(member));
                 findings.push(judge_version(member, version));
             }
-            findings.extend(judge_quorum(config, &membership, &answering));
+            findings.extend(own.map(|own| judge_quorum(own, &membership, &answering)));
             findings.extend(compare_data(host, cluster, &membership, &answering).await);
         }
         Err(reasons) => findings.push(Finding::Problem(format!(
@@ -70,18 +74,37 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
     findings
 }
 
-fn judge_files(config: &Config, survey: &Survey, memory_bytes: Option<u64>) -> Vec<Finding> {
-    let (dir, megabytes) = (config.data_dir.display(), |bytes: u64| bytes.div_ceil(1_000_000));
+/// `own` is the member with the peer URLs of the flags.
+fn judge_owner(config: &Config, survey: &Survey, cluster: ClusterId, own: Option<&Member>) -> Finding {
+    let (dir, urls) = (config.data_dir.display(), config.advertise_peer_urls.join(","));
+    match (own, survey.owner) {
+        (Some(own), Some(owner)) if owner == (Metadata { member: own.id, cluster }) => {
+            Finding::Fine(format!("{dir} has the data of {}, {} MB", name(own), megabytes(survey.data_bytes)))
+        }
+        (Some(own), None) if !own.is_started() => {
+            Finding::Fine(format!("{dir} is empty, as it must be for a new member"))
+        }
+        (Some(own), _) => {
+            Finding::Problem(format!("{dir} does not have the data of {}; check --data-dir and --wal-dir", name(own)))
+        }
+        (None, _) => Finding::Problem(format!(
+            "no member has the peer URLs {urls}; check --initial-advertise-peer-urls, or add a new member first"
+        )),
+    }
+}
+
+fn megabytes(bytes: u64) -> u64 {
+    bytes.div_ceil(1_000_000)
+}
+
+fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>) -> Vec<Finding> {
     let needed = |data: u64| data + data / 2 + BASE_MEMORY_BYTES;
-    let mut findings = vec![match survey.data_bytes {
-        Some(bytes) => Finding::Fine(format!("{dir} has {} MB of data", megabytes(bytes))),
-        None => Finding::Warning(format!("{dir} has no data; that is right only for a member that is being added")),
-    }];
+    let mut findings = Vec::new();
     if let Some(key) = &survey.v2_key {
         let text = format!("there are keys of the old v2 API, such as {key:?}; move and delete them with etcd 3.5");
         findings.push(Finding::Problem(text));
     }
-    let data = survey.data_bytes.unwrap_or_default();
+    let data = survey.data_bytes;
     if let Some(free) = survey.free_bytes.filter(|free| *free < data + config.segment_bytes) {
         let (free, needed) = (megabytes(free), megabytes(data + config.segment_bytes));
         findings.push(Finding::Problem(format!("the disk has {free} MB free, and the next files need {needed} MB")));
@@ -149,22 +172,15 @@ fn judge_version(member: &Member, told: Result<version::Told, String>) -> Findin
     }
 }
 
-fn judge_quorum(config: &Config, membership: &Membership, answering: &[&Member]) -> Option<Finding> {
-    let is_own = |member: &&Member| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url));
-    let Some(own) = membership.members().find(is_own) else {
-        let urls = config.advertise_peer_urls.join(",");
-        return Some(Finding::Warning(format!(
-            "no member has the peer URLs {urls}; for a new one, run: etcdctl member add"
-        )));
-    };
+fn judge_quorum(own: &Member, membership: &Membership, answering: &[&Member]) -> Finding {
     let voters = membership.voters().count();
     let left = answering.iter().filter(|member| !member.is_learner && member.id != own.id).count();
     let text = format!("{left} of {voters} voters run without this member");
-    Some(match (left > voters / 2, voters) {
+    match (left > voters / 2, voters) {
         (true, _) => Finding::Fine(format!("{text}, which is a quorum")),
         (false, ..=2) => Finding::Warning(format!("{text}, so clients will wait while it is stopped")),
         (false, _) => Finding::Problem(format!("{text}, which is no quorum; start the others first")),
-    })
+    }
 }
 
 async fn compare_data(
@@ -218,13 +234,13 @@ mod tests {
     fn the_data_must_fit_into_memory_and_twice_on_the_disk() {
         const GB: u64 = 1_000_000_000;
         let judged = |survey: Survey, memory| {
-            judge_files(&Config::new("n1", "/data"), &survey, Some(memory)).iter().map(kind).collect::<String>()
+            judge_room(&Config::new("n1", "/data"), &survey, Some(memory)).iter().map(kind).collect::<String>()
         };
-        let survey = Survey { data_bytes: Some(GB), free_bytes: Some(2 * GB), v2_key: None };
-        assert_eq!(judged(survey.clone(), 4 * GB), "f");
-        assert_eq!(judged(survey.clone(), 2 * GB), "fw");
-        assert_eq!(judged(survey.clone(), GB), "fp");
-        assert_eq!(judged(Survey { free_bytes: Some(GB), ..survey.clone() }, 4 * GB), "fp");
-        assert_eq!(judged(Survey { v2_key: Some("/k".into()), ..survey }, 4 * GB), "fp");
+        let survey = Survey { data_bytes: GB, free_bytes: Some(2 * GB), ..Survey::default() };
+        assert_eq!(judged(survey.clone(), 4 * GB), "");
+        assert_eq!(judged(survey.clone(), 2 * GB), "w");
+        assert_eq!(judged(survey.clone(), GB), "p");
+        assert_eq!(judged(Survey { free_bytes: Some(GB), ..survey.clone() }, 4 * GB), "p");
+        assert_eq!(judged(Survey { v2_key: Some("/k".into()), ..survey }, 4 * GB), "p");
     }
 }

@@ -23,6 +23,7 @@ use crate::{
         Storage,
         directory_id::DirectoryId,
         repair::{self, Patient},
+        snapshots::Download,
     },
 };
 
@@ -31,24 +32,13 @@ const RETRY: Duration = Duration::from_millis(500);
 /// A member that differs again so soon after a repair has a fault that an operator must see.
 const AUTOMATIC_PAUSE: Duration = Duration::from_secs(3_600);
 
-pub struct Opened {
-    pub storage: Storage,
-    pub metadata: Metadata,
-    pub recovered: Recovered,
-    pub has_tried_repair: bool,
-}
-
 /// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and the operator allows it.
 ///
-/// If no peer gives its data in time, the member goes on as it would without a repair. Otherwise the cluster could lack a quorum
+/// If it gets no such data in time, the member goes on as it would without a repair. Otherwise the cluster could lack a quorum
 /// for good.
-pub async fn open(config: &Config, host: &Host) -> Result<Opened, Failure> {
-    let open = async |has_tried_repair| {
-        let (storage, metadata, recovered) = Storage::open(config, host.disk.clone()).await?;
-        Ok(Opened { storage, metadata, recovered, has_tried_repair })
-    };
+pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Recovered), Failure> {
     if !repair::is_ordered(config, &*host.disk).await? {
-        match open(false).await {
+        match Storage::open(config, host.disk.clone()).await {
             Err(failure) if config.auto_repair && repair::could_mend(&failure) => {
                 tracing::error!(target: "repair", %failure, "the data cannot be used; --auto-repair tries a repair first");
             }
@@ -59,32 +49,35 @@ pub async fn open(config: &Config, host: &Host) -> Result<Opened, Failure> {
     if !config.force_new_cluster {
         replace_data(config, host, &mut patient).await?;
     }
-    patient.finish().await?;
-    open(true).await
+    patient.finish(host.clock.wall()).await?;
+    Storage::open(config, host.disk.clone()).await
 }
 
-/// Says who may order the next repair of a member that has just started.
-pub fn accept_orders(config: &Config, order: &RepairOrder, now: Duration, has_tried_repair: bool) {
+/// Says who may order the next repair of a member that starts.
+pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
     if config.force_new_cluster {
         order.forbid();
     } else if config.auto_repair {
-        order.allow_checks(if has_tried_repair { now + AUTOMATIC_PAUSE } else { now });
+        let last = repair::last_attempt(config, &*host.disk).await;
+        let ago = last.map_or(AUTOMATIC_PAUSE, |last| host.clock.wall().saturating_sub(last));
+        order.allow_checks(host.clock.now() + AUTOMATIC_PAUSE.saturating_sub(ago));
     }
 }
 
 async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Result<(), Failure> {
     tracing::warn!(target: "repair", "repairing this member: asking its peers for their data");
-    let (source, snapshot) = match fetch(config, host, patient).await? {
+    let (source, download) = match fetch(config, host, patient).await? {
         Ok(found) => found,
         Err(reasons) => {
-            tracing::error!(target: "repair", reasons, "the repair has failed, because no peer gives its data; nothing was changed");
+            tracing::error!(target: "repair", reasons, "the repair has failed, because it has no data that a quorum confirms; nothing was changed");
             return Ok(());
         }
     };
-    let (index, term, revision) = (snapshot.0.applied(), snapshot.0.applied_term(), snapshot.0.store.revision());
+    let state = &download.snapshot.0;
+    let (index, term, revision) = (state.applied(), state.applied_term(), state.store.revision());
     host.probe.note(NodeEvent::Repairing { index, term });
-    let kept = patient.install(&snapshot).await?;
-    background::discard(snapshot);
+    let kept = patient.install(&download).await?;
+    background::discard(download.snapshot);
     tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
     Ok(())
 }
@@ -94,7 +87,7 @@ async fn fetch(
     config: &Config,
     host: &Host,
     patient: &Patient,
-) -> Result<Result<(MemberId, Snapshot), String>, Failure> {
+) -> Result<Result<(MemberId, Download), String>, Failure> {
     let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, None).await?;
     let mut urls = patient.peer_urls();
     urls.extend(config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()));
@@ -106,13 +99,12 @@ async fn fetch(
         for url in &urls {
             let fetched = asker.fetch(url, patient.log_start().max(Index(1)), patient.snapshots()).await;
             match fetched {
-                Ok((source, snapshot)) if is_trusted(&asker, source, &snapshot).await => {
-                    return Ok(Ok((source, snapshot)));
+                Ok((source, download)) if is_trusted(&asker, source, &download.snapshot).await => {
+                    return Ok(Ok((source, download)));
                 }
-                Ok((_, snapshot)) => {
-                    patient.reject(snapshot.0.applied()).await?;
-                    background::discard(snapshot);
-                    reasons.push(format!("{url}: its data is not that of a quorum"));
+                Ok((_, download)) => {
+                    download.discard(patient.snapshots()).await;
+                    reasons.push(format!("{url}: no quorum of the other members confirms its data"));
                 }
                 Err(reason) => reasons.push(format!("{url}: {reason}")),
             }
@@ -127,7 +119,7 @@ async fn fetch(
     }
 }
 
-/// Whether a quorum has the same data as the source, or no member that answers has other data.
+/// Whether a quorum has the same data as the source, or all other voters. Otherwise wrong data could gain a quorum.
 async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapshot) -> bool {
     let copy::Asker { host, config, ids, .. } = asker;
     let (store, membership) = (snapshot.0.store.clone(), &snapshot.0.membership);
@@ -136,5 +128,7 @@ async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapsh
     let others = membership.members().filter(|member| ![source, ids.member].contains(&member.id));
     let answers = ask_others(host, ids.cluster, others, hash.revision, within).await;
     let own = PeerHash { hash, present: hash.revision, run: None };
-    Comparison::new(membership, (source, own), &answers, |_| false).is_same(source)
+    let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
+    let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));
+    comparison.is_same(source) && (all_agree || comparison.can_spare(membership, ids.member))
 }

@@ -10,6 +10,7 @@ use tokio::sync::Notify;
 #[derive(Default)]
 pub struct RepairOrder {
     given: Notify,
+    failed: Notify,
     /// Whether a new start would remove all other members.
     is_forbidden: AtomicBool,
     /// From when on a check may give the order, by this member's clock. `None` if only an operator may.
@@ -36,6 +37,11 @@ impl RepairOrder {
     /// The repair could not begin. The next check then raises an alarm.
     pub fn fail(&self) {
         *self.automatic_from.lock() = None;
+        self.failed.notify_one();
+    }
+
+    pub async fn failed(&self) {
+        self.failed.notified().await;
     }
 
     /// The error says why the member refuses.

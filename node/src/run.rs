@@ -65,6 +65,8 @@ pub async fn run_with(
         Either::Right(..) => return ExitReason::Stopped,
     };
     let asked_to_stop = stop.clone();
+    // The host learns of a request to stop only while this is polled, also during the stop for a repair.
+    tasks::spawn(stop.clone());
     tasks::spawn(async move {
         match select(stop, pin!(repair_is_ordered(&config, &host, &handle))).await {
             Either::Left(..) => tracing::info!(target: "node", "stopping on request"),
@@ -112,7 +114,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let measured = Host { disk: Arc::new(MeasuredDisk { disk, clock, metrics: metrics.clone() }), ..host.clone() };
     let opening = open(config, &measured, has_data);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
-    let Opened { mut storage, metadata, recovered, remotes, identities, has_tried_repair } = opened;
+    let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
     // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
     let is_first_start = recovered.hard_state.term == Term(1);
     let first_revision = is_first_start.then(|| recovered.snapshot.0.store.revision().0);
@@ -124,7 +126,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let checkpoints = Checkpoints::new(config, host.clone(), storage.snapshots().clone());
     let replica = Replica::new(replica_config(config, host, metadata), recovered);
     let handle = Handle::new(overview(config, host, metadata, &replica));
-    repair::accept_orders(config, &handle.repair, host.clock.now(), has_tried_repair);
+    repair::accept_orders(config, host, &handle.repair).await;
     if let Some(interval) = config.corruption_checks.interval {
         checkpoints.verify_regularly(interval);
     }
@@ -171,10 +173,11 @@ async fn serve_clients(
     signal: ShutdownSignal,
 ) {
     if config.corruption_checks.at_start {
-        match api.checker.check_at_start(handle.committed_at_start()).await {
-            Ok(true) => {}
-            Ok(false) => return,
-            Err(failure) => return handle.push(DriverInput::Fail(failure)),
+        let checking = api.checker.check_at_start(handle.committed_at_start());
+        match select(pin!(checking), pin!(signal.sent())).await {
+            Either::Left((Ok(()), _)) => {}
+            Either::Left((Err(failure), _)) => return handle.push(DriverInput::Fail(failure)),
+            Either::Right(..) => return,
         }
     }
     for (listener, served) in listeners {
@@ -246,14 +249,12 @@ struct Opened {
     remotes: Vec<Member>,
     /// The data directories of the other members, as far as a peer told them.
     identities: Identities,
-    has_tried_repair: bool,
 }
 
 /// Opens the data directory. Without data there, creates it for a new cluster or for a member that joins one.
 async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Failure> {
     if has_data {
-        let repair::Opened { mut storage, metadata, mut recovered, has_tried_repair } =
-            repair::open(config, host).await?;
+        let (mut storage, metadata, mut recovered) = repair::open(config, host).await?;
         if config.force_new_cluster {
             remove_others(&mut storage, metadata, &mut recovered).await?;
         }
@@ -265,7 +266,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
             (remotes, identities) = (found.members, found.identities);
             identities.remove(&metadata.member);
         }
-        return Ok(Opened { storage, metadata, recovered, remotes, identities, has_tried_repair });
+        return Ok(Opened { storage, metadata, recovered, remotes, identities });
     }
     let (metadata, recovered, remotes, identities) = match config.initial_cluster_state {
         ClusterState::New => {
@@ -279,7 +280,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
         }
     };
     let storage = Storage::create(config, host.disk.clone(), metadata, &recovered).await?;
-    Ok(Opened { storage, metadata, recovered, remotes, identities, has_tried_repair: false })
+    Ok(Opened { storage, metadata, recovered, remotes, identities })
 }
 
 /// Makes this member the only one of its cluster.

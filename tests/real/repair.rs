@@ -82,19 +82,24 @@ fn flip_in_memory(member: &mut Member) -> io::Result<()> {
     let process = Path::new("/proc").join(member.process_id().to_string());
     let memory = File::options().read(true).write(true).open(process.join("mem"))?;
     member.pause();
-    for line in fs::read_to_string(process.join("maps"))?.lines().filter(|line| line.contains(" rw-p 00000000 00:00 "))
+    for line in fs::read_to_string(process.join("maps"))
+        .expect("the process has maps")
+        .lines()
+        .filter(|line| line.contains(" rw-p 00000000 00:00 "))
     {
         let mut bounds = line.split(['-', ' ']).map(|number| u64::from_str_radix(number, 16).expect("an address"));
         let (start, end) = (bounds.next().expect("a start"), bounds.next().expect("an end"));
         let mut bytes = vec![0; (end - start) as usize];
-        memory.read_exact_at(&mut bytes, start)?;
-        places(&bytes, VALUE).iter().try_for_each(|place| memory.write_all_at(WRONG.as_bytes(), start + place))?;
+        memory.read_exact_at(&mut bytes, start).expect("its memory can be read");
+        for place in places(&bytes, VALUE) {
+            memory.write_all_at(WRONG.as_bytes(), start + place).expect("its memory can be written");
+        }
     }
     member.resume();
     Ok(())
 }
 
-fn could_flip_in_memory(member: &mut Member) -> bool {
+fn flip_in_memory_or_skip(member: &mut Member) -> bool {
     flip_in_memory(member).inspect_err(|error| skipped(&format!("cannot change a process's memory: {error}"))).is_ok()
 }
 
@@ -107,16 +112,16 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     // A follower, and then the leader, which must find that it is the one that differs.
     for wrong in [2, 0] {
         runtime.block_on(make_leader(&cluster, 0));
-        let (id, checks) =
-            (id(&cluster.members[wrong]), |leader: &Member| leader.log_text().matches("same data").count());
-        if !could_flip_in_memory(cluster.member(wrong)) {
+        let id = id(&cluster.members[wrong]);
+        let is_passed_check = |line: &&str| line.contains("same data");
+        if !flip_in_memory_or_skip(cluster.member(wrong)) {
             return;
         }
-        let checks_before = checks(&cluster.members[0]);
+        let checks_before = cluster.members[0].log_text().lines().filter(is_passed_check).count();
         let is_naming = |line: &str| line.contains("this member is corrupt") && line.contains(&id);
         wait::until("the member is named", || cluster.members[0].log_text().lines().any(is_naming));
         let log = cluster.members[0].log_text();
-        let passed = log.lines().take_while(|line| !is_naming(line)).filter(|line| line.contains("same data")).count();
+        let passed = log.lines().take_while(|line| !is_naming(line)).filter(is_passed_check).count();
         assert!(passed <= checks_before + 1, "only a check that was under way may miss it: {log}");
         cluster.members[wrong].wait_logged("repaired this member");
         cluster.members[wrong].catch_up();
@@ -128,8 +133,8 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     }
     load.stop();
     assert!(load.final_errors().is_empty(), "no alarm has stopped the puts: {:?}", load.final_errors());
-    // Once more within the hour.
-    if could_flip_in_memory(cluster.member(2)) {
+    // A member that differs again within an hour of its repair is not repaired, so the leader raises the alarm.
+    if flip_in_memory_or_skip(cluster.member(2)) {
         wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));
     }
 }
@@ -138,7 +143,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
 fn one_command_repairs_the_member_and_disarms_its_alarm() {
     let Some(mut cluster) = start(&[("corrupt-check-time", "1s")]) else { return };
     let (right, wrong) = (id(&cluster.members[1]), id(&cluster.members[0]));
-    if !could_flip_in_memory(cluster.member(0)) {
+    if !flip_in_memory_or_skip(cluster.member(0)) {
         return;
     }
     let member = &cluster.members[0];
@@ -147,7 +152,8 @@ fn one_command_repairs_the_member_and_disarms_its_alarm() {
     assert!(checked.code == Some(1) && checked.stdout.contains(&format!("{wrong}, m0, differs")), "{checked:?}");
     let refused = ctl(member, &format!("member repair {right}"));
     assert!(refused.code == Some(1) && refused.stderr.contains("must be a quorum"), "{refused:?}");
-    assert!(ctl(member, "member repair 123").stderr.contains("member not found"));
+    let unknown = ctl(member, "member repair 123");
+    assert!(unknown.code == Some(1) && unknown.stderr.contains("member not found"), "{unknown:?}");
     let repaired = ctl(member, &format!("member repair {wrong}"));
     assert_eq!(repaired.code, Some(0), "{repaired:?}");
     assert_eq!((own_value(member), ctl(member, "put k v").code), (VALUE.to_owned(), Some(0)));
@@ -176,6 +182,7 @@ fn a_bit_in_the_file_of_a_running_member_is_found_and_the_file_is_written_anew()
     wait::until("the file is right again", || has(&db, VALUE));
     cluster.member(2).kill9();
     cluster.member(2).restart();
+    assert_eq!(own_value(&cluster.members[2]), VALUE);
 }
 
 #[test]
@@ -193,6 +200,37 @@ fn a_member_with_a_damaged_file_starts_only_with_auto_repair() {
     assert_eq!(own_value(member), VALUE);
     assert!(has(&snap_file(member, "before-repair.db"), WRONG));
     assert_eq!(ctl(member, "check data").code, Some(0));
-    let stranger = http::get(member.address.peer, "/detcd/snapshot").expect("a response");
-    assert_eq!(stranger.status, 412, "only members get the data");
+}
+
+#[test]
+fn a_repair_waits_until_a_quorum_confirms_the_data() {
+    let Some(mut cluster) = start(&[("auto-repair", "true")]) else { return };
+    cluster.member(2).stop();
+    cluster.member(1).stop();
+    flip_in_file(&snap_file(&cluster.members[2], "db"));
+    if !flip_in_memory_or_skip(cluster.member(0)) {
+        return;
+    }
+    cluster.member(2).launch();
+    let attempts = |member: &Member| member.log_text().matches("cannot compare the data").count();
+    wait::until("it has refused what only one member has", || attempts(&cluster.members[2]) >= 2);
+    cluster.member(2).kill9();
+    let files = fs::read_dir(snap_file(&cluster.members[2], "")).expect("a directory");
+    let names: Vec<_> = files.flatten().map(|file| file.file_name().to_string_lossy().into_owned()).collect();
+    assert!(!names.iter().any(|name| name.ends_with(".snap.db") || name == "before-repair.db"), "{names:?}");
+}
+
+#[test]
+fn only_a_member_gets_a_snapshot_at_the_peer_port() {
+    let Some(cluster) = start(&[]) else { return };
+    let (peer, member) = (cluster.members[0].address.peer, id(&cluster.members[1]));
+    let members = http::get(peer, "/members").expect("a response");
+    let own = &members.headers["x-etcd-cluster-id"];
+    let status = |cluster: &str, from: &str| {
+        let headers = [("X-Server-Version", "3.6.0"), ("X-Etcd-Cluster-ID", cluster), ("X-Server-From", from)];
+        // No member has this index, so that no file is sent.
+        let headers = [&headers[..], &[("X-Detcd-Index", "ffffff")]].concat();
+        http::send(peer, "GET /detcd/snapshot", &headers, "").expect("a response").status
+    };
+    assert_eq!([status("5", &member), status(own, "5"), status(own, &member)], [412, 404, 503]);
 }

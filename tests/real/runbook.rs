@@ -35,10 +35,10 @@ fn tasks(document: &str) -> Result<Vec<Task>, String> {
     if written == checked { Ok(tasks) } else { Err(format!("the blocks are {written:?}, the checks {checked:?}")) }
 }
 
-/// Without ids, revisions, sizes, and spaces at the end of a line.
+/// Without ids, revisions, sizes, times, and spaces at the end of a line.
 fn masked(output: &str) -> String {
     let varying =
-        Regex::new(r#"(Member|cluster) +[0-9a-f]+\b|(memberID:|revision |etcd has |"Revision" : )\d+|(?m) +$"#);
+        Regex::new(r#"([Mm]ember|cluster) +[0-9a-f]+\b|(memberID:|revision |of n1, |backup-|restore-)\d+|(?m) +$"#);
     varying.expect("a valid pattern").replace_all(output, "$1$2").into_owned()
 }
 
@@ -82,12 +82,15 @@ fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
     println!("{}{}\n{}", output.stdout, output.stderr, [1, 2, 3].map(last_lines).join("\n\n"));
     let difference = |Task { name, block }: &Task| {
         let shown: String = block.lines().filter_map(|line| Some(format!("{}\n", line.strip_prefix("#> ")?))).collect();
-        let printed = fs::read_to_string(home.path().join(format!("{name}.out"))).ok()?;
+        let Ok(printed) = fs::read_to_string(home.path().join(format!("{name}.out"))) else {
+            return Some(format!("{name} has not run"));
+        };
         println!("--- {name}\n{printed}");
         (masked(&printed) != masked(&shown)).then(|| format!("{name} prints something else"))
     };
     let differences: Vec<_> = tasks.iter().filter_map(difference).collect();
-    assert!(differences.is_empty() && output.code == Some(0), "{}", differences.join("\n"));
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    assert_eq!(output.code, Some(0), "{}", output.stdout);
 }
 
 #[test]

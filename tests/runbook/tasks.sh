@@ -31,7 +31,7 @@ runs_detcd() { [ "$(readlink "/proc/$(cat "$RUNBOOK/machines/$1/detcd.pid")/exe"
 
 after_before_each_task() { type join >/dev/null; }
 
-after_from_one_member_to_three() { serves blue; }
+after_from_one_member_to_three() (cluster http && serves blue)
 
 after_from_http_to_https() { serves blue && ! scheme=http at n1 get k --command-timeout 300ms 2>/dev/null; }
 
@@ -45,7 +45,7 @@ before_a_member_is_lost() { lose n3 && await at n1 put /probe 1; }
 after_a_member_is_lost() { serves blue; }
 
 before_the_quorum_is_lost() { lose n2 n3; }
-after_the_quorum_is_lost() { ssh n1 systemctl restart detcd && serves blue; }
+after_the_quorum_is_lost() { ssh n1 'rm -r /var/lib/detcd/copy-* && systemctl restart detcd' && serves blue; }
 
 before_the_disk_is_full() {
   ssh n1 'fallocate --length $(($(df --output=avail --block-size=1 /var/lib | tail -1) - 30000000)) /var/lib/detcd/core.4711'
@@ -80,15 +80,15 @@ after_restore_a_backup() { serves blue; }
 after_the_wrong_backup_was_restored() { serves yellow; }
 
 before_an_upgrade_fails() { type -P false >new.deb && echo "$DETCD" >old.deb; }
-after_an_upgrade_fails() { serves red && runs_detcd n1; }
+after_an_upgrade_fails() { serves yellow && runs_detcd n1; }
 
 before_move_from_etcd() {
   for machine in n1 n2 n3; do
     # With the default quota, a machine with little memory would get a warning.
     set_on $machine ETCD_DATA_DIR=/var/lib/etcd ETCD_QUOTA_BACKEND_BYTES=100000000
-    ssh $machine 'systemctl stop detcd && mv /etc/default/detcd /etc/default/etcd && rm -rf /var/lib/detcd/wrong-restore &&
+    ssh $machine 'systemctl stop detcd && mv /etc/default/detcd /etc/default/etcd && rm -r /var/lib/detcd/wrong-restore-* &&
       mv /var/lib/detcd /var/lib/etcd && systemctl start etcd' || return
   done
-  serves red
+  serves yellow
 }
-after_move_from_etcd() { serves red && runs_detcd n1 && runs_detcd n2 && runs_detcd n3; }
+after_move_from_etcd() { serves yellow && runs_detcd n1 && runs_detcd n2 && runs_detcd n3; }

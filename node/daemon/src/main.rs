@@ -30,6 +30,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
+    time::Duration,
 };
 
 use detcd_node::{config::ETCD_VERSION, error::ExitReason};
@@ -44,6 +45,7 @@ use self::{
 
 /// The limit on open files to assume if it cannot be read. Every system allows this many.
 const FILES_MAX_FALLBACK: u64 = 1_024;
+const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
 fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
@@ -110,8 +112,16 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> (ExitReason, i32
     let reason = detcd_node::run(flags.config, host, Box::pin(stop)).await;
     let signal = match &reason {
         ExitReason::Stopped => stopped.await.unwrap_or(libc::SIGTERM),
+        ExitReason::Repair => {
+            // The next process would not learn of a signal. So later ones end this process, and earlier ones get time to be noticed.
+            [libc::SIGTERM, libc::SIGINT].into_iter().for_each(restore_default);
+            match tokio::time::timeout(SIGNAL_TIME, stopped).await {
+                Ok(Ok(signal)) => return (ExitReason::Stopped, signal),
+                _ => libc::SIGTERM,
+            }
+        }
         // No signal came.
-        ExitReason::Failed(_) | ExitReason::Repair => libc::SIGTERM,
+        ExitReason::Failed(_) => libc::SIGTERM,
     };
     (reason, signal)
 }
@@ -169,12 +179,15 @@ fn exit_by(signal: i32) -> ExitCode {
     }
     let status = std::process::ExitStatus::from_raw(signal);
     debug_assert_eq!(status.signal(), Some(signal));
-    // SAFETY: both calls are defined for every signal number.
-    unsafe {
-        libc::signal(signal, libc::SIG_DFL);
-        libc::raise(signal);
-    }
+    restore_default(signal);
+    // SAFETY: the call is defined for every signal number.
+    unsafe { libc::raise(signal) };
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))
+}
+
+fn restore_default(signal: i32) {
+    // SAFETY: the call is defined for every signal number.
+    unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
 /// The output of `--version`. Tools parse the first line; etcd prints the other three, too.

@@ -1,7 +1,7 @@
 //! The second stream that a member of etcd dials, for appends in a shorter encoding: `GET /raft/stream/msgapp/ID`.
 //!
 //! This member sends its appends on the first stream, as etcd allows. But without the second one, etcd counts this member as
-//! inactive, and rejects conf changes. So the stream exists, and has only keep-alives.
+//! inactive, and rejects conf changes. So this member serves the stream, but sends only keep-alives on it.
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -12,7 +12,7 @@ use futures::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 
-use super::{Peer, snapshot::Outgoing};
+use super::{Peer, snapshot::StreamedBody};
 use crate::host::Clock;
 
 pub const PATH: &str = "/raft/stream/msgapp/";
@@ -21,7 +21,7 @@ const KEEP_ALIVE: &[u8] = &[0];
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lasts as long as the peer is a member.
-pub fn stream(clock: Arc<dyn Clock>, peer: Arc<Peer>) -> Outgoing {
+pub fn stream(clock: Arc<dyn Clock>, peer: Arc<Peer>) -> StreamedBody {
     let keep_alives = stream::unfold(Duration::ZERO, move |pause| {
         let (paused, peer) = (clock.sleep(pause), peer.clone());
         async move {

@@ -6,7 +6,7 @@ use detcd_core::{
     format::wal::Metadata,
     replica::Snapshot,
     state_machine::StateMachine,
-    types::{Index, MemberId, Term},
+    types::{Index, MemberId},
 };
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty};
@@ -16,25 +16,24 @@ use super::{
     Context,
     client::{AskError, connect, in_time, read_answer},
     hex, identity,
-    snapshot::{self, Outgoing},
+    snapshot::{self, StreamedBody},
 };
 use crate::{
     config::{Config, ETCD_VERSION, parse_url},
     host::Host,
     storage::{
         directory_id::DirectoryId,
-        snapshots::{Pieces, SnapshotEncoder, Snapshots, receive_at},
+        snapshots::{Download, Pieces, SnapshotEncoder, Snapshots},
     },
 };
 
 pub const PATH: &str = "/detcd/snapshot";
-/// In hexadecimal: the index of the snapshot, and in the request the lowest one that is of use.
+/// In hexadecimal: the lowest index of a snapshot that is of use.
 const INDEX: &str = "X-Detcd-Index";
-const TERM: &str = "X-Detcd-Term";
 const REASON_BYTES_MAX: usize = 4 << 10;
 
 /// Answers a member. The error says why there is no snapshot for it now.
-pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<Outgoing>, String> {
+pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<StreamedBody>, String> {
     let view = context.handle.view().await.map_err(|error| error.to_string())?;
     if view.applied() < Index(hex(headers, INDEX).unwrap_or_default()) {
         return Err(format!("it has applied only {} entries", view.applied()));
@@ -43,10 +42,7 @@ pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<O
     if view.membership.configuration() != context.table.lock().membership.configuration() {
         return Err("its members are just changing".to_owned());
     }
-    let response = Response::builder()
-        .header("X-Server-From", context.member.to_string())
-        .header(INDEX, format!("{:x}", view.applied().0))
-        .header(TERM, format!("{:x}", view.applied_term().0));
+    let response = Response::builder().header("X-Server-From", context.member.to_string());
     let encoder = SnapshotEncoder::of(Snapshot(Box::new(StateMachine::clone(&view)))).await;
     Ok(response.body(snapshot::body(None, encoder, true, Arc::default())).expect("our own headers are valid"))
 }
@@ -61,20 +57,15 @@ pub struct Asker<'a> {
 
 impl Asker<'_> {
     /// Receives a snapshot of at least the index `from`. Also returns the member that has sent it.
-    pub async fn fetch(&self, url: &str, from: Index, into: &Snapshots) -> Result<(MemberId, Snapshot), String> {
+    pub async fn fetch(&self, url: &str, from: Index, into: &Snapshots) -> Result<(MemberId, Download), String> {
         let patience = Duration::from_millis(self.config.limits.snapshot_stall_timeout_ms);
         let (head, body) = self.ask(url, from, patience).await.map_err(|error| error.to_string())?.into_parts();
-        let number = |name| hex(&head.headers, name).ok_or_else(|| format!("its answer lacks the header {name}"));
-        let (source, index, term) = (MemberId(number("X-Server-From")?), Index(number(INDEX)?), Term(number(TERM)?));
+        let source = hex(&head.headers, "X-Server-From").map(MemberId).ok_or("it does not say which member it is")?;
         if let Some(conflict) = identity::conflict(self.ids.member, self.directory, source, &head.headers) {
             return Err(conflict.to_string());
         }
-        if index < from {
-            return Err(format!("its snapshot has only {index} entries"));
-        }
-        let mut download = Download { host: self.host, body, patience };
-        let snapshot = receive_at(into, index, term, &mut download, true).await.map_err(|error| error.to_string())?;
-        Ok((source, snapshot))
+        let download = Download::receive(into, &mut Source { host: self.host, body, patience }).await;
+        Ok((source, download.map_err(|error| error.to_string())?))
     }
 
     async fn ask(&self, url: &str, from: Index, patience: Duration) -> Result<Response<Incoming>, AskError> {
@@ -99,13 +90,13 @@ impl Asker<'_> {
     }
 }
 
-struct Download<'a> {
+struct Source<'a> {
     host: &'a Host,
     body: Incoming,
     patience: Duration,
 }
 
-impl Pieces for Download<'_> {
+impl Pieces for Source<'_> {
     async fn next(&mut self) -> Option<Result<Bytes, String>> {
         let frame = in_time(self.host, self.patience, async { Ok(self.body.frame().await.transpose()?) }).await;
         Some(frame.transpose()?.map(|frame| frame.into_data().unwrap_or_default()).map_err(|error| error.to_string()))

@@ -11,21 +11,21 @@ use tokio::sync::Semaphore;
 use super::client::{AskError, connect, read_answer};
 use crate::host::Host;
 
-/// Further requests wait.
+/// A request waits while this many are under way.
 const CONNECTIONS_MAX: usize = 64;
 /// etcd closes a connection that was idle for 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
 pub struct EtcdLeader {
     pub url: String,
-    room: Semaphore,
+    permits: Semaphore,
     /// Each with the time of its last answer, the newest last.
     idle: Mutex<Vec<(SendRequest<Full<Bytes>>, Duration)>>,
 }
 
 impl EtcdLeader {
     pub fn new(url: String) -> EtcdLeader {
-        EtcdLeader { url, room: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
+        EtcdLeader { url, permits: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
     }
 
     /// The answer must not have more than `bytes_max` bytes.
@@ -35,7 +35,7 @@ impl EtcdLeader {
         request: Request<Full<Bytes>>,
         bytes_max: usize,
     ) -> Result<Response<Bytes>, AskError> {
-        let _place = self.room.acquire().await.expect("the semaphore is never closed");
+        let _permit = self.permits.acquire().await.expect("the semaphore is never closed");
         let mut connection = match self.take_idle(host.clock.now()) {
             Some(connection) => connection,
             None => connect(host, &self.url).await?,

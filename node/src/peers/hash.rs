@@ -26,6 +26,8 @@ const LAG_CHECK: Duration = Duration::from_millis(10);
 #[serde(default)]
 struct Question {
     revision: i64,
+    /// Whether a member has applied this revision. etcd does not know this field.
+    is_committed: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -61,13 +63,11 @@ where
     let rejected = |reason: String| (StatusCode::BAD_REQUEST, reason + "\n");
     let body = Limited::new(body, QUESTION_BYTES_MAX).collect().await;
     let body = body.map_err(|_| rejected("error reading body".into()))?.to_bytes();
-    let Question { revision } =
+    let Question { revision, is_committed } =
         serde_json::from_slice(&body).map_err(|_| rejected("error unmarshalling request".into()))?;
-    let end = host.clock.now() + LAG_MAX;
-    while handle.status().revision.0 < revision && host.clock.now() < end {
-        host.clock.sleep(LAG_CHECK).await;
-    }
-    let hash = handle.hash(&*host.threads, Revision(revision)).await;
+    let is_missing = is_committed && lacks_for_good(host, handle, Revision(revision)).await;
+    // The hash of what it has shows that its data differs.
+    let hash = handle.hash(&*host.threads, Revision(if is_missing { 0 } else { revision })).await;
     let HistoryHash { hash, compacted, revision, .. } = hash.map_err(|error| rejected(error.to_string()))?;
     let answer = Answer {
         header: Header { revision: handle.status().revision.0 },
@@ -76,6 +76,20 @@ where
         hash_revision: revision.0,
     };
     Ok(serde_json::to_string(&answer).expect("plain data"))
+}
+
+/// Waits a little for a revision that is committed. Returns whether this member lacks it although it has applied its entry.
+async fn lacks_for_good(host: &Host, handle: &Handle, revision: Revision) -> bool {
+    let end = host.clock.now() + LAG_MAX;
+    while handle.status().revision < revision {
+        if host.clock.now() >= end {
+            let reading = async { Ok(handle.read().await) };
+            let read = client::in_time(host, LAG_MAX, reading).await;
+            return matches!(read, Ok(Ok(view)) if view.store.revision() < revision);
+        }
+        host.clock.sleep(LAG_CHECK).await;
+    }
+    false
 }
 
 /// Asks the member at `url`. The error says why there is no hash.
@@ -87,7 +101,7 @@ pub async fn ask(
     within: Duration,
 ) -> Result<PeerHash, String> {
     let (address, _) = parse_url(url).ok_or("its URL is not valid")?;
-    let question = serde_json::to_string(&Question { revision: revision.0 }).expect("plain data");
+    let question = serde_json::to_string(&Question { revision: revision.0, is_committed: true }).expect("plain data");
     let request = Request::get(PATH).header("Host", address).header("X-Etcd-Cluster-ID", cluster.to_string());
     let request = request.header("Content-Type", "application/json").body(Full::new(Bytes::from(question)));
     let request = request.map_err(|error| error.to_string())?;

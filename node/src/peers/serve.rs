@@ -116,7 +116,7 @@ pub enum Answer {
     /// An endless stream of raft messages.
     Stream(outgoing::Body),
     Text(Full<Bytes>),
-    Pieces(snapshot::Outgoing),
+    Pieces(snapshot::StreamedBody),
 }
 
 impl Body for Answer {
@@ -264,7 +264,7 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
     }
 }
 
-/// Only a member gets the data.
+/// The caller must name a member. As for raft messages, only TLS between peers proves that it is one.
 async fn copy(context: &Context, request: &Request<Incoming>) -> Result<Response<Answer>, Rejection> {
     method(request, Method::GET)?;
     let headers = request.headers();

@@ -156,9 +156,9 @@ async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError
     }
 }
 
-pub type Outgoing = http_body_util::combinators::UnsyncBoxBody<Bytes, std::convert::Infallible>;
+pub type StreamedBody = http_body_util::combinators::UnsyncBoxBody<Bytes, std::convert::Infallible>;
 
-pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, moved: Arc<AtomicU64>) -> Outgoing {
+pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, moved: Arc<AtomicU64>) -> StreamedBody {
     struct Sending {
         head: Option<Vec<u8>>,
         encoder: Option<SnapshotEncoder>,

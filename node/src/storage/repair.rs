@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! member/repair                 empty; orders a repair at the next start
+//! member/last-repair            when a repair was last tried, in seconds since the Unix epoch
 //! member/snap/before-repair.db  the snapshot that the last repair has replaced
 //! ```
 //!
@@ -13,18 +14,18 @@
 //! 4. The removal of the order.
 //!
 //! After a crash the repair begins again, and the old snapshot may be missing.
-use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 
 use detcd_core::{
     format::wal::{HardState, Metadata},
-    replica::{Persist, Snapshot},
+    replica::Persist,
     types::{Index, MemberId, PersistId},
 };
 
 use super::{
-    disk::failed,
+    disk::{failed, read_whole},
     open_wal,
-    snapshots::{Snapshots, record_of},
+    snapshots::{Download, Snapshots, record_of},
     wal::OpenedLog,
 };
 use crate::{
@@ -34,6 +35,7 @@ use crate::{
 };
 
 const ORDER: &str = "repair";
+const LAST: &str = "last-repair";
 
 fn member_dir(config: &Config) -> PathBuf {
     config.data_dir.join("member")
@@ -55,6 +57,12 @@ pub async fn is_ordered(config: &Config, disk: &dyn Disk) -> Result<bool, Failur
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(failed("list", &dir, error)),
     }
+}
+
+/// When a repair was last tried, since the Unix epoch.
+pub async fn last_attempt(config: &Config, disk: &dyn Disk) -> Option<Duration> {
+    let bytes = read_whole(&*disk.open(&member_dir(config).join(LAST), Open::Read).await.ok()?).await.ok()?;
+    str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
 }
 
 /// Whether the failure is one of the snapshot in use.
@@ -102,25 +110,19 @@ impl Patient {
         self.log.start.peer_urls(&self.log.recovered.entries)
     }
 
-    /// Removes a received snapshot.
-    pub async fn reject(&self, index: Index) -> Result<(), Failure> {
-        self.snapshots
-            .drop_received(index)
-            .await
-            .map_err(|error| failed("remove a file in", self.snapshots.dir(), error))
-    }
-
-    /// Puts a received snapshot into use. Returns the new path of the old one.
-    pub async fn install(&mut self, snapshot: &Snapshot) -> Result<PathBuf, Failure> {
+    /// Puts a peer's snapshot into use. Returns the new path of the old one.
+    pub async fn install(&mut self, download: &Download) -> Result<PathBuf, Failure> {
         let OpenedLog { wal, recovered, .. } = &mut self.log;
-        let (record, old) = (record_of(&snapshot.0), recovered.hard_state);
+        let (record, old) = (record_of(&download.snapshot.0), recovered.hard_state);
         let (index, term) = (record.index, record.term);
         let is_in_log = recovered.before == (index, term)
             || recovered.entries.iter().any(|entry| (entry.index, entry.term) == (index.0, term.0));
         if !is_in_log && index <= old.commit {
-            let reason = format!("entry {index} is committed here with another term than on the other members");
+            let reason =
+                format!("a peer's snapshot ends with entry {index} of term {term}, which is not committed here");
             return Err(Failure::Log { path: wal.path().to_owned(), reason });
         }
+        download.keep(&self.snapshots).await.map_err(|error| failed("write to", self.snapshots.dir(), error))?;
         let vote = if term > old.term { MemberId(0) } else { old.vote };
         let hard_state = Some(HardState { term: term.max(old.term), vote, commit: index.max(old.commit) });
         let snapshot = Some(record).filter(|_| !is_in_log);
@@ -134,8 +136,16 @@ impl Patient {
         replaced.map_err(|error| Failure::InstallSnapshot { path: self.snapshots.dir().to_owned(), error })
     }
 
-    /// Removes the order, and closes the files.
-    pub async fn finish(self) -> Result<(), Failure> {
+    /// Notes the time of this attempt, removes the order, and closes the files. `wall` is the time since the Unix epoch.
+    pub async fn finish(self, wall: Duration) -> Result<(), Failure> {
+        let last = self.member_dir.join(LAST);
+        let _ = self.disk.remove(&last).await; // there may be none
+        let noted =
+            async { self.disk.open(&last, Open::Create).await?.write_sync(0, wall.as_secs().to_string().into()).await };
+        // A member must be able to start on a full disk.
+        if let Err(error) = noted.await {
+            tracing::warn!(target: "repair", path = %last.display(), %error, "cannot note the time of the repair");
+        }
         let (dir, path) = (&self.member_dir, self.member_dir.join(ORDER));
         match self.disk.remove(&path).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &path, error)),

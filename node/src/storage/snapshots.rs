@@ -53,7 +53,7 @@ pub use self::{
     encoder::SnapshotEncoder,
     file::Checksum,
     load::Loaded,
-    receive::{Pieces, ReceiveError, receive, receive_at},
+    receive::{Download, Pieces, ReceiveError, receive},
 };
 use crate::{
     background,

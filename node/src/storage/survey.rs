@@ -1,9 +1,19 @@
 //! Looks at a data directory that another process uses. Locks nothing and changes nothing.
-use std::io;
+use std::{io, path::Path};
 
-use detcd_core::{format::snap, replica::LogStart};
+use bytes::Bytes;
+use detcd_core::{
+    format::{
+        snap,
+        wal::{Metadata, Reader, Record, SECTOR_BYTES, segment_name},
+    },
+    replica::LogStart,
+};
 
-use super::disk::{failed, read_whole};
+use super::{
+    disk::{failed, read_whole},
+    wal::segments,
+};
 use crate::{
     config::Config,
     error::Failure,
@@ -12,8 +22,10 @@ use crate::{
 
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
-    /// The size of `db`, if there is one.
-    pub data_bytes: Option<u64>,
+    /// Whose log it has, if it has one.
+    pub owner: Option<Metadata>,
+    /// The size of `db`. A member of detcd has none before its first checkpoint.
+    pub data_bytes: u64,
     pub free_bytes: Option<u64>,
     /// A key of etcd's old v2 API in the newest snapshot file.
     pub v2_key: Option<String>,
@@ -27,12 +39,11 @@ impl Survey {
             names => names.map_err(|error| failed("list", &dir, error))?,
         };
         let mut survey = Survey { free_bytes: disk.free(&dir).await.ok().flatten(), ..Survey::default() };
-        // A member of detcd has no `db` before its first checkpoint.
-        survey.data_bytes = Some(0);
+        survey.owner = owner(disk, &config.wal_dir()).await?;
         if names.iter().any(|name| name == "db") {
             let path = dir.join("db");
             let len = async { disk.open(&path, Open::Read).await?.len().await };
-            survey.data_bytes = Some(len.await.map_err(|error| failed("read", &path, error))?);
+            survey.data_bytes = len.await.map_err(|error| failed("read", &path, error))?;
         }
         if let Some((term, index)) = names.iter().filter_map(|name| snap::parse_name(name)).max() {
             let path = dir.join(snap::name(term, index));
@@ -42,5 +53,18 @@ impl Survey {
             survey.v2_key = LogStart::of_file(&bytes).ok().and_then(|start| start.client_key().map(str::to_owned));
         }
         Ok(survey)
+    }
+}
+
+/// Each segment begins with a checksum and with the ids.
+async fn owner(disk: &dyn Disk, dir: &Path) -> Result<Option<Metadata>, Failure> {
+    let Some((sequence, first)) = segments(disk, dir).await?.pop() else { return Ok(None) };
+    let path = dir.join(segment_name(sequence, first));
+    let head = async { disk.open(&path, Open::Read).await?.read_at(0, SECTOR_BYTES).await };
+    let head = Bytes::from(head.await.map_err(|error| failed("read", &path, error))?);
+    let mut reader = Reader::new(&head, None);
+    match [reader.read(), reader.read()] {
+        [_, Ok(Some(Record::Metadata(ids)))] => Ok(Some(ids)),
+        _ => Err(Failure::Log { path, reason: "it has no record of the member's id".to_owned() }),
     }
 }

@@ -1,4 +1,4 @@
-//! An operator has a member repaired. Its data is right, so the repair must change nothing that a client or a peer can see.
+//! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
 use tonic::async_trait;
 
 use super::{Fault, Injection, Properties, Targets};

@@ -13,6 +13,7 @@ pub static SCENARIO: Reader = Reader {
     name: "scenario",
     samples: LazyLock::new(|| built_in::ALL.iter().map(|(_, text)| text.as_bytes().to_vec()).collect()),
     damage: mutate::bytes,
+    // The error is formatted, too, because that may panic.
     read: |input| Scenario::parse("fuzz", &String::from_utf8_lossy(input)).map_err(|error| error.to_string()).is_ok(),
     excesses: || {
         let large = "a = 1\n".repeat(scenario::FILE_BYTES_MAX / 6 + 1).into_bytes();
@@ -56,6 +57,6 @@ fn histories() -> Vec<Vec<u8>> {
     let utf16 = std::iter::once(0xfeff).chain(LOG.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(PORCUPINE.as_bytes()).expect("a Vec grows");
-    let plain = [EDN, EDN, LOG, PORCUPINE, JSON_LINES, JSON_LINES].map(|text| text.as_bytes().to_vec());
+    let plain = [EDN, LOG, PORCUPINE, JSON_LINES].map(|text| text.as_bytes().to_vec());
     plain.into_iter().chain([utf16, gzip.finish().expect("a Vec grows")]).collect()
 }

@@ -13,7 +13,7 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(too_large());
     }
-    String::from_utf8(bytes).map_err(|_| io::Error::other("it is no valid UTF-8; save it with that encoding"))
+    String::from_utf8(bytes).map_err(|_| io::Error::other("it is not valid UTF-8; save it as UTF-8"))
 }
 
 pub fn too_large() -> io::Error {

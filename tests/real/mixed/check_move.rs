@@ -1,5 +1,8 @@
 //! `detcd check-move` beside a running etcd.
-use super::{super::put_keys, etcd};
+use super::{
+    super::{operator::member_id, put_keys, runtime},
+    etcd,
+};
 use detcd_tests::harness::{Addresses, Cluster, ReferenceEtcd, binaries::detcd, cluster::Member, process, wait};
 use std::process::Command;
 
@@ -29,6 +32,15 @@ fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
     assert_says(check(&cluster.members[0], &["--backend-batch-limit=5"]), 0, &["warning  --backend-batch-limit"]);
     assert_says(check(&cluster.members[0], &["--pre-vote=false"]), 1, &["--pre-vote=false is not implemented"]);
     assert_says(check(&cluster.members[0], &["--force-new-cluster"]), 1, &["PROBLEM  --force-new-cluster"]);
+    for dir in [&cluster.members[2].data_dir, &cluster.members[0].data_dir.join("nothing")] {
+        let flag = format!("--data-dir={}", dir.display());
+        assert_says(check(&cluster.members[0], &[&flag]), 1, &["does not have the data of m0"]);
+    }
+    let mut command = Command::new(detcd());
+    let id = runtime().block_on(member_id(&cluster.members[1]));
+    command.args(["ctl", "--endpoints", &cluster.endpoints(), "member", "repair", &format!("{id:x}")]);
+    let refused = process::run(command, "", wait::BOUND);
+    assert_says((refused.code, refused.stderr), 1, &["only a member of detcd can give it the data"]);
     cluster.member(2).kill9();
     assert_says(check(&cluster.members[0], &[]), 1, &["PROBLEM  m2 does not answer", "which is no quorum"]);
 }

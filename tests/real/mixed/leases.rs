@@ -1,4 +1,4 @@
-//! What members ask each other besides raft, and what a leader writes by itself.
+//! Tokens, leases and corruption checks in a cluster of etcd and detcd.
 use super::{
     super::{
         auth::{self, call, log_in},
@@ -12,7 +12,7 @@ use detcd_tests::harness::{Addresses, Cluster, binaries::detcd, cluster::Member,
 use serde_json::{Value, json};
 
 #[test]
-fn tokens_leases_and_comparisons_work_whichever_program_leads() {
+fn tokens_leases_and_corruption_checks_work_whichever_program_leads() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = Cluster::prepare(&etcd, &Addresses::reserve(3));
     cluster.member(1).set_binary(&detcd());
@@ -38,7 +38,10 @@ fn tokens_leases_and_comparisons_work_whichever_program_leads() {
             wait::until("the lease has expired", || ask(at, "kv/range", json!({ "key": "aw==" }))["count"].is_null());
         }
         assert_eq!(ask(follower, "lease/timetolive", json!({ "ID": id }))["TTL"], "-1");
-        cluster.members[leader].wait_logged(["finished peer corruption check", "have the same data"][leader]);
+        let words = if leader == 0 { "finished peer corruption check" } else { "have the same data" };
+        let checks = || cluster.members[leader].log_text().matches(words).count();
+        let before = checks();
+        wait::until("a whole check follows the expiry", || checks() >= before + 2);
         assert_eq!(ask(leader, "maintenance/alarm", json!({}))["alarms"], Value::Null);
         let target = ask(follower, "maintenance/status", json!({}))["header"]["member_id"].clone();
         ask(leader, "maintenance/transfer-leadership", json!({ "targetID": target }));

@@ -1,4 +1,4 @@
-//! The present configuration as that of the release.
+//! Converts the present configuration to the types of the release.
 use std::sync::Arc;
 
 use detcd_node::config as present;
@@ -8,7 +8,7 @@ use released_node::config::{
     WebAccess,
 };
 
-/// A struct with these fields of `$from`, and with the others after the semicolon.
+/// Builds a `$kind`. Fields before the semicolon come from `$from`. Those after it get the given values.
 macro_rules! copy {
     ($from:expr => $kind:ident { $($same:ident)* $(; $($other:ident: $value:expr),*)? }) => {
         $kind { $($same: $from.$same,)* $($($other: $value),*)? }

@@ -3,15 +3,10 @@
 use std::io;
 
 use bytes::Bytes;
-use detcd_core::{
-    consensus::Message,
-    format::snap,
-    replica::Snapshot,
-    types::{Index, Term},
-};
+use detcd_core::{consensus::Message, format::snap, replica::Snapshot, types::Index};
 
 use super::{Checksum, NewFile, Snapshots, load, record_of, snap_file};
-use crate::error::Failure;
+use crate::{background, error::Failure};
 
 /// Bytes that are collected before a write.
 const WRITE_BYTES: usize = 256 << 10;
@@ -51,17 +46,6 @@ pub async fn receive(
     checksum: bool,
 ) -> Result<Snapshot, ReceiveError> {
     let (index, term) = message.snapshot_position().ok_or(ReceiveError::NoSnapshot)?;
-    receive_at(snapshots, index, term, pieces, checksum).await
-}
-
-/// The same for a snapshot that is announced with this index and term.
-pub async fn receive_at(
-    snapshots: &Snapshots,
-    index: Index,
-    term: Term,
-    pieces: &mut impl Pieces,
-    checksum: bool,
-) -> Result<Snapshot, ReceiveError> {
     if !snapshots.shared.received.lock().insert(index) {
         return Err(ReceiveError::Busy(index));
     }
@@ -83,6 +67,34 @@ pub async fn receive_at(
         let _ = snapshots.drop_received(index).await;
     }
     result
+}
+
+/// A snapshot that a member has asked for. No start uses it while it has its temporary name.
+pub struct Download {
+    pub snapshot: Snapshot,
+    names: [String; 2],
+}
+
+impl Download {
+    /// Its [`Checksum`] follows its bytes.
+    pub async fn receive(snapshots: &Snapshots, pieces: &mut impl Pieces) -> Result<Download, ReceiveError> {
+        let names = ["db", "snap"].map(|kind| snapshots.temporary_name(kind));
+        let stored = store(snapshots, &names[0], pieces, true).await;
+        if stored.is_err() {
+            let _ = snapshots.remove(&names[0]).await; // the caller needs the first error
+        }
+        Ok(Download { snapshot: stored?, names })
+    }
+
+    /// Gives it the name of a received snapshot.
+    pub async fn keep(&self, snapshots: &Snapshots) -> io::Result<()> {
+        keep(snapshots, &self.names, &self.snapshot).await
+    }
+
+    pub async fn discard(self, snapshots: &Snapshots) {
+        let _ = snapshots.remove(&self.names[0]).await; // the next start removes what is left
+        background::discard(self.snapshot);
+    }
 }
 
 async fn store(

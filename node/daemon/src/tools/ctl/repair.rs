@@ -42,14 +42,20 @@ const COMPARISON_TIME: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 async fn call(client: &Client, path: &'static str, request: &impl Message, retry: Retry) -> Result<Comparison> {
-    let deadline = client.deadline().max(Instant::now() + COMPARISON_TIME);
-    // The usual time is enough to find a member that answers.
-    client.call(&AlarmRequest::default()).await?;
-    let answer = client.exchange(&Opening::new(path, request, retry), deadline).await;
-    decode(answer.map_err(|error| match error.text.contains("unknown service") {
-        true => error.advise("this endpoint runs etcd, or an older detcd; name another one in --endpoints"),
-        false => error,
-    })?)
+    let mut endpoints_left = client.options.endpoints.len();
+    loop {
+        // The usual time is enough to find a member that answers.
+        client.call(&AlarmRequest::default()).await?;
+        let deadline = client.deadline().max(Instant::now() + COMPARISON_TIME);
+        endpoints_left -= 1;
+        match client.exchange(&Opening::new(path, request, retry), deadline).await {
+            Err(error) if error.text.contains("unknown service") && endpoints_left > 0 => client.leave(&error.text),
+            Err(error) if error.text.contains("unknown service") => {
+                return Err(error.advise("the endpoints run etcd, or an older detcd; name another one in --endpoints"));
+            }
+            answer => return decode(answer?),
+        }
+    }
 }
 
 async fn compare(client: &Client) -> Result<Comparison> {
@@ -90,21 +96,28 @@ fn verdict(comparison: &Comparison) -> Result<()> {
     }
 }
 
+/// As `alarm list` prints it, if it is too long to be hexadecimal.
+fn decimal_id(args: &Args) -> Option<u64> {
+    let [id] = args.texts("").ok()?;
+    id.parse().ok().filter(|_| id.len() > 16)
+}
+
 async fn repair(args: &Args) -> Result<()> {
-    let (id, wait) = (member_id::id(args)?, args.duration("wait"));
+    let (id, wait) = (decimal_id(args).map_or_else(|| member_id::id(args), Ok)?, args.duration("wait"));
     let (client, _) = connect(args).await?;
     let before = call(&client, "/detcdpb.Repair/Begin", &BeginRequest { member: id }, Retry::Once).await?;
-    let find = |comparison: Comparison| comparison.members.into_iter().find(|member| member.id == id);
-    let old_run = find(before).unwrap_or_default().run;
+    let find = |comparison: &Comparison| comparison.members.iter().find(|member| member.id == id).cloned();
+    let old_run = find(&before).unwrap_or_default().run;
     let (end, mut pause) = (Instant::now() + wait, Duration::from_millis(250));
     let its_log = "the member's log says why";
-    loop {
+    let after = loop {
         sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
         // The endpoint may be the member itself, which does not answer meanwhile.
-        let member = compare(&client).await.ok().and_then(find).filter(|member| member.run != old_run);
+        let comparison = compare(&client).await.unwrap_or_default();
+        let member = find(&comparison).filter(|member| member.run != old_run);
         match member.map_or(Standing::Unknown, |member| member.standing()) {
-            Standing::Same => break,
+            Standing::Same => break comparison,
             Standing::Unknown if Instant::now() < end => {}
             Standing::Unknown => {
                 let error = Error::failed(format!("member {id:x} is not back after {}", go::duration(wait)));
@@ -114,9 +127,11 @@ async fn repair(args: &Args) -> Result<()> {
                 return Err(Error::failed(format!("the data of member {id:x} still differs")).advise(its_log));
             }
         }
+    };
+    // The alarm about member 0 means that it was not clear whose data differs.
+    for member_id in [id].into_iter().chain(verdict(&after).is_ok().then_some(0)) {
+        let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
+        client.call(&AlarmRequest { action, member_id, alarm }).await?;
     }
-    let disarm =
-        AlarmRequest { action: AlarmAction::Deactivate.into(), member_id: id, alarm: AlarmType::Corrupt.into() };
-    client.call(&disarm).await?;
     say(format_args!("Member {id:16x} has the same data as the others"))
 }
