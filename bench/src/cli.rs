@@ -17,6 +17,7 @@ pub enum Command {
     Help(String),
     Load(LoadOptions),
     Compare(CompareOptions),
+    Turns(CompareOptions),
     Large(LargeOptions),
     Hostile(HostileOptions),
     Attack(AttackOptions),
@@ -116,6 +117,9 @@ enum Arguments {
     Load(LoadArguments),
     /// Start clusters of several binaries, one after the other, and compare them
     Compare(CompareArguments),
+    /// Run the clusters at once and load them in short turns, to see differences of a few percent
+    #[command(mut_arg("rows", |rows| rows.default_value("put-1,put-100,get-1,get-100")))]
+    Turns(CompareArguments),
     /// Compare binaries with much data in one member: restarts, checkpoints, snapshots, memory
     Large(LargeArguments),
     /// Attack clusters with expensive requests, and measure what ordinary clients notice
@@ -317,6 +321,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, F
     match Cli::try_parse_from(arguments) {
         Ok(Cli { arguments: Arguments::Load(arguments) }) => Ok(Command::Load(arguments.into())),
         Ok(Cli { arguments: Arguments::Compare(arguments) }) => Ok(Command::Compare(arguments.try_into()?)),
+        Ok(Cli { arguments: Arguments::Turns(arguments) }) => Ok(Command::Turns(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Large(arguments) }) => Ok(Command::Large(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Hostile(arguments) }) => Ok(Command::Hostile(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Attack(AttackArguments { attack, endpoints, seconds }) }) => {

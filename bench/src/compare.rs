@@ -24,10 +24,10 @@ const MEMORY_CLIENTS: u32 = 100;
 /// Followers apply the last puts some time after the client got the response.
 const MEMORY_SETTLE: Duration = Duration::from_secs(1);
 
-const OPS: Measure = Measure { name: "ops/s", decimals: 0, headline: true };
+pub const OPS: Measure = Measure { name: "ops/s", decimals: 0, headline: true };
 const P50: Measure = Measure { name: "p50, ms", decimals: 2, headline: true };
 const P99: Measure = Measure { name: "p99, ms", decimals: 2, headline: true };
-const CPU: Measure = Measure { name: "server CPU, µs/op", decimals: 1, headline: true };
+pub const CPU: Measure = Measure { name: "server CPU, µs/op", decimals: 1, headline: true };
 /// The thread that orders all calls, on the leader. It bounds what a machine with many cores can do.
 const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals: 1, headline: true };
 const LOAD_CPU: Measure = Measure { name: "load CPU, µs/op", decimals: 1, headline: false };
@@ -48,7 +48,7 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
         .await
 }
 
-fn describe_setup(options: &CompareOptions) -> [String; 4] {
+pub fn describe_setup(options: &CompareOptions) -> [String; 4] {
     let CompareOptions { members, rounds, seconds, warmup_seconds, value_size, keys, .. } = options;
     let connections = match options.connections {
         Some(connections) => format!("{connections} connections"),
@@ -115,7 +115,7 @@ async fn open_watches(endpoints: &[Endpoint]) -> Result<Vec<Streaming<WatchRespo
     Ok(streams)
 }
 
-async fn start(options: &CompareOptions, competitor: &Competitor) -> Result<Cluster, Failure> {
+pub async fn start(options: &CompareOptions, competitor: &Competitor) -> Result<Cluster, Failure> {
     let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir).await?;
     if competitor.name.ends_with(users::SUFFIX) {
         cluster.enable_auth().await?;
@@ -123,18 +123,13 @@ async fn start(options: &CompareOptions, competitor: &Competitor) -> Result<Clus
     Ok(cluster)
 }
 
-fn show(readings: &[Reading]) -> String {
+pub fn show(readings: &[Reading]) -> String {
     let parts: Vec<_> = readings.iter().map(|(m, value)| format!("{} {value:.*}", m.name, m.decimals)).collect();
     parts.join("; ")
 }
 
-async fn run_load(
-    options: &CompareOptions,
-    cluster: &mut Cluster,
-    workload: Workload,
-    clients: u32,
-) -> Result<Vec<Reading>, Failure> {
-    let plan = Plan {
+pub fn plan(options: &CompareOptions, cluster: &Cluster, workload: Workload, clients: u32) -> Plan {
+    Plan {
         endpoints: cluster.endpoints(),
         workload,
         clients,
@@ -143,7 +138,16 @@ async fn run_load(
         warmup: Duration::from_secs(options.warmup_seconds),
         data: Data::new(options.keys, KeyOrder::Scattered, options.value_size as usize),
         pids: cluster.pids(),
-    };
+    }
+}
+
+async fn run_load(
+    options: &CompareOptions,
+    cluster: &mut Cluster,
+    workload: Workload,
+    clients: u32,
+) -> Result<Vec<Reading>, Failure> {
+    let plan = plan(options, cluster, workload, clients);
     let before = driver_seconds(cluster).await;
     let figures = explain(load::run(&plan).await, cluster)?;
     let after = driver_seconds(cluster).await;
@@ -197,7 +201,7 @@ async fn run_memory(options: &CompareOptions, mut cluster: Cluster) -> Result<Ve
 }
 
 /// Reports a stopped member instead of the failed calls that it caused.
-fn explain(result: Result<Figures, Failure>, cluster: &mut Cluster) -> Result<Figures, Failure> {
+pub fn explain(result: Result<Figures, Failure>, cluster: &mut Cluster) -> Result<Figures, Failure> {
     cluster.check_running()?;
     result
 }

@@ -29,26 +29,31 @@ impl Contest<'_> {
         rows: Vec<String>,
         run_round: impl AsyncFn(&Competitor, &str) -> Result<Vec<Vec<Reading>>, Failure>,
     ) -> Result<(), Failure> {
+        let mut report = self.empty_report(setup, rows)?;
+        for round in 0..self.rounds {
+            for index in round_order(self.competitors.len(), round) {
+                let competitor = &self.competitors[index];
+                let place = format!("round {}/{}, {}", round + 1, self.rounds, competitor.name);
+                let readings = run_round(competitor, &place).await.map_err(|failure| failure.at(&place))?;
+                for (row, readings) in report.rows.iter_mut().zip(readings) {
+                    row.rounds[index].push(readings);
+                }
+            }
+        }
+        report.publish(self.out)
+    }
+
+    /// A report with its facts and rows, and no round yet.
+    pub fn empty_report(&self, setup: impl IntoIterator<Item = String>, rows: Vec<String>) -> Result<Report, Failure> {
         let mut facts = vec![machine::describe(self.dir)?];
         facts.extend(setup);
         for competitor in self.competitors {
             facts.push(format!("{}: {}", competitor.name, version(competitor)?));
         }
-        let count = self.competitors.len();
-        let mut rows: Vec<_> =
-            rows.into_iter().map(|name| ReportRow { name, rounds: vec![Vec::new(); count] }).collect();
-        for round in 0..self.rounds {
-            for index in round_order(count, round) {
-                let competitor = &self.competitors[index];
-                let place = format!("round {}/{}, {}", round + 1, self.rounds, competitor.name);
-                let readings = run_round(competitor, &place).await.map_err(|failure| failure.at(&place))?;
-                for (row, readings) in rows.iter_mut().zip(readings) {
-                    row.rounds[index].push(readings);
-                }
-            }
-        }
-        let competitors = self.competitors.iter().map(|competitor| competitor.name.clone()).collect();
-        Report { facts, competitors, rows }.publish(self.out)
+        let competitors: Vec<_> = self.competitors.iter().map(|competitor| competitor.name.clone()).collect();
+        let rows =
+            rows.into_iter().map(|name| ReportRow { name, rounds: vec![Vec::new(); competitors.len()] }).collect();
+        Ok(Report { facts, competitors, rows })
     }
 }
 
@@ -67,7 +72,7 @@ fn version(competitor: &Competitor) -> Result<String, Failure> {
 }
 
 /// The order in which competitors run, as indices. Each round begins with the next one.
-fn round_order(competitors: usize, round: usize) -> Vec<usize> {
+pub fn round_order(competitors: usize, round: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..competitors).collect();
     order.rotate_left(round % competitors);
     order

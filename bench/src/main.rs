@@ -3,12 +3,13 @@
 //! ```text
 //! detcd-bench load     measures running servers with a closed loop of clients
 //! detcd-bench compare  starts clusters of several binaries, one after the other, and compares them in a table
-//! detcd-bench large    does the same with much data in a single member
+//! detcd-bench turns    runs the clusters at once and loads them in short turns, which shows small differences
+//! detcd-bench large    compares binaries with much data in a single member
 //! detcd-bench hostile  attacks clusters, and measures what ordinary clients notice
 //! detcd-bench sim      measures the speed of the simulator
 //! ```
 //!
-//! Each subcommand has a module: `load`, `compare`, `large`, `hostile` and `simulation`. `workload` defines the clients' calls,
+//! Each subcommand has a module: `load`, `compare`, `turns`, `large`, `hostile` and `simulation`. `workload` defines the clients' calls,
 //! `cluster` runs servers, `process` and `machine` read `/proc`, and `report` writes the table.
 //!
 //! The exit code is 0 for success, 1 for a failure and 64 for a wrong command line. An error is one line on stderr.
@@ -30,6 +31,7 @@ mod process;
 mod report;
 mod simulation;
 mod stats;
+mod turns;
 mod users;
 mod watches;
 mod workload;
@@ -102,6 +104,7 @@ async fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Help(_) => unreachable!("answered by main"),
         Command::Load(options) => load::command(&options.plan, options.json).await,
         Command::Compare(options) => compare::command(&options).await,
+        Command::Turns(options) => turns::command(&options).await,
         Command::Large(options) => large::command(&options).await,
         Command::Hostile(options) => hostile::command(&options).await,
         Command::Attack(options) => attack::command(&options).await,

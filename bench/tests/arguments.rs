@@ -17,6 +17,11 @@ fn usage_errors_and_failures_have_different_exit_codes() {
     check(&["load", "--workload", "put"], 64, "detcd-bench: the following required arguments were not provided");
     check(&["compare", "--competitor", "a=b", "--members", "0"], 64, "detcd-bench: invalid value '0' for '--members");
     check(
+        &["turns", "--competitor", "a=b", "--rows", "memory"],
+        64,
+        "detcd-bench: the row 'memory' cannot be measured in turns",
+    );
+    check(
         &["load", "--workload", "put", "--endpoints", "127.0.0.1:1"],
         1,
         "detcd-bench: cannot connect to 127.0.0.1:1: Connection refused",

@@ -234,3 +234,18 @@ fn only_a_member_gets_a_snapshot_at_the_peer_port() {
     };
     assert_eq!([status("5", &member), status(own, "5"), status(own, &member)], [412, 404, 503]);
 }
+
+/// A member that has skipped a write has no hash of the newest revision. If it gave none, it would never be named.
+#[test]
+fn a_member_that_lacks_a_committed_revision_tells_the_hash_of_what_it_has() {
+    let Some(cluster) = start(&[]) else { return };
+    let peer = cluster.members[0].address.peer;
+    let members = http::get(peer, "/members").expect("a response");
+    let headers = [("X-Etcd-Cluster-ID", members.headers["x-etcd-cluster-id"].as_str())];
+    let ask = |question| http::send(peer, "GET /members/hashkv", &headers, question).expect("a response");
+    let present = ask("{}");
+    let lacking = ask(r#"{"revision":1000,"is_committed":true}"#);
+    assert_eq!((lacking.status, lacking.body), (200, present.body));
+    // etcd expects its own error for a future revision.
+    assert_eq!(ask(r#"{"revision":1000}"#).status, 400);
+}
