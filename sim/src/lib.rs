@@ -37,7 +37,7 @@ mod moment;
 mod names;
 pub mod outcome;
 mod own_write;
-mod program;
+pub mod program;
 pub mod recording;
 pub mod release;
 pub mod report;

@@ -1,8 +1,14 @@
 //! How the user starts this program.
-use std::{env, path::PathBuf, process::Command};
+use std::{env, path::PathBuf, process::Command, sync::OnceLock};
+
+/// Set by a program whose runs differ from those of `cargo sim`, so that it is named in the commands that replay them.
+pub static OTHER_NAME: OnceLock<&str> = OnceLock::new();
 
 /// `cargo sim` in a checkout, and `detcd-sim` where the program is installed.
 pub fn name() -> &'static str {
+    if let Some(name) = OTHER_NAME.get() {
+        return name;
+    }
     // Cargo sets this for the programs that it runs.
     if env::var_os("CARGO").is_some() { "cargo sim" } else { "detcd-sim" }
 }

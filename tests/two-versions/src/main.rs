@@ -8,7 +8,7 @@ use std::{alloc::System, process::ExitCode};
 
 use detcd_node::{Stop, config::Config, host::Host};
 use detcd_sim::{
-    cli, memory,
+    cli, memory, program,
     release::{self, Witness},
     world::observer::ExitKind,
 };
@@ -19,6 +19,7 @@ static ALLOCATOR: memory::Counted<System> = memory::Counted(System);
 
 fn main() -> ExitCode {
     release::LINKED.get_or_init(|| |config, host, stop, witness| Box::pin(run(config, host, stop, witness)));
+    program::OTHER_NAME.get_or_init(|| "tests/two-versions/run");
     cli::main()
 }
 
