@@ -2,3 +2,22 @@
 pub mod bbolt;
 pub mod snap;
 pub mod wal;
+
+/// No cluster ever reaches a higher index or term. Counting on from one could overflow.
+const POSITION_MAX: u64 = 1 << 63;
+
+/// A file has an index or a term above 2^63.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("{0} is too large for an index or a term")]
+pub struct TooLarge(pub u64);
+
+/// Checks an index or a term that was read from a file.
+pub(crate) fn position(number: u64) -> Result<u64, TooLarge> {
+    if number > POSITION_MAX { Err(TooLarge(number)) } else { Ok(number) }
+}
+
+impl From<TooLarge> for String {
+    fn from(error: TooLarge) -> String {
+        error.to_string()
+    }
+}

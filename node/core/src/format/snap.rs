@@ -14,6 +14,7 @@
 use bytes::Bytes;
 use prost::Message;
 
+use super::{TooLarge, position};
 use crate::{
     proto::{raftpb, snappb},
     types::{Index, Term},
@@ -41,6 +42,8 @@ pub enum SnapError {
     Checksum { stored: u32, computed: u32 },
     #[error("the snapshot file lacks the index, the term or the voters")]
     NoMetadata,
+    #[error("the snapshot file is not valid: {0}")]
+    TooLarge(#[from] TooLarge),
 }
 
 /// The file name of a snapshot. The newest snapshot has the greatest name; etcd relies on this order.
@@ -91,7 +94,7 @@ impl Snapshot {
         }
         let snapshot = raftpb::Snapshot::decode(data)?;
         let metadata = snapshot.metadata.ok_or(SnapError::NoMetadata)?;
-        let (index, term) = (Index(metadata.index()), Term(metadata.term()));
+        let (index, term) = (Index(position(metadata.index())?), Term(position(metadata.term())?));
         let conf_state = metadata.conf_state.filter(|_| index != Index(0) && term != Term(0));
         let conf_state = conf_state.ok_or(SnapError::NoMetadata)?;
         Ok(Snapshot { index, term, conf_state, data: snapshot.data.unwrap_or_default() })
@@ -110,6 +113,15 @@ mod tests {
     #[test]
     fn a_written_snapshot_is_read_back() {
         assert_eq!(Snapshot::decode(&snapshot().encode()), Ok(snapshot()));
+    }
+
+    #[test]
+    fn an_index_or_a_term_that_could_overflow_is_refused() {
+        for wrong in
+            [Snapshot { index: Index(u64::MAX), ..snapshot() }, Snapshot { term: Term(u64::MAX), ..snapshot() }]
+        {
+            assert_eq!(Snapshot::decode(&wrong.encode()), Err(TooLarge(u64::MAX).into()));
+        }
     }
 
     #[test]

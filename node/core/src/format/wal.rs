@@ -27,6 +27,7 @@ use prost::{
 };
 use raft::eraftpb::{Entry, EntryType};
 
+use super::position;
 use crate::{
     limits::RECORD_BYTES_MAX,
     proto::{etcdserverpb, raftpb, walpb},
@@ -334,12 +335,12 @@ fn parse(kind: i64, data: Bytes) -> Result<Record, String> {
         ENTRY => Record::Entry(parse_entry(raftpb::Entry::decode(data).map_err(invalid("entry"))?)?),
         STATE => {
             let state = raftpb::HardState::decode(data).map_err(invalid("state"))?;
-            let (term, vote) = (Term(state.term()), MemberId(state.vote()));
-            Record::State(HardState { term, vote, commit: Index(state.commit()) })
+            let (term, vote) = (Term(position(state.term())?), MemberId(state.vote()));
+            Record::State(HardState { term, vote, commit: Index(position(state.commit())?) })
         }
         SNAPSHOT => {
             let record = walpb::Snapshot::decode(data).map_err(invalid("snapshot record"))?;
-            let (index, term) = (Index(record.index()), Term(record.term()));
+            let (index, term) = (Index(position(record.index())?), Term(position(record.term())?));
             Record::Snapshot(WalSnapshot { index, term, conf_state: record.conf_state })
         }
         _ => return Err(format!("the record has the unknown type {kind}")),
@@ -354,7 +355,7 @@ fn parse_entry(entry: raftpb::Entry) -> Result<Entry, String> {
     };
     let mut parsed = Entry::default();
     parsed.set_entry_type(kind);
-    (parsed.term, parsed.index) = (entry.term(), entry.index());
+    (parsed.term, parsed.index) = (position(entry.term())?, position(entry.index())?);
     parsed.data = entry.data.unwrap_or_default();
     Ok(parsed)
 }
@@ -406,6 +407,28 @@ mod tests {
         assert_eq!(read_all(&bytes), (records.clone(), Ok(())));
         bytes.extend_from_slice(&[0; 1000]);
         assert_eq!(read_all(&bytes), (records, Ok(())));
+    }
+
+    #[test]
+    fn an_index_or_a_term_that_could_overflow_is_damage() {
+        let writes: [fn(&mut Writer, &mut Vec<u8>, u64, u64); 3] = [
+            |writer, out, index, term| writer.entry(out, &Entry { term, ..entry(index, b"") }),
+            |writer, out, index, term| {
+                writer.state(out, HardState { term: Term(term), vote: MemberId(0), commit: Index(index) });
+            },
+            |writer, out, index, term| {
+                writer.snapshot(out, &WalSnapshot { index: Index(index), term: Term(term), conf_state: None });
+            },
+        ];
+        for write in writes {
+            let is_read = |index, term| {
+                let (mut writer, mut out) = (Writer::new(0), Vec::new());
+                writer.begin(&mut out, Metadata { member: MemberId(7), cluster: ClusterId(9) }, None);
+                write(&mut writer, &mut out, index, term);
+                read_all(&out).1.is_ok()
+            };
+            assert_eq!([is_read(1 << 63, 1 << 63), is_read(u64::MAX, 1), is_read(1, u64::MAX)], [true, false, false]);
+        }
     }
 
     #[test]

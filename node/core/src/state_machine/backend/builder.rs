@@ -14,6 +14,7 @@ use super::{
     TERM, UnusedRows,
 };
 use crate::{
+    format::position,
     lease::Leases,
     mvcc::{KeyRange, Loader, NEVER_COMPACTED, RangeEnd, RowKey, Store},
     proto::{etcdserverpb::AlarmMember, leasepb},
@@ -155,11 +156,11 @@ impl Builder {
 
     fn meta(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         match key {
-            CONSISTENT_INDEX => match number(value)? {
+            CONSISTENT_INDEX => match position(number(value)?)? {
                 0 => return Err("the index is 0, which etcd never writes".into()),
                 index => self.index = Some(Index(index)),
             },
-            TERM => self.term = Term(number(value)?),
+            TERM => self.term = Term(position(number(value)?)?),
             SCHEDULED_COMPACTION | FINISHED_COMPACTION => {
                 self.compacted = self.compacted.max(Some(RowKey::parse_compaction(value)?));
             }

@@ -351,6 +351,8 @@ fn errors_name_the_row_or_the_bucket_that_is_inconsistent() {
     check(&[(META, TERM, &[0, 0, 0, 0, 0, 0, 0, 2])], &["bucket meta", "consistent_index"]);
     check(&[(META, CONSISTENT_INDEX, &[1])], &["bucket meta", "1 bytes"]);
     check(&[(META, CONSISTENT_INDEX, &[0; 8])], &["the index is 0"]);
+    check(&[(META, CONSISTENT_INDEX, &[0xff; 8])], &["too large"]);
+    check(&[INDEX, (META, TERM, &[0xff; 8])], &["too large"]);
     check(&[(META, FINISHED_COMPACTION, b"5")], &["not a revision"]);
     check(&[(META, DIGEST, b"5")], &["not an index and a digest"]);
     check(&[(CLUSTER, CLUSTER_VERSION, b"three")], &["not a version"]);
