@@ -70,6 +70,8 @@ STEPS = [
         "/mvcc/",
         "/watch/",
     ),
+    simulate("scenarios with users", "auth/rights-change-under-faults auth/jwt", "auth"),
+    simulate("repair scenarios", "repair/under-faults repair/damaged-snapshot", "/storage/repair", "/storage/snapshots"),
     simulate("load scenarios", "mixed/overload mixed/large-store"),
     swarm(7, 24),
     Step("scripts", "scripts", paths=("node/core/",)),
