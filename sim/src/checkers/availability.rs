@@ -4,7 +4,8 @@
 //! election timeouts.
 //! - Within [`ELECTED`], a majority of the voters agrees on a leader.
 //! - A leader that has led for [`SETTLED`], while it and a quorum were healthy, stays leader, unless it is asked to
-//!   transfer its leadership, its disk stalls, or a member comes back with a later term.
+//!   transfer its leadership, its disk stalls, a member comes back with a later term, or lost packets keep it from the quorum
+//!   for an election timeout.
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
 //! - Within [`CAUGHT_UP`], a healthy member applies what its healthy leader had committed.
 //! - Within [`ENDED`], the process of a healthy member ends after the member was removed. After a fault, or
@@ -23,6 +24,7 @@ use super::{
         finding::{CHECKED, Checker, Finding, NOTHING, Violation},
         healthy::Healthy,
         latest_config::LatestConfig,
+        network_delays::NetworkDelays,
         per_node::PerNode,
     },
 };
@@ -42,12 +44,16 @@ const ENDED: u64 = 3;
 pub struct Availability {
     /// An election timeout, in simulated nanoseconds.
     election_ns: u64,
+    heartbeat_ns: u64,
     /// The silence after which a member opens the stream of a peer again, in simulated nanoseconds.
     silence_ns: u64,
     /// When a process last ended. Its peers may not have noticed yet.
     process_ended_at: Nanos,
     healthy: Healthy,
     latest_config: LatestConfig,
+    delays: NetworkDelays,
+    /// The last time in which lost packets kept the leader from a quorum without a break: its beginning and its end.
+    cut_off: (Nanos, Nanos),
     members: PerNode<Member>,
     /// When a majority last agreed on a leader.
     agreed_at: Nanos,
@@ -80,10 +86,13 @@ impl Availability {
     pub fn new(config: &CheckerConfig) -> Availability {
         Availability {
             election_ns: config.election_ms * 1_000_000,
+            heartbeat_ns: config.heartbeat_ms * 1_000_000,
             silence_ns: config.peer_read_timeout_ms * 1_000_000,
             process_ended_at: Nanos(0),
             healthy: Healthy::default(),
             latest_config: LatestConfig::default(),
+            delays: NetworkDelays::default(),
+            cut_off: (Nanos(0), Nanos(0)),
             members: PerNode::default(),
             agreed_at: Nanos(0),
             highest_term: 0,
@@ -125,6 +134,7 @@ impl Checker for Availability {
                 self.writes.insert(*op, (*node, event.at));
             }
             Event::Return { op, outcome } => counts += self.returned(event.at, *op, outcome)?,
+            Event::Delayed { .. } => self.packet_lost(event),
             Event::Started { node, .. } | Event::Killed { node, .. } | Event::Exited { node, .. } => {
                 let is_running = matches!(event.event, Event::Started { .. });
                 if !is_running {
@@ -206,10 +216,27 @@ impl Availability {
         Violation::new("the cluster", expected, got).report()
     }
 
+    fn packet_lost(&mut self, event: &Stamped) {
+        self.delays.observe(event);
+        let has_quorum = self.healthy.quorum_since(&self.latest_config).is_some();
+        let Some((leader, _)) = self.healthy.leader().filter(|_| has_quorum) else { return };
+        let end = self.delays.end_for_quorum(leader, &self.healthy, &self.latest_config);
+        let (begun, ended) = self.cut_off;
+        if end > event.at {
+            self.cut_off = if event.at <= ended { (begun, end.max(ended)) } else { (event.at, end) };
+        }
+    }
+
+    /// Whether the leader has just been without a quorum for an election timeout, counted from the heartbeat before.
+    fn was_cut_off(&self, now: Nanos) -> bool {
+        let (begun, ended) = self.cut_off;
+        ended.min(now).0 + self.heartbeat_ns >= begun.0 + self.election_ns && !self.has_passed(1, ended, now)
+    }
+
     fn leadership_lost(&mut self, at: Nanos, node: NodeNumber, since: Nanos, term: u64) -> Finding {
         let may_step_down = std::mem::take(&mut self.may_step_down) || self.highest_term >= term;
         let Some(quorum_since) = self.healthy.quorum_since(&self.latest_config) else { return Ok(NOTHING) };
-        if may_step_down || !self.has_passed(SETTLED, since.max(quorum_since), at) {
+        if may_step_down || self.was_cut_off(at) || !self.has_passed(SETTLED, since.max(quorum_since), at) {
             return Ok(NOTHING);
         }
         let since = since.max(quorum_since);

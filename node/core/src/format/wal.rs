@@ -411,13 +411,15 @@ mod tests {
 
     #[test]
     fn an_index_or_a_term_that_could_overflow_is_damage() {
-        let writes: [fn(&mut Writer, &mut Vec<u8>, u64, u64); 3] = [
+        type Write = fn(&mut Writer, &mut Vec<u8>, u64, u64);
+        let writes: [Write; 3] = [
             |writer, out, index, term| writer.entry(out, &Entry { term, ..entry(index, b"") }),
             |writer, out, index, term| {
                 writer.state(out, HardState { term: Term(term), vote: MemberId(0), commit: Index(index) });
             },
             |writer, out, index, term| {
-                writer.snapshot(out, &WalSnapshot { index: Index(index), term: Term(term), conf_state: None });
+                let conf_state = Some(raftpb::ConfState { voters: vec![7], ..Default::default() });
+                writer.snapshot(out, &WalSnapshot { index: Index(index), term: Term(term), conf_state });
             },
         ];
         for write in writes {

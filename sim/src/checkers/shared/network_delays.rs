@@ -49,7 +49,7 @@ impl NetworkDelays {
     }
 
     /// When the leader reaches enough healthy voters for a quorum, itself included.
-    fn end_for_quorum(&self, leader: NodeNumber, healthy: &Healthy, latest_config: &LatestConfig) -> Nanos {
+    pub fn end_for_quorum(&self, leader: NodeNumber, healthy: &Healthy, latest_config: &LatestConfig) -> Nanos {
         let others = latest_config.voters().filter(|voter| *voter != Some(leader));
         let mut ends: Vec<_> = others
             .map(|voter| voter.filter(|voter| healthy.since(*voter).is_some()))

@@ -4,8 +4,12 @@ use detcd_core::{
     types::{Digest, Index, MemberId, RequestId, Revision, Term},
 };
 
-use super::{super::Verdict, CONFIG, History, breaks_both, check, cluster::MS};
-use crate::history::{Event, ExitKind, Nanos, NodeNumber, Phase, Stamped};
+use super::{
+    super::Verdict,
+    CONFIG, History, breaks_both, check,
+    cluster::{self, MS},
+};
+use crate::history::{Event, ExitKind, Host, Nanos, NodeNumber, Phase, Stamped};
 
 const AVAILABILITY: &str = "availability";
 
@@ -14,19 +18,42 @@ fn at(history: &History, time: Nanos) -> usize {
     history.events.iter().position(|event| event.at >= time).expect("the run goes on")
 }
 
+/// Lets the last leader step down near the end. Returns its machine, and the time.
+fn depose(history: &mut History) -> Option<(NodeNumber, Nanos)> {
+    let leads = |event: &NodeEvent| match event {
+        NodeEvent::RoleChanged { role: Role::Leader, term, .. } => Some(*term),
+        _ => None,
+    };
+    let (_, node, term) = history.nodes(leads).last()?;
+    let late = at(history, Nanos(history.events.last().expect("it is long").at.0 - 100 * MS));
+    let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 + 1), leader: MemberId(0) };
+    history.insert(late, Event::Node { node, event });
+    Some((node, history.events[late].at))
+}
+
 #[test]
 fn a_healthy_leader_that_stops_leading_breaks_availability() {
-    breaks_both(AVAILABILITY, &["election_safety"], |history| {
-        let leads = |event: &NodeEvent| match event {
-            NodeEvent::RoleChanged { role: Role::Leader, term, .. } => Some(*term),
-            _ => None,
-        };
-        let Some((_, node, term)) = history.nodes(leads).last() else { return false };
-        let late = at(history, Nanos(history.events.last().expect("it is long").at.0 - 100 * MS));
-        let event = NodeEvent::RoleChanged { role: Role::Follower, term: Term(term.0 + 1), leader: MemberId(0) };
-        history.insert(late, Event::Node { node, event });
-        true
-    });
+    breaks_both(AVAILABILITY, &["election_safety"], |history| depose(history).is_some());
+}
+
+#[test]
+fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_election_timeout() {
+    // The packets of so many followers are delayed between these times, in election timeouts before it steps down.
+    let is_violated = |followers: usize, from: f64, to: f64| {
+        let (events, states) = cluster::history(1, 3);
+        let mut history = History { events, states };
+        let (leader, deposed_at) = depose(&mut history).expect("it has a leader");
+        let before = |elections: f64| Nanos(deposed_at.0 - (elections * (CONFIG.election_ms * MS) as f64) as u64);
+        for follower in (1..=3).map(NodeNumber).filter(|node| *node != leader).take(followers) {
+            let event = Event::Delayed { from: Host::Node(follower), to: Host::Node(leader), until: before(to) };
+            history.events.insert(at(&history, before(from)), Stamped { at: before(from), sequence: 0, event });
+        }
+        matches!(check(AVAILABILITY, &history.events), Verdict::Violated(_))
+    };
+    assert!(!is_violated(2, 1.0, 0.0));
+    assert!(is_violated(1, 1.0, 0.0), "the other follower makes a quorum");
+    assert!(is_violated(2, 0.5, 0.0), "too short");
+    assert!(is_violated(2, 2.5, 1.5), "too long ago");
 }
 
 #[test]
