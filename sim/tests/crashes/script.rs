@@ -92,6 +92,11 @@ impl MemberState {
 impl ExpectedStates {
     pub fn of(first: MemberState, actions: &[Action], history: &History) -> ExpectedStates {
         let mut expected = ExpectedStates { states: vec![first], ends: Vec::new() };
+        // A member that has started notes that the entries of its snapshot are committed.
+        let snapshot = Index(expected.last().snapshot);
+        if expected.last().hard_state.commit < snapshot {
+            expected.push(|member| member.hard_state.commit = snapshot);
+        }
         for action in actions {
             expected.act(action, history);
             expected.ends.push(expected.states.len() - 1);

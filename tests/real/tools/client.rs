@@ -183,7 +183,8 @@ fn bash_completes_commands_flags_and_their_values() {
     let mut bash = Command::new("/bin/bash");
     bash.arg(dir.path().join("script")).env("PATH", tools());
     let output = process::run(bash, "", wait::BOUND);
-    let expected = "member move-leader make-mirror\nlist add promote update remove\n--sort-by\njson\nDESCEND\n\n";
+    let expected =
+        "member move-leader make-mirror\nlist add promote update remove repair\n--sort-by\njson\nDESCEND\n\n";
     assert_eq!((output.stdout.as_str(), output.stderr.as_str()), (expected, ""));
 }
 
