@@ -47,7 +47,7 @@ def swarm(first: int, last: int) -> Step:
 # ten times as long, so a bug gets those that are about its part of the node.
 STEPS = [
     swarm(1, 6),
-    simulate("drills", "drill/recovery drill/takeover api/odd-requests"),
+    simulate("drills", "drill/recovery drill/takeover drill/rehearsal api/odd-requests"),
     simulate(
         "storage scenarios",
         "snapshot/install-then-crash-each-step snapshot/corrupted-snapshot-body snapshot/torn-snapshot-record disk/enospc-everywhere "

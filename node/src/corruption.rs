@@ -52,7 +52,7 @@ impl Checker {
             self.host.clock.sleep(STARTED_CHECK).await;
         }
         let Ok(own) = self.own_hash().await else { return Ok(()) };
-        let (member, answers) = (self.handle.member, self.ask_peers(own.revision).await);
+        let (member, answers) = (self.handle.member, self.ask_peers(own).await);
         let comparison = self.judge(own, &answers, |_| false);
         let other = answers.iter().find(|(_, answer)| answer.is_some_and(|answer| differ(own, answer.hash)));
         let Some((peer, _)) = other else {
@@ -90,7 +90,7 @@ impl Checker {
                 continue;
             }
             for own in self.handle.compaction_hashes.all().into_iter().rev().filter(|own| own.revision > checked) {
-                let comparison = self.judge(own, &self.ask_peers(own.revision).await, |_| false);
+                let comparison = self.judge(own, &self.ask_peers(own).await, |_| false);
                 if !comparison.corrupt().is_empty() {
                     self.act_on(&comparison).await;
                     break; // The next check finds out again, in case the alarm was lost or disarmed.
@@ -126,7 +126,7 @@ impl Checker {
 
     async fn compare_once(&self) -> Result<Comparison, RequestError> {
         let before = self.own_hash().await?;
-        let answers = self.ask_peers(before.revision).await;
+        let answers = self.ask_peers(before).await;
         // After this read, this member has applied everything that any other one had applied when it answered.
         let view = self.handle.read().await?;
         let (revision, compacted) = (view.store.revision(), view.store.compacted());
@@ -146,10 +146,10 @@ impl Checker {
         self.handle.status().leader == self.handle.member
     }
 
-    async fn ask_peers(&self, revision: Revision) -> Answers {
+    async fn ask_peers(&self, own: HistoryHash) -> Answers {
         let membership = self.handle.membership();
         let others = membership.members().filter(|member| member.id != self.handle.member);
-        ask_others(&self.host, self.handle.cluster, others, revision, self.timeout()).await
+        ask_others(&self.host, self.handle.cluster, others, own, self.timeout()).await
     }
 
     fn timeout(&self) -> Duration {
@@ -208,29 +208,46 @@ impl Checker {
     }
 }
 
-/// Asks these members for the hash up to `revision`.
+/// Asks these members for hashes that can be compared with `own`.
 pub async fn ask_others(
     host: &Host,
     cluster: ClusterId,
     others: impl Iterator<Item = &Member>,
-    revision: Revision,
+    own: HistoryHash,
     within: Duration,
 ) -> Answers {
     let mut asked = Vec::new();
-    for Member { id: member, peer_urls, .. } in others {
+    for member in others {
         asked.push(async move {
-            for url in peer_urls {
-                match ask_for_hash(host, cluster, url, revision, within).await {
-                    Ok(answer) => return (*member, Some(answer)),
-                    Err(reason) => tracing::warn!(
-                        target: "corruption", %member, url, %revision, reason, "cannot compare the data with this member"
-                    ),
-                }
+            let mut answer = ask(host, cluster, member, own.revision, within).await;
+            // For the revision of a compaction a member tells the hash from before it. Its present hash is the one after it.
+            if own.compacted == own.revision && answer.is_some_and(|answer| answer.hash.compacted < own.compacted) {
+                let present = ask(host, cluster, member, Revision(0), within).await;
+                answer = present.filter(|present| present.hash.revision == own.revision).or(answer);
             }
-            (*member, None)
+            (member.id, answer)
         });
     }
     join_all(asked).await
+}
+
+/// Asks a member for the hash up to `revision`; 0 is its present one.
+pub async fn ask(
+    host: &Host,
+    cluster: ClusterId,
+    member: &Member,
+    revision: Revision,
+    within: Duration,
+) -> Option<PeerHash> {
+    for url in &member.peer_urls {
+        match ask_for_hash(host, cluster, url, revision, within).await {
+            Ok(answer) => return Some(answer),
+            Err(reason) => tracing::warn!(
+                target: "corruption", member = %member.id, url, %revision, reason, "cannot compare the data with this member"
+            ),
+        }
+    }
+    None
 }
 
 /// Logs how many other members have the same data.

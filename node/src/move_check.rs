@@ -14,7 +14,7 @@ use futures::future::join_all;
 use crate::{
     config::Config,
     corruption::{
-        ask_others,
+        ask, ask_others,
         comparison::{Comparison, Standing},
     },
     host::Host,
@@ -191,10 +191,11 @@ async fn compare_data(
 ) -> Option<Finding> {
     let (first, others) = answering.split_first().filter(|(_, others)| !others.is_empty())?;
     let unknown = |names: String| Finding::Warning(format!("the data of {names} cannot be compared now; try again"));
-    let answers = ask_others(host, cluster, [*first].into_iter(), Revision(0), HASH_TIMEOUT).await;
-    let Some(own) = answers.first().and_then(|(_, answer)| *answer) else { return Some(unknown(name(first))) };
+    let Some(own) = ask(host, cluster, first, Revision(0), HASH_TIMEOUT).await else {
+        return Some(unknown(name(first)));
+    };
     host.clock.sleep(CATCH_UP).await;
-    let answers = ask_others(host, cluster, others.iter().copied(), own.hash.revision, HASH_TIMEOUT).await;
+    let answers = ask_others(host, cluster, others.iter().copied(), own.hash, HASH_TIMEOUT).await;
     let comparison = Comparison::new(membership, (first.id, own), &answers, |_| false);
     let names = |standing| {
         let members = comparison.with(standing).filter_map(|id: MemberId| membership.get(id));

@@ -126,7 +126,7 @@ async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapsh
     let Some(Ok(hash)) = background::read(&*host.threads, move || store.hash(Revision(0))).await else { return false };
     let within = Duration::from_millis(config.limits.request_timeout_ms);
     let others = membership.members().filter(|member| ![source, ids.member].contains(&member.id));
-    let answers = ask_others(host, ids.cluster, others, hash.revision, within).await;
+    let answers = ask_others(host, ids.cluster, others, hash, within).await;
     let own = PeerHash { hash, present: hash.revision, run: None };
     let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
     let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));

@@ -82,11 +82,11 @@ impl Patient {
     /// Reads the log, but not the snapshot.
     pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<Patient, Failure> {
         let (snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
-        let mut log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
-        log.wal.rewrite_tail().await?;
+        let log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
         let mut patient = Patient { disk, member_dir: member_dir(config), log, snapshots };
         // The log goes on from this one. A snapshot of the same index that is received now would take its name.
         if patient.snapshots.has_received(patient.log_start()).await? {
+            patient.log.wal.rewrite_tail().await?;
             patient.replace(patient.log_start()).await?;
         }
         Ok(patient)
@@ -122,6 +122,7 @@ impl Patient {
                 format!("a peer's snapshot ends with entry {index} of term {term}, which is not committed here");
             return Err(Failure::Log { path: wal.path().to_owned(), reason });
         }
+        wal.rewrite_tail().await?;
         download.keep(&self.snapshots).await.map_err(|error| failed("write to", self.snapshots.dir(), error))?;
         let vote = if term > old.term { MemberId(0) } else { old.vote };
         let hard_state = Some(HardState { term: term.max(old.term), vote, commit: index.max(old.commit) });

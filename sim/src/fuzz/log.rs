@@ -88,8 +88,8 @@ fn records(mut segment: &[u8]) -> Vec<walpb::Record> {
     records
 }
 
-/// With right checksums.
-fn frames(records: Vec<walpb::Record>) -> Vec<u8> {
+/// A segment of these records, with right checksums.
+pub fn frames(records: Vec<walpb::Record>) -> Vec<u8> {
     let (mut bytes, mut crc) = (Vec::new(), 0);
     for record in records {
         crc = crc32c::crc32c_append(crc, record.data());

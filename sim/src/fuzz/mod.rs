@@ -14,6 +14,7 @@ use std::{
     sync::LazyLock,
 };
 
+pub use self::log::frames;
 use crate::{
     memory,
     seed::{Draw, Seed},

@@ -185,6 +185,14 @@ impl SimDisk {
         })
     }
 
+    /// The names in a directory, as a process would list them now. Takes no simulated time.
+    pub fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            state.tree.list(dir)
+        })
+    }
+
     /// The number of files that have a name.
     pub fn files(&self) -> usize {
         self.0.with(|state, now| {

@@ -6,7 +6,7 @@ use detcd_node::{
     config::Config,
     error::ExitReason,
     event::NodeEvent,
-    host::{Memory, Net, Probe},
+    host::{Host, Memory, Net, Probe},
 };
 use futures::{FutureExt, channel::oneshot};
 use parking_lot::Mutex;
@@ -52,6 +52,8 @@ pub struct Progress {
     pub serves: bool,
     /// `Ok` if it ended on request, or else its error.
     pub end: Option<Result<(), String>>,
+    /// It has ended, and its next start repairs it.
+    pub awaits_repair: bool,
 }
 
 struct ProgressProbe {
@@ -91,14 +93,23 @@ impl IsolatedMachine {
         &self.machine.disk
     }
 
-    /// Starts a process. An earlier one is killed.
-    pub fn start(&mut self, config: &Config) {
+    /// What a new process gets. An earlier one is killed.
+    pub fn new_host(&mut self, config: &Config) -> Host {
         self.kill();
         self.starts += 1;
         self.progress = Arc::default();
+        let probe = Arc::new(ProgressProbe { progress: self.progress.clone(), memory: self.memory.clone() });
+        Host { probe, ..self.machine.host(self.starts, config) }
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.progress.lock().clone()
+    }
+
+    /// Starts a process. An earlier one is killed.
+    pub fn start(&mut self, config: &Config) {
+        let host = self.new_host(config);
         let progress = self.progress.clone();
-        let mut host = self.machine.host(self.starts, config);
-        host.probe = Arc::new(ProgressProbe { progress: progress.clone(), memory: self.memory.clone() });
         let (stop, stopped) = oneshot::channel();
         self.stop = Some(stop);
         let config = config.clone();
@@ -108,7 +119,9 @@ impl IsolatedMachine {
             let reason = detcd_node::run(config, host, Box::pin(stopped.map(drop))).await;
             machine.net.kill(machine.ip);
             machine.disk.kill(&mut rng);
-            progress.lock().end = Some(match reason {
+            let mut progress = progress.lock();
+            progress.awaits_repair = matches!(reason, ExitReason::Repair);
+            progress.end = Some(match reason {
                 ExitReason::Stopped | ExitReason::Repair => Ok(()),
                 ExitReason::Failed(failure) => Err(failure.to_string()),
             });
@@ -126,7 +139,7 @@ impl IsolatedMachine {
         while !is_over() {
             clock.sleep_until(until.min(clock.now() + LOOK)).await;
         }
-        self.progress.lock().clone()
+        self.progress()
     }
 
     /// As SIGTERM does.

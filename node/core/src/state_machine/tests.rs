@@ -1,9 +1,15 @@
+use std::collections::BTreeSet;
+
 use super::{
     alarms::{Alarm, AlarmKind},
     command::{Compare, Delete, Op, Put, Relation, Target, Txn},
+    membership::{ConfChange, Member},
     *,
 };
-use crate::mvcc::{RangeEnd, RangeOptions};
+use crate::{
+    mvcc::{RangeEnd, RangeOptions},
+    types::MemberId,
+};
 
 fn put(key: &'static str, value: &'static str) -> Put {
     Put {
@@ -153,6 +159,25 @@ fn digests_are_equal_only_for_equal_histories() {
     assert_ne!(failed.digest(), script("2"));
     assert_ne!(failed.digest(), StateMachine::default().digest());
     assert_ne!(other.digest(), StateMachine::default().digest());
+}
+
+#[test]
+fn the_digest_covers_each_field_of_a_member() {
+    let member = Member::initial("m1", vec!["http://m1:1".into()], "");
+    let members = [
+        Member { id: MemberId(9), ..member.clone() },
+        Member { is_learner: true, ..member.clone() },
+        Member { name: "m2".into(), ..member.clone() },
+        Member { peer_urls: vec!["http://m2:1".into()], ..member.clone() },
+        Member { client_urls: vec!["http://m1:2".into()], ..member.clone() },
+        member,
+    ];
+    let digests = members.map(|member| {
+        let mut state_machine = StateMachine::default();
+        state_machine.apply_conf_change(Index(1), Term(1), ConfChange::Add(member)).unwrap();
+        state_machine.digest().0
+    });
+    assert_eq!(BTreeSet::from(digests).len(), digests.len());
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct Exchange {
     pub gzip: bool,
     /// How many lines of an endless answer are read.
     pub lines: Option<usize>,
+    /// How many bytes are read of an endless answer without lines.
+    pub bytes: Option<usize>,
 }
 
 /// A status, then the headers that matter, then the body.
@@ -92,7 +94,9 @@ impl Exchange {
             text.extend(head.headers.get(name).and_then(|value| Some(format!(" {name}={}", value.to_str().ok()?))));
         }
         text.push(' ');
-        while self.lines.is_none_or(|lines| text.matches('\n').count() < lines)
+        let end = self.bytes.map_or(usize::MAX, |bytes| text.len() + bytes);
+        while text.len() < end
+            && self.lines.is_none_or(|lines| text.matches('\n').count() < lines)
             && let Some(frame) = body.frame().await
         {
             text += &String::from_utf8_lossy(&frame.ok()?.into_data().unwrap_or_default());
@@ -144,8 +148,7 @@ impl Exchange {
     }
 
     fn bytes(&self) -> Bytes {
-        let digits: Vec<_> = self.hex.chars().filter_map(|digit| digit.to_digit(16)).collect();
-        let mut bytes: Vec<_> = digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect();
+        let mut bytes = unhex(&self.hex);
         bytes.extend(self.body.bytes());
         bytes.resize(bytes.len() + self.spaces, b' ');
         if self.gzip {
@@ -170,6 +173,12 @@ impl fmt::Display for Exchange {
 
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Ignores everything but digits.
+pub fn unhex(text: &str) -> Vec<u8> {
+    let digits: Vec<_> = text.chars().filter_map(|digit| digit.to_digit(16)).collect();
+    digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
 }
 
 /// Whether this is what a member answers that cannot serve now. The checkers of the clients' calls judge when it may.

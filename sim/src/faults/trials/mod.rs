@@ -7,6 +7,7 @@
 //! | `downgrade.rs` | lowers the cluster version and raises it again |
 //! | `recovery_drill.rs` | starts a copy of a member's disk as a new cluster, in spite of trouble |
 //! | `takeover_drill.rs` | starts the directories of `etcd_directories.rs`, in spite of trouble |
+//! | `rehearsal/` | plays scripts on members whose files it has made |
 //! | `large_files.rs`, `restore.rs` | rounds of the drills that make their own data |
 //! | `exchange.rs` | one request and its answer, over HTTP/1, gRPC or as bare bytes |
 //! | `drill.rs`, `damage.rs` | what both drills do to a machine, and to its files |
@@ -18,6 +19,7 @@ mod exchange;
 mod large_files;
 mod odd_requests;
 mod recovery_drill;
+mod rehearsal;
 mod restore;
 mod takeover_drill;
 
@@ -33,6 +35,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(downgrade::Downgrade),
         Box::new(recovery_drill::RecoveryDrill { rounds: Span::just(10) }),
         Box::new(takeover_drill::TakeoverDrill { rounds: Span::just(10) }),
+        Box::new(rehearsal::Rehearsal { scripts: Span::just(1_000) }),
     ]
 }
 

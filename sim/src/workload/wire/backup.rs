@@ -4,8 +4,12 @@ use std::error::Error;
 use bytes::Bytes;
 use detcd_core::{
     format::bbolt::{Next, Reader},
+    mvcc::{KeyRange, RangeEnd, Store},
     proto::etcdserverpb::SnapshotResponse,
-    state_machine::{StateMachine, backend::Builder},
+    state_machine::{
+        StateMachine,
+        backend::{Builder, Status, StatusFold},
+    },
 };
 use sha2::{Digest, Sha256};
 
@@ -47,12 +51,27 @@ fn join(parts: &[SnapshotResponse]) -> Result<Bytes, String> {
 fn restore(file: &Bytes) -> Result<StateMachine, Box<dyn Error>> {
     let mut reader = Reader::new(file.len() as u64);
     let mut builder = Builder::default();
+    let mut status = StatusFold::default();
     loop {
         match reader.pull()? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..).slice(..len)),
-            Next::Bucket(_) => {}
-            Next::Row { bucket, key, value } => builder.row(bucket, key, value)?,
-            Next::End(_) => return Ok(builder.finish()?),
+            Next::Bucket(name) => status.bucket(name),
+            Next::Row { bucket, key, value } => {
+                builder.row(bucket, key, value)?;
+                status.row(bucket, key, value)?;
+            }
+            Next::End(totals) => {
+                let state_machine = builder.finish()?;
+                check_status(&status.finish(), &state_machine.store, totals.rows)?;
+                return Ok(state_machine);
+            }
         }
     }
+}
+
+/// What `etcdutl snapshot status` says must be true of the restored store.
+fn check_status(status: &Status, store: &Store, rows: u64) -> Result<(), String> {
+    let keys = store.live(&KeyRange { start: Bytes::new(), end: RangeEnd::Unbounded }).count() as u64;
+    let is_right = (status.live_keys, status.rows) == (keys, rows) && status.revision <= store.revision();
+    if is_right { Ok(()) } else { Err(format!("it has {keys} keys in {rows} rows, but its status is {status:?}")) }
 }
