@@ -32,6 +32,8 @@ use crate::{
 const STARTED_CHECK: Duration = Duration::from_millis(100);
 /// How often the data is compared if compactions come in between.
 const ATTEMPTS_MAX: usize = 3;
+/// Time for the other members to apply such a compaction.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub struct Checker {
@@ -118,6 +120,7 @@ impl Checker {
         let mut comparison = self.compare_once().await?;
         for _ in 1..ATTEMPTS_MAX {
             if comparison.met_compaction() {
+                self.host.clock.sleep(ATTEMPT_PAUSE).await;
                 comparison = self.compare_once().await?;
             }
         }
@@ -220,8 +223,7 @@ pub async fn ask_others(
     for member in others {
         asked.push(async move {
             let mut answer = ask(host, cluster, member, own.revision, within).await;
-            // For the revision of a compaction a member tells the hash from before it. Its present hash is the one after it.
-            if own.compacted == own.revision && answer.is_some_and(|answer| answer.hash.compacted < own.compacted) {
+            if answer.is_some_and(|answer| needs_present_hash(own, answer)) {
                 let present = ask(host, cluster, member, Revision(0), within).await;
                 answer = present.filter(|present| present.hash.revision == own.revision).or(answer);
             }
@@ -229,6 +231,13 @@ pub async fn ask_others(
         });
     }
     join_all(asked).await
+}
+
+/// For the revision of a compaction a member tells the hash from before it. Its present hash is the one after it. But without any keys,
+/// that of etcd is wrong until it has removed the old rows.
+fn needs_present_hash(own: HistoryHash, answer: PeerHash) -> bool {
+    let may_be_wrong = answer.run.is_none() && own.alternative.is_some();
+    own.compacted == own.revision && answer.hash.compacted < own.compacted && !may_be_wrong
 }
 
 /// Asks a member for the hash up to `revision`; 0 is its present one.

@@ -42,6 +42,10 @@ impl Comparison {
         is_ahead: impl Fn(PeerHash) -> bool,
     ) -> Comparison {
         let group_of = |answer: PeerHash| {
+            // A member of detcd says so if it lacks a committed revision for good. It has then rejected compactions, too.
+            if answer.run.is_some() && answer.hash.revision < own.hash.revision {
+                return Some((false, answer.hash.hash));
+            }
             let hash = if differ(own.hash, answer.hash) { answer.hash.hash } else { own.hash.hash };
             (is_ahead(answer) || answer.hash.compacted == own.hash.compacted).then_some((is_ahead(answer), hash))
         };
@@ -140,6 +144,9 @@ mod tests {
         assert_eq!(corrupt(1, 1, &[other]), [2], "a learner has no say");
         assert_eq!(corrupt(2, 1, &[other, same]), [0], "a learner decides nothing");
         assert!(corrupt(3, 0, &[same, answer(8, 2)]).is_empty(), "it has compacted at another revision");
+        let hash = HistoryHash { revision: Revision(2), ..answer(8, 1).unwrap().hash };
+        let lacking = Some(PeerHash { hash, present: Revision(2), run: Some(1) });
+        assert_eq!(corrupt(3, 0, &[same, lacking]), [3], "it lacks revisions, and so a compaction");
         let ahead = same.map(|same| PeerHash { present: Revision(10), ..same });
         assert_eq!(corrupt(3, 0, &[same, ahead]), [3]);
         assert_eq!(corrupt(3, 0, &[ahead, ahead]), [1]);

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The order in which things become durable:
-//! 1. The peer's snapshot, under the name of a received one.
+//! 1. The end of the log, as at any start, and the peer's snapshot, under the name of a received one.
 //! 2. The log's record that its entries are committed. If the log lacks its last entry, the log goes on from the snapshot, as
 //!    after one from a leader.
 //! 3. The new names of both snapshots.

@@ -109,7 +109,8 @@ pub fn event(event: &Event) -> (Subject, String) {
 
 /// The beginning of a text that may be a whole page.
 fn first_line(text: &str) -> String {
-    text.chars().take_while(|character| *character != '\n').take(200).collect()
+    let line = text.chars().take_while(|character| *character != '\n').take(200);
+    line.map(|character| if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }).collect()
 }
 
 /// What a member does: `applies entry 7, revision 5`.

@@ -18,6 +18,7 @@ use detcd_node::{
 use futures::{FutureExt, channel::oneshot, future::LocalBoxFuture};
 use parking_lot::Mutex;
 
+pub use self::flags::BCRYPT_COST;
 use self::flags::{config, initial_member};
 use super::{
     addresses::{NodeNumber, node_ip},

@@ -11,6 +11,7 @@ use crate::{
     world::disk::{SECTOR, SimDisk},
 };
 
+pub const MEMBER_DIR: &str = "/data/member";
 pub const LOG: &str = "/data/member/wal";
 pub const SNAPSHOTS: &str = "/data/member/snap";
 pub const DB: &str = "/data/member/snap/db";
@@ -57,7 +58,7 @@ pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
         }
         3 => {
             let stray = draw.one_of(&STRAY_FILES);
-            write(disk, &Path::new("/data/member").join(stray), b"stray".into()).await;
+            write(disk, &Path::new(MEMBER_DIR).join(stray), b"stray".into()).await;
             format!("{stray} is a stray file")
         }
         12 | 13 if segments.len() > 1 => rewrite_segment(disk, &segments[segments.len() - 2]).await,

@@ -9,7 +9,7 @@ use super::ClusterOptions;
 use crate::world::addresses::{NodeNumber, client_url, metrics_url, node_ip, peer_url};
 
 /// The least that bcrypt allows.
-const BCRYPT_COST: u32 = 4;
+pub const BCRYPT_COST: u32 = 4;
 /// No token expires in a run, however far a clock jumps.
 const TOKEN_TTL: Duration = Duration::from_secs(10 * 365 * 86_400);
 

@@ -29,6 +29,17 @@ const INDEX: i64 = 5;
 const TERM: i64 = 2;
 const CLUSTER: i64 = 12;
 
+/// The types of entries.
+const NORMAL: i64 = 0;
+const CONF_CHANGE: i64 = 1;
+
+/// The types of records.
+const METADATA: i64 = 1;
+const ENTRY: i64 = 2;
+const STATE: i64 = 3;
+const CRC: i64 = 4;
+const SNAPSHOT: i64 = 5;
+
 /// `data.rs` says how values stand for bytes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -37,8 +48,8 @@ pub struct Changes {
     rows: Vec<(String, Value, Value)>,
     /// Rows that `db` lacks: bucket, key.
     without: Vec<(String, Value)>,
-    /// `db` has so many more keys, each from a revision of its own, with values of 500 bytes.
-    keys: i64,
+    /// How many more keys `db` has. Each has a revision of its own, and a value of 500 bytes.
+    more_keys: i64,
     /// The data of committed entries: commands, then conf changes.
     commands: Vec<Value>,
     conf_changes: Vec<Value>,
@@ -84,8 +95,8 @@ fn log(own: i64, members: &[i64], changes: &Changes) -> Vec<u8> {
         Record::Snapshot(toml! { index_1 = 0 term_2 = 0 }.into()),
         Record::Snapshot(toml! { index_1 = INDEX term_2 = TERM conf_state_3 = { voters_1 = voters } }.into()),
     ];
-    let commands = changes.commands.iter().map(|data| (0, data.clone()));
-    let conf_changes = changes.conf_changes.iter().map(|data| (1, data.clone()));
+    let commands = changes.commands.iter().map(|data| (NORMAL, data.clone()));
+    let conf_changes = changes.conf_changes.iter().map(|data| (CONF_CHANGE, data.clone()));
     let mut index = INDEX;
     for (kind, data) in commands.chain(conf_changes) {
         index += 1;
@@ -93,12 +104,12 @@ fn log(own: i64, members: &[i64], changes: &Changes) -> Vec<u8> {
     }
     records.push(Record::State(toml! { term_1 = TERM commit_3 = index }.into()));
     let typed = records.iter().chain(&changes.records).map(|record| match record {
-        Record::Metadata(data) => (1, bytes(data)),
-        Record::Entry(data) => (2, bytes(data)),
-        Record::State(data) => (3, bytes(data)),
-        Record::Snapshot(data) => (5, bytes(data)),
+        Record::Metadata(data) => (METADATA, bytes(data)),
+        Record::Entry(data) => (ENTRY, bytes(data)),
+        Record::State(data) => (STATE, bytes(data)),
+        Record::Snapshot(data) => (SNAPSHOT, bytes(data)),
     });
-    let checksum = (4, Vec::new());
+    let checksum = (CRC, Vec::new());
     let record =
         |(kind, data): (i64, Vec<u8>)| walpb::Record { r#type: Some(kind), crc: None, data: Some(data.into()) };
     frames([checksum].into_iter().chain(typed).map(record).collect())
@@ -135,12 +146,14 @@ fn backend(members: &[i64], changes: &Changes) -> Backend {
         put("members", id.to_string().into(), member.to_string().into());
     }
     // The order of the keys is not that of their revisions.
-    let more = (0..changes.keys).map(|number| (format!("/many/with/a/long/prefix/{}", number ^ 0x55), "v".repeat(500)));
+    let more =
+        (0..changes.more_keys).map(|number| (format!("/many/with/a/long/prefix/{}", number ^ 0x55), "v".repeat(500)));
     for (revision, (key, value)) in (2..).zip([("a".to_owned(), "1".to_owned())].into_iter().chain(more)) {
         let row = toml! { key_1 = key created_2 = revision modified_3 = revision version_4 = 1 value_5 = value };
         put("key", Value::Array(vec![revision.into(), "_".into(), 0.into()]), row.into());
     }
     for (bucket, key, value) in &changes.rows {
+        assert!(BUCKETS.contains(&bucket.as_str()), "there is no bucket {bucket}");
         put(bucket, key.clone(), value.clone());
     }
     for (bucket, key) in &changes.without {

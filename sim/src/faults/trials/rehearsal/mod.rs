@@ -3,11 +3,12 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `script.rs` | reads the scripts in `sim/data/rehearsals` |
+//! | `script.rs`, `flag.rs` | read the scripts in `sim/data/rehearsals`; the fields of a request are in `../exchange.rs` |
 //! | `directory.rs`, `data.rs` | make the files from which the members start |
 //! | `stage.rs` | plays the steps |
 mod data;
 mod directory;
+mod flag;
 mod script;
 mod stage;
 
@@ -22,7 +23,6 @@ use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
     fields::Span,
     history::NodeNumber,
-    seed::Seed,
 };
 
 const FIRST: NodeNumber = NodeNumber(1);
@@ -39,26 +39,34 @@ impl Fault for Rehearsal {
     }
 
     fn description(&self) -> &'static str {
-        "nothing; elsewhere, members follow scripts: with files that are wrong in spite of their checksums, repairs and checks of a move"
+        "nothing; on other machines, members play scripts: wrong files with right checksums, repairs, and checks before a move"
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("scripts", "the most scripts; none is played twice", 1..=1_000, &mut self.scripts);
+        fields.span(
+            "scripts",
+            "how many scripts are played at most; the seed chooses them",
+            1..=1_000,
+            &mut self.scripts,
+        );
     }
 
     fn properties(&self) -> Properties {
         HARMLESS
     }
 
-    /// Returns how many scripts were played.
+    /// Returns how many scripts were played, or 0 if the time was too short for them.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut left: Vec<_> = SCRIPTS.iter().collect();
         let mut draw = injection.seed.child("rehearsal", 0).draws();
         let mut played = 0;
-        while played < self.scripts.number() as u64 && !left.is_empty() && !injection.time_left().is_zero() {
+        while played < self.scripts.number() as u64 && !left.is_empty() {
+            if injection.time_left().is_zero() {
+                return 0;
+            }
             let script = left.swap_remove(draw.below(left.len() as u64) as usize);
             for round in 0..script.rounds.unwrap_or(1) {
-                play(injection, script, injection.seed.child(&script.name, round)).await;
+                play(injection, script, round).await;
             }
             played += 1;
         }
@@ -66,16 +74,20 @@ impl Fault for Rehearsal {
     }
 }
 
-async fn play(injection: &Injection<'_>, script: &Script, seed: Seed) {
+async fn play(injection: &Injection<'_>, script: &Script, round: u64) {
     let record = |when: &str, expected: &str, got: &str| {
         let expected: Vec<_> = expected.split(" | ").collect();
-        injection.record_trial(&format!("the rehearsal \"{}\", {when}", script.name), &expected, got);
+        injection.record_trial(
+            &format!("the rehearsal \"{}\", round {}, {when}", script.name, round + 1),
+            &expected,
+            got,
+        );
     };
     let outcome = match (&script.refusal, &script.serves) {
         (Some(refusal), _) => format!("refuses: …{refusal}…"),
         (None, serves) => format!("serves {}", serves.as_deref().unwrap_or("a=1")).trim_end().to_owned(),
     };
-    let mut stage = Stage::new(script, seed).await;
+    let mut stage = Stage::new(script, injection.seed.child(&script.name, round)).await;
     record("at the start", &outcome, &stage.act(FIRST, &Action::Look).await);
     if script.steps.is_empty() && script.refusal.is_none() {
         stage.act(FIRST, &Action::Stop).await;

@@ -1,14 +1,10 @@
 //! The scripts in `sim/data/rehearsals`. In an expected text `…` stands for anything, and ` | ` separates texts that are all right.
-use std::{sync::LazyLock, time::Duration};
+use std::{collections::BTreeSet, sync::LazyLock};
 
-use detcd_node::config::{Config, Tokens};
 use serde::Deserialize;
 
-use super::directory::Changes;
+use super::{directory::Changes, flag::Flag};
 use crate::faults::trials::exchange::Exchange;
-
-/// The time between two comparisons of the members' data.
-const COMPARE: Duration = Duration::from_millis(50);
 
 macro_rules! files {
     ($($name:literal),*) => {
@@ -20,11 +16,21 @@ const FILES: [(&str, &str); 7] = files!["backend", "log", "members", "requests",
 
 pub static SCRIPTS: LazyLock<Vec<Script>> = LazyLock::new(|| {
     #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
     struct File {
         scripts: Vec<Script>,
     }
     let read = |(name, text)| toml::from_str::<File>(text).unwrap_or_else(|error| panic!("{name}.toml: {error}"));
-    FILES.into_iter().flat_map(|file| read(file).scripts).collect()
+    let scripts: Vec<_> = FILES.into_iter().flat_map(|file| read(file).scripts).collect();
+    let mut names = BTreeSet::new();
+    for Script { name, steps, .. } in &scripts {
+        assert!(names.insert(name), "two rehearsals are called {name:?}");
+        for step in steps {
+            assert!(step.unknown.is_empty(), "a step of {name:?} has unknown fields: {}", step.unknown);
+            assert!(step.act.is_some() == step.exchange.send.is_empty(), "each step of {name:?} needs act or send");
+        }
+    }
+    scripts
 });
 
 /// All members start. Then the first one must serve or refuse, and then come the steps.
@@ -69,6 +75,8 @@ pub struct Step {
     pub takes_ms: Option<[u64; 2]>,
     /// How often it is played; by default once.
     pub times: Option<usize>,
+    #[serde(flatten)]
+    unknown: toml::Table,
 }
 
 #[derive(Debug, Deserialize)]
@@ -78,7 +86,7 @@ pub enum Action {
     PowerOff,
     /// Starts it, with these flags from now on.
     Start(Vec<Flag>),
-    /// Starts and stops it with a power loss or an error of the disk, which the seed chooses.
+    /// Starts and stops it with a power loss or an error of the disk, which the seed chooses. Tells which.
     Disturb,
     /// Waits until it serves or ends. Tells `serves` and its keys, or `refuses:` and its error.
     Look,
@@ -109,76 +117,4 @@ pub struct MoveCheck {
     pub flags: Vec<Flag>,
     pub free_bytes: Option<u64>,
     pub memory_bytes: Option<u64>,
-}
-
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Flag {
-    AutoRepair,
-    CheckAtStart,
-    CheckPeriodically,
-    CheckCompactions,
-    ForceNewCluster,
-    /// Plain HTTP is served on port 2381 only.
-    HttpPort,
-    NoTokens,
-    /// Tokens expire after 100 ms.
-    ShortTokens,
-    /// A checkpoint after 8 KiB of log; two of each kind of file are kept, and 8 KiB of entries in memory.
-    SmallFiles,
-    KeepAllFiles,
-    /// A checkpoint after 10 entries.
-    CountEntries,
-    /// Each second.
-    LeaseCheckpoints,
-    /// 300 ms for a request, with two elections, and 600 ms for a conf change.
-    ShortTimeouts,
-    NoStrictReconfig,
-    OtherDirectory,
-    OtherPeerUrl,
-}
-
-impl Flag {
-    pub fn set(self, config: &mut Config) {
-        match self {
-            Flag::AutoRepair => config.auto_repair = true,
-            Flag::CheckAtStart => config.corruption_checks.at_start = true,
-            Flag::CheckPeriodically => config.corruption_checks.interval = Some(COMPARE),
-            Flag::CheckCompactions => config.corruption_checks.compactions_interval = Some(COMPARE),
-            Flag::ForceNewCluster => config.force_new_cluster = true,
-            Flag::HttpPort => {
-                config.listen_client_http_urls = vec![config.listen_client_urls[0].replace(":2379", ":2381")]
-            }
-            Flag::NoTokens => config.auth.tokens = Tokens::Never,
-            Flag::ShortTokens => config.auth.tokens = Tokens::Simple { ttl: Duration::from_millis(100) },
-            Flag::SmallFiles => {
-                (config.checkpoint_bytes, config.segments_kept, config.snapshots_kept) = (8 << 10, 2, 2);
-                (config.limits.log_tail_bytes, config.limits.log_bytes_max) = (2 << 10, 8 << 10);
-            }
-            Flag::KeepAllFiles => (config.segments_kept, config.snapshots_kept) = (0, 0),
-            Flag::CountEntries => config.checkpoint_entries = Some(10),
-            Flag::LeaseCheckpoints => config.lease_checkpoint_ms = Some(1_000),
-            Flag::ShortTimeouts => {
-                (config.limits.request_timeout_ms, config.limits.conf_change_timeout_ms) = (200, 600)
-            }
-            Flag::NoStrictReconfig => config.strict_reconfig_check = false,
-            Flag::OtherDirectory => config.data_dir = "/other".into(),
-            Flag::OtherPeerUrl => config.advertise_peer_urls = vec!["http://10.0.0.99:2380".into()],
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::SCRIPTS;
-
-    #[test]
-    fn each_script_has_a_name_of_its_own() {
-        let mut names = BTreeSet::new();
-        for script in &*SCRIPTS {
-            assert!(names.insert(&script.name), "{}", script.name);
-        }
-    }
 }

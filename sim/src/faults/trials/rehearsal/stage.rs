@@ -8,29 +8,29 @@ use detcd_node::{
 
 use super::{
     directory,
-    script::{Action, Flag, MoveCheck, Script, Step},
+    flag::Flag,
+    script::{Action, MoveCheck, Script, Step},
 };
 use crate::{
     executor::SimTime,
     faults::trials::{
-        damage::{self, DB, LOG, SNAPSHOTS},
+        damage::{self, DB, LOG, MEMBER_DIR, SNAPSHOTS},
         drill::{self, PATIENCE},
     },
     history::NodeNumber,
     seed::{Draw, Seed},
     world::{
         addresses::{node_ip, peer_url},
+        cluster::BCRYPT_COST,
         disk::{FaultSpan, IoKind, Paths},
         isolated::{IsolatedMachine, IsolatedNet},
     },
 };
 
-const MEMBER: &str = "/data/member";
-/// How soon a member that has stopped for a repair starts again.
-const RESTART: Duration = Duration::from_millis(2);
+/// How often a step that waits looks at the members.
+const POLL: Duration = Duration::from_millis(2);
 /// Of more keys, only the number is told.
 const KEYS_TOLD_MAX: usize = 8;
-const BCRYPT_COST_MIN: u32 = 4;
 /// The machine on which `check-move` runs.
 const CHECKING: NodeNumber = NodeNumber(9);
 
@@ -93,7 +93,7 @@ impl Stage {
                 member.config = config(number, flags);
                 member.start().await;
             }
-            Action::Disturb => drop(drill::disturb(&mut member.machine, &member.config, &mut self.draw).await),
+            Action::Disturb => return drill::disturb(&mut member.machine, &member.config, &mut self.draw).await,
             Action::Look => return self.look(number).await,
             Action::WaitMs(time) => self.wait(Duration::from_millis(*time), |_| false).await,
             Action::Damage(text) => {
@@ -107,7 +107,7 @@ impl Stage {
                 }
             }
             Action::StallMs(time) => disk.stall(SimTime::current().now() + Duration::from_millis(*time)),
-            Action::Create(name) => damage::write(disk, &Path::new(MEMBER).join(name), Vec::new()).await,
+            Action::Create(name) => damage::write(disk, &Path::new(MEMBER_DIR).join(name), Vec::new()).await,
             Action::List => return member.list(),
             Action::Count => return member.count(),
             Action::FindInDb(text) => return member.find_in_db(text).map_or("missing", |_| "found").to_owned(),
@@ -131,7 +131,7 @@ impl Stage {
         let clock = SimTime::current();
         let until = clock.now() + time;
         while clock.now() < until {
-            clock.sleep_until(clock.now() + RESTART).await;
+            clock.sleep_until(clock.now() + POLL).await;
             for member in &mut self.members {
                 if member.machine.progress().awaits_repair {
                     member.start().await;
@@ -162,6 +162,7 @@ impl Stage {
         let mut machine = self.net.machine(CHECKING, node_ip(CHECKING.0));
         machine.disk().restore(&disk.image());
         machine.disk().set_capacity(check.free_bytes.map(|free| disk.used() + free));
+        // With wrong peer URLs, only this leads to the cluster.
         let first = InitialMember { name: "m1".to_owned(), peer_urls: vec![peer_url(NodeNumber(1))] };
         let config = Config { initial_cluster: vec![first], ..config(number, &check.flags) };
         let findings = move_check::check(&config, &machine.new_host(&config), check.memory_bytes).await;
@@ -182,12 +183,12 @@ impl Member {
     }
 
     fn find_in_db(&self, text: &str) -> Option<usize> {
-        let db = self.machine.disk().contents(Path::new(DB)).ok()?;
+        let db = self.machine.disk().contents(Path::new(DB)).expect("the member has a db");
         db.windows(text.len()).position(|bytes| bytes == text.as_bytes())
     }
 
     fn list(&self) -> String {
-        [MEMBER, SNAPSHOTS].map(|dir| self.names(dir).join(" ")).join("; ")
+        [MEMBER_DIR, SNAPSHOTS].map(|dir| self.names(dir).join(" ")).join("; ")
     }
 
     fn count(&self) -> String {
@@ -203,7 +204,7 @@ impl Member {
 fn config(number: NodeNumber, flags: &[Flag]) -> Config {
     let mut config = drill::config(&format!("m{}", number.0), node_ip(number.0), &peer_url(number));
     config.initial_cluster.clear();
-    config.auth = AuthConfig { bcrypt_cost: BCRYPT_COST_MIN, ..config.auth };
+    config.auth = AuthConfig { bcrypt_cost: BCRYPT_COST, ..config.auth };
     flags.iter().for_each(|flag| flag.set(&mut config));
     config
 }

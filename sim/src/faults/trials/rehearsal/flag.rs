@@ -1,0 +1,72 @@
+//! The ways in which a script can change the configuration of a member.
+use std::time::Duration;
+
+use detcd_node::config::{Config, Tokens};
+use serde::Deserialize;
+
+/// The time between two comparisons of the members' data.
+const COMPARE_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Flag {
+    AutoRepair,
+    CheckAtStart,
+    CheckPeriodically,
+    CheckCompactions,
+    ForceNewCluster,
+    /// Plain HTTP is served on port 2381 only.
+    HttpPort,
+    NoTokens,
+    /// Tokens expire after 100 ms.
+    ShortTokens,
+    /// A checkpoint after 8 KiB of log; two of each kind of file are kept, and 8 KiB of entries in memory.
+    SmallFiles,
+    KeepAllFiles,
+    /// A checkpoint after 10 entries.
+    CountEntries,
+    /// Each second.
+    LeaseCheckpoints,
+    /// A request may take 300 ms: 200, and two elections of 50. A conf change may take 600 ms.
+    ShortTimeouts,
+    NoStrictReconfig,
+    OtherDirectory,
+    OtherPeerUrl,
+}
+
+impl Flag {
+    pub fn set(self, config: &mut Config) {
+        match self {
+            Flag::AutoRepair => config.auto_repair = true,
+            Flag::CheckAtStart => config.corruption_checks.at_start = true,
+            Flag::CheckPeriodically => config.corruption_checks.interval = Some(COMPARE_INTERVAL),
+            Flag::CheckCompactions => config.corruption_checks.compactions_interval = Some(COMPARE_INTERVAL),
+            Flag::ForceNewCluster => config.force_new_cluster = true,
+            Flag::HttpPort => {
+                config.listen_client_http_urls = vec![config.listen_client_urls[0].replace(":2379", ":2381")]
+            }
+            Flag::NoTokens => config.auth.tokens = Tokens::Never,
+            Flag::ShortTokens => config.auth.tokens = Tokens::Simple { ttl: Duration::from_millis(100) },
+            Flag::SmallFiles => {
+                config.checkpoint_bytes = 8 << 10;
+                config.segments_kept = 2;
+                config.snapshots_kept = 2;
+                config.limits.log_tail_bytes = 2 << 10;
+                config.limits.log_bytes_max = 8 << 10;
+            }
+            Flag::KeepAllFiles => {
+                config.segments_kept = 0;
+                config.snapshots_kept = 0;
+            }
+            Flag::CountEntries => config.checkpoint_entries = Some(10),
+            Flag::LeaseCheckpoints => config.lease_checkpoint_ms = Some(1_000),
+            Flag::ShortTimeouts => {
+                config.limits.request_timeout_ms = 200;
+                config.limits.conf_change_timeout_ms = 600;
+            }
+            Flag::NoStrictReconfig => config.strict_reconfig_check = false,
+            Flag::OtherDirectory => config.data_dir = "/other".into(),
+            Flag::OtherPeerUrl => config.advertise_peer_urls = vec!["http://10.0.0.99:2380".into()],
+        }
+    }
+}
