@@ -23,6 +23,7 @@ pub mod executor;
 pub mod failure;
 pub mod faults;
 pub mod fields;
+mod forged_log;
 #[cfg(feature = "commands")]
 mod fuzz;
 pub mod history;

@@ -16,7 +16,7 @@ use detcd_node::storage::Replay;
 use prost::Message;
 
 use super::{Reader, mutate, nested, requests};
-use crate::seed::Draw;
+use crate::{forged_log::frames, seed::Draw};
 
 pub static SEGMENT: Reader = Reader {
     name: "log",
@@ -86,21 +86,6 @@ fn records(mut segment: &[u8]) -> Vec<walpb::Record> {
         segment = &rest[length.next_multiple_of(8)..];
     }
     records
-}
-
-/// A segment of these records, with right checksums.
-pub fn frames(records: Vec<walpb::Record>) -> Vec<u8> {
-    let (mut bytes, mut crc) = (Vec::new(), 0);
-    for record in records {
-        crc = crc32c::crc32c_append(crc, record.data());
-        let record = walpb::Record { crc: Some(crc), ..record }.encode_to_vec();
-        let pad = record.len().wrapping_neg() % 8;
-        let flag = if pad == 0 { 0 } else { (0x80 | pad as u64) << 56 };
-        bytes.extend((record.len() as u64 | flag).to_le_bytes());
-        bytes.extend(record);
-        bytes.extend(&[0; 7][..pad]);
-    }
-    bytes
 }
 
 fn snap_file(v2_store: Vec<u8>) -> Vec<u8> {

@@ -14,7 +14,6 @@ use std::{
     sync::LazyLock,
 };
 
-pub use self::log::frames;
 use crate::{
     memory,
     seed::{Draw, Seed},

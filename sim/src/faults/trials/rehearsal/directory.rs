@@ -20,7 +20,7 @@ use toml::{Value, toml};
 use super::data::bytes;
 use crate::{
     faults::trials::damage::{self, DB, LOG, SNAPSHOTS},
-    fuzz::frames,
+    forged_log::frames,
     history::NodeNumber,
     world::{addresses::peer_url, disk::SimDisk},
 };
