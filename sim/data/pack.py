@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes etcd-directories.tar.gz anew from tests/etcd-files, for the fault `takeover_drill`.
 
-The simulator contains this archive. So the reserved space at the end of each log is left out, and so are etcd's temporary files.
+The simulator contains this archive. So it leaves out the reserved space at the end of each log and `db`, and etcd's temporary files.
 `CLUSTER/expected.json` says what the cluster served last, and `CLUSTER/MEMBER/...` are the data directories.
 """
 
@@ -9,6 +9,7 @@ import base64
 import gzip
 import io
 import json
+import struct
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,6 +18,8 @@ from typing import Any
 HERE = Path(__file__).resolve().parent
 SOURCE = HERE.parent.parent / "tests/etcd-files"
 BLOCK_BYTES = 4096
+# Where both meta pages of a `db` have the number of its pages.
+PAGE_COUNT_OFFSETS = (56, BLOCK_BYTES + 56)
 
 File = tuple[str, bytes]
 
@@ -31,6 +34,9 @@ def files(archive: Path) -> Iterator[File]:
             if entry.name.endswith(".wal"):
                 used = len(content.rstrip(b"\0"))
                 content = content[: (used // BLOCK_BYTES + 2) * BLOCK_BYTES]
+            elif entry.name.endswith("/db"):
+                pages = max(struct.unpack_from("<Q", content, offset)[0] for offset in PAGE_COUNT_OFFSETS)
+                content = content[: (pages + 2) * BLOCK_BYTES]
             yield entry.name.removeprefix("./"), content
 
 

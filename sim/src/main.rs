@@ -1,10 +1,14 @@
 //! The program behind `cargo sim`. See the library for what it does.
-use std::{alloc::System, process::ExitCode};
+#[cfg(not(feature = "jemalloc"))]
+use std::alloc::System as Allocator;
+use std::process::ExitCode;
 
 use detcd_sim::{cli, memory};
+#[cfg(feature = "jemalloc")]
+use tikv_jemallocator::Jemalloc as Allocator;
 
 #[global_allocator]
-static ALLOCATOR: memory::Counted<System> = memory::Counted(System);
+static ALLOCATOR: memory::Counted<Allocator> = memory::Counted(Allocator);
 
 fn main() -> ExitCode {
     cli::main()
