@@ -169,6 +169,10 @@ impl RaftRules {
                 member.heard_at = Some(at);
             }
             NodeEvent::Received { kind: "vote" | "pre_vote", term, from, .. } => {
+                // A successor's request ends the term. Further requests may be handled before the member reports that.
+                if term.0 > member.written.term && self.successors.contains(&(from.0, term.0)) {
+                    member.heard_at = None;
+                }
                 let hears =
                     member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
                 let must_reject = hears && !self.successors.contains(&(from.0, term.0));

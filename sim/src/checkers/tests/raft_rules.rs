@@ -159,6 +159,10 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     // The leader wants a successor.
     after(&[received("timeout_now", 13, 1)], &hears, "");
     after(&[received("timeout_now", 13, 0)], &hears, "no vote");
+    // The successor's request and its next one arrive together.
+    let asked_again = [received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
+    after(&[received("timeout_now", 13, 1)], &[&hears[..3], &asked_again].concat(), "");
+    after_start(&[&hears[..3], &asked_again].concat(), "no vote");
 }
 
 #[test]
