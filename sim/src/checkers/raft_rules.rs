@@ -168,16 +168,7 @@ impl RaftRules {
             NodeEvent::Received { kind: "heartbeat" | "append", term, .. } if term.0 == member.written.term => {
                 member.heard_at = Some(at);
             }
-            NodeEvent::Received { kind: "vote" | "pre_vote", term, from, .. } => {
-                // A successor's request ends the term. Further requests may be handled before the member reports that.
-                if term.0 > member.written.term && self.successors.contains(&(from.0, term.0)) {
-                    member.heard_at = None;
-                }
-                let hears =
-                    member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
-                let must_reject = hears && !self.successors.contains(&(from.0, term.0));
-                *self.members[node].must_reject.entry((from.0, term.0)).or_insert(true) &= must_reject;
-            }
+            NodeEvent::Received { kind: "vote" | "pre_vote", term, from, .. } => self.asked(node, from.0, term.0, at),
             NodeEvent::Received { kind: "timeout_now", term, .. } => {
                 self.successors.insert((self.members.id(node), term.0 + 1));
             }
@@ -194,6 +185,18 @@ impl RaftRules {
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    /// The member gets a request for a vote or a pre-vote.
+    fn asked(&mut self, node: NodeNumber, from: u64, term: u64, at: Nanos) {
+        let is_successor = self.successors.contains(&(from, term));
+        let member = &mut self.members[node];
+        // A successor's request ends the term. Further requests may be handled before the member reports that.
+        if is_successor && term > member.written.term {
+            member.heard_at = None;
+        }
+        let hears = member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
+        *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor;
     }
 
     /// The member grants a vote or a pre-vote.
