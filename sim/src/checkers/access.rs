@@ -286,6 +286,9 @@ impl Access {
     /// The states that the member has had since the call began, with their indexes, the latest first.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
+        // The keys of a lease are those that the leader knows, which may be ahead of this member.
+        let asks_leader = matches!(&call.request, Request::TimeToLive(asked) if asked.keys);
+        let indexes = indexes.chain((call.index..self.states.len()).filter(move |_| asks_leader));
         indexes.filter(move |index| *index >= index_min).filter_map(|index| Some((index, self.states.get(index)?)))
     }
 
