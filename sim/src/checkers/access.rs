@@ -283,7 +283,7 @@ impl Access {
         replayed.iter().rev().take_while(is_denied).last().map(|state| state.revision)
     }
 
-    /// The states that the member has had since the call began, with their indexes, the latest first.
+    /// The states in which the call may have been decided, with their indexes. The member's latest one comes first.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
         // The keys of a lease are those that the leader knows, which may be ahead of this member.
