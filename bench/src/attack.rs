@@ -1,6 +1,8 @@
 //! The attacks of `detcd-bench hostile`: requests that are legal, and that cost a careless server a lot.
 //!
 //! Each attack runs in a process of its own, so that its clients do not delay those that are measured.
+mod calls;
+
 use std::{
     io,
     net::Ipv4Addr,
@@ -13,12 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
-    CompactionRequest, Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
-    WatchCreateRequest, WatchProgressRequest, WatchRequest,
-    compare::{CompareResult, CompareTarget, TargetUnion},
-    range_request::{SortOrder, SortTarget},
-    request_op::Request as Op,
-    watch_request::RequestUnion,
+    CompactionRequest, PutRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, watch_request::RequestUnion,
 };
 use futures::{future::join_all, stream};
 use http_body_util::{BodyExt, Full};
@@ -32,18 +29,18 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tonic::{Status, body::Body};
 
+pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, large_put};
+use self::calls::{Call, large_key, range_of};
 use crate::{
     Failure,
     audience::Audience,
     client::{Connection, Endpoint},
     expiry,
-    watches::{self, WATCHES, WATCHES_PER_CONNECTION, prefix},
+    watches::{self, WATCHES, WATCHES_PER_CONNECTION},
 };
 
-/// The keys that the attacks read. `hostile` writes them before.
-pub const BULK: &str = "bulk/";
-/// Operations in a transaction, as etcd permits by default.
-pub const TXN_OPS: usize = 128;
+/// Clients that repeat the same expensive call.
+const COPIES: u64 = 16;
 /// What does not end by itself, such as an answer that does not come, is given up after this time. etcd needs 100 s to end
 /// the leases of [`Attack::LeaseExpiry`].
 const PATIENCE: Duration = Duration::from_secs(180);
@@ -64,15 +61,15 @@ pub enum Attack {
     WatchUnread,
     /// One watch stream asks for progress all the time
     WatchProgress,
-    /// Four clients count 128 prefixes in each transaction
+    /// 16 clients count 128 prefixes in each transaction
     Counts,
-    /// Four clients read all keys
+    /// 16 clients read all keys
     ReadAll,
     /// One connection asks for all keys 20 times and does not read the answers
     ReadUnread,
-    /// Four clients read pages of 500 keys
+    /// 16 clients read pages of 500 keys
     Pages,
-    /// Four clients read the ten keys with the largest values
+    /// 16 clients read the ten keys with the largest values
     Sorted,
     /// 5,000 connections on which nothing is sent
     IdleConnections,
@@ -80,23 +77,35 @@ pub enum Attack {
     Reconnect,
     /// 200 clients begin a TLS handshake, and leave once they have the server's certificate
     TlsHandshakes,
-    /// Ten clients write values of 1.4 MB
+    /// 16 clients write values of 1.4 MB
     LargeValues,
     /// 50 clients write 128 keys in each transaction
     LargeTxns,
-    /// A transaction compares all keys 16 times before it writes
+    /// 16 clients compare all keys in 128 ways before they write
     WideCompares,
+    /// 16 clients write a key and sort all keys four times, in one transaction
+    WriteAndReadAll,
+    /// 16 clients write 4,096 keys in each transaction, by nesting
+    NestedTxns,
+    /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
+    LargestTxns,
+    /// 16 clients copy 20 values of 1.4 MB in each transaction, by puts that keep the value
+    KeptValues,
+    /// 16 clients list the 300,000 keys of a lease
+    LeaseKeys,
+    /// 16 clients revoke a lease with 300,000 keys
+    RevokeLarge,
     /// One request compacts a million versions
     Compaction,
     /// 100,000 leases end together, each with a key; the call is the time from then until all keys are gone
     LeaseExpiry,
-    /// One request deletes all keys
+    /// 16 clients delete all keys
     DeleteAll,
 }
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read.
-    pub const ALL: [Attack; 20] = [
+    pub const ALL: [Attack; 26] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -114,9 +123,15 @@ impl Attack {
         Attack::LargeValues,
         Attack::LargeTxns,
         Attack::WideCompares,
+        Attack::WriteAndReadAll,
+        Attack::NestedTxns,
+        Attack::KeptValues,
+        Attack::LeaseKeys,
+        Attack::RevokeLarge,
         Attack::Compaction,
         Attack::LeaseExpiry,
         Attack::DeleteAll,
+        Attack::LargestTxns,
     ];
 
     pub fn name(self) -> String {
@@ -178,11 +193,6 @@ struct Attacker {
     failed: Arc<AtomicU64>,
 }
 
-fn range_of(start: &str) -> RangeRequest {
-    let (key, range_end) = prefix(start);
-    RangeRequest { key, range_end, ..Default::default() }
-}
-
 impl Attacker {
     async fn run(&self, attack: Attack) {
         let result = match attack {
@@ -192,20 +202,26 @@ impl Attacker {
             Attack::WatchLongHistory => self.watch_history(500, i64::MAX).await,
             Attack::WatchUnread => self.watch_unread().await,
             Attack::WatchProgress => self.watch_progress().await,
-            Attack::Counts => self.repeat(4, counts).await,
-            Attack::ReadAll => self.repeat(4, |_| Call::Range(range_of(BULK))).await,
+            Attack::Counts => self.repeat(COPIES, calls::counts).await,
+            Attack::ReadAll => self.repeat(COPIES, |_| Call::Range(range_of(BULK))).await,
             Attack::ReadUnread => self.read_unread().await,
-            Attack::Pages => self.repeat(4, page).await,
-            Attack::Sorted => self.repeat(4, sorted).await,
+            Attack::Pages => self.repeat(COPIES, calls::page).await,
+            Attack::Sorted => self.repeat(COPIES, calls::sorted).await,
             Attack::IdleConnections => self.idle_connections().await,
             Attack::Reconnect => self.reconnect().await,
             Attack::TlsHandshakes => self.tls_handshakes().await,
-            Attack::LargeValues => self.repeat(10, large_value).await,
-            Attack::LargeTxns => self.repeat(50, |number| Call::Txn(large_txn("txn", number, TXN_OPS))).await,
-            Attack::WideCompares => self.repeat(1, wide_compares).await,
+            Attack::LargeValues => self.repeat(COPIES, calls::large_value).await,
+            Attack::LargeTxns => self.repeat(50, calls::large_txn).await,
+            Attack::WideCompares => self.repeat(COPIES, calls::wide_compares).await,
+            Attack::WriteAndReadAll => self.repeat(COPIES, calls::write_and_read_all).await,
+            Attack::NestedTxns => self.repeat(COPIES, calls::nested_txn).await,
+            Attack::LargestTxns => self.repeat(COPIES, calls::largest_txn).await,
+            Attack::KeptValues => self.repeat(COPIES, calls::kept_values).await,
+            Attack::LeaseKeys => self.repeat(COPIES, |_| Call::LeaseKeys(LEASE)).await,
+            Attack::RevokeLarge => self.once(|| Call::Revoke(LEASE)).await,
             Attack::Compaction => self.compaction().await,
             Attack::LeaseExpiry => self.lease_expiry().await,
-            Attack::DeleteAll => self.once(Call::Delete(delete_all())).await,
+            Attack::DeleteAll => self.once(calls::delete_all).await,
         };
         if let Err(failure) = result {
             eprintln!("detcd-bench: {failure}");
@@ -232,10 +248,14 @@ impl Attacker {
         }
     }
 
-    async fn once(&self, call: Call) -> Result<(), Failure> {
-        let mut connection = Connection::open(self.endpoint(0)).await?;
+    /// All clients make the call at the same time.
+    async fn once(&self, call: fn() -> Call) -> Result<(), Failure> {
+        let connections = self.connections(COPIES).await?;
         let begun = Instant::now();
-        self.note(begun, &call.send(&mut connection).await);
+        join_all(
+            connections.into_iter().map(async |mut connection| self.note(begun, &call().send(&mut connection).await)),
+        )
+        .await;
         Ok(())
     }
 
@@ -426,68 +446,4 @@ fn unless_untrusted(error: io::Error) -> io::Result<()> {
 async fn newest_revision(connection: &Connection) -> i64 {
     let answer = connection.kv.clone().range(range_of("none")).await;
     answer.ok().and_then(|answer| answer.into_inner().header).map_or(0, |header| header.revision)
-}
-
-enum Call {
-    Range(RangeRequest),
-    Put(PutRequest),
-    Txn(TxnRequest),
-    Delete(DeleteRangeRequest),
-}
-
-impl Call {
-    async fn send(self, connection: &mut Connection) -> Result<(), Status> {
-        match self {
-            Call::Range(range) => connection.kv.range(range).await.map(drop),
-            Call::Put(put) => connection.kv.put(put).await.map(drop),
-            Call::Txn(txn) => connection.kv.txn(txn).await.map(drop),
-            Call::Delete(delete) => connection.kv.delete_range(delete).await.map(drop),
-        }
-    }
-}
-
-fn op(request: Op) -> RequestOp {
-    RequestOp { request: Some(request) }
-}
-
-fn counts(_: u64) -> Call {
-    let count = || op(Op::RequestRange(RangeRequest { count_only: true, ..range_of(BULK) }));
-    Call::Txn(TxnRequest { success: (0..TXN_OPS).map(|_| count()).collect(), ..Default::default() })
-}
-
-fn page(_: u64) -> Call {
-    Call::Range(RangeRequest { limit: 500, ..range_of(BULK) })
-}
-
-fn sorted(_: u64) -> Call {
-    let (sort_order, sort_target) = (SortOrder::Descend as i32, SortTarget::Value as i32);
-    Call::Range(RangeRequest { sort_order, sort_target, limit: 10, ..range_of(BULK) })
-}
-
-fn large_key(number: u64) -> PutRequest {
-    PutRequest { key: format!("large/{}", number % 20).into(), ..Default::default() }
-}
-
-fn large_value(number: u64) -> Call {
-    Call::Put(PutRequest { value: vec![7; 1_400_000].into(), ..large_key(number) })
-}
-
-/// A transaction that writes so many keys.
-pub fn large_txn(start: &str, number: u64, keys: usize) -> TxnRequest {
-    let keys = (0..keys as u64).map(|n| format!("{start}/{:08}", number * TXN_OPS as u64 + n));
-    let puts = keys.map(|key| PutRequest { key: key.into(), value: "a value".into(), ..Default::default() });
-    TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() }
-}
-
-fn wide_compares(number: u64) -> Call {
-    let (key, range_end) = prefix(BULK);
-    let (result, target) = (CompareResult::Greater as i32, CompareTarget::Mod as i32);
-    let target_union = Some(TargetUnion::ModRevision(0));
-    let compare = Compare { result, target, key, range_end, target_union };
-    Call::Txn(TxnRequest { compare: vec![compare; 16], ..large_txn("compared", number % 10, 1) })
-}
-
-fn delete_all() -> DeleteRangeRequest {
-    let (key, range_end) = prefix(BULK);
-    DeleteRangeRequest { key, range_end, ..Default::default() }
 }

@@ -7,6 +7,7 @@ use crate::{
     Failure,
     attack::{Attack, AttackOptions},
     client::Endpoint,
+    floor,
     load::{Plan, Until, default_connections},
     workload::{Data, KEYS_MAX, KeyOrder, Workload},
 };
@@ -19,6 +20,7 @@ pub enum Command {
     Compare(CompareOptions),
     Turns(CompareOptions),
     Large(LargeOptions),
+    Growth(GrowthOptions),
     Hostile(HostileOptions),
     Attack(AttackOptions),
     Burn { cores: Vec<f64> },
@@ -43,6 +45,8 @@ pub struct CompareOptions {
     pub keys: u64,
     /// Overrides [`default_connections`].
     pub connections: Option<u32>,
+    /// Whether the last competitor is the floor.
+    pub has_floor: bool,
     pub dir: PathBuf,
     pub out: Option<PathBuf>,
 }
@@ -64,6 +68,25 @@ impl LargeOptions {
     pub fn keys(&self) -> u64 {
         (self.data_mb * 1_000_000 / u64::from(self.value_size)).clamp(1, KEYS_MAX)
     }
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct GrowthOptions {
+    /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
+    pub competitors: Vec<Competitor>,
+    /// Number of rounds; the table shows their medians
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub rounds: u32,
+    /// Number of keys at first; there are a tenth as many watches and leases
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..=KEYS_MAX / 10))]
+    pub keys: u64,
+    /// Directory for the data, on a disk [default: the system's directory for temporary files]
+    #[arg(long)]
+    pub dir: Option<PathBuf>,
+    /// Also write the table to this file
+    #[arg(long, value_name = "FILE.md")]
+    pub out: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone)]
@@ -122,6 +145,8 @@ enum Arguments {
     Turns(CompareArguments),
     /// Compare binaries with much data in one member: restarts, checkpoints, snapshots, memory
     Large(LargeArguments),
+    /// Compare the memory of a key, a watch and a lease, and how a member does with ten times as many
+    Growth(GrowthOptions),
     /// Attack clusters with expensive requests, and measure what ordinary clients notice
     Hostile(HostileArguments),
     /// Attack running servers, as `hostile` does
@@ -211,6 +236,9 @@ struct CompareArguments {
     /// Number of connections [default: one for each client up to 100, at least one for each member]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
+    /// Also measure the floor: servers that do only what no store can avoid
+    #[arg(long)]
+    floor: bool,
     /// Directory for the data, on a disk [default: the system's directory for temporary files]
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -323,6 +351,9 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, F
         Ok(Cli { arguments: Arguments::Compare(arguments) }) => Ok(Command::Compare(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Turns(arguments) }) => Ok(Command::Turns(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Large(arguments) }) => Ok(Command::Large(arguments.try_into()?)),
+        Ok(Cli { arguments: Arguments::Growth(options) }) => {
+            check_names(&options.competitors).map(|()| Command::Growth(options))
+        }
         Ok(Cli { arguments: Arguments::Hostile(arguments) }) => Ok(Command::Hostile(arguments.try_into()?)),
         Ok(Cli { arguments: Arguments::Attack(AttackArguments { attack, endpoints, seconds }) }) => {
             Ok(Command::Attack(AttackOptions { attack, endpoints, seconds }))
@@ -374,7 +405,12 @@ impl From<LoadArguments> for LoadOptions {
 impl TryFrom<CompareArguments> for CompareOptions {
     type Error = Failure;
 
-    fn try_from(arguments: CompareArguments) -> Result<CompareOptions, Failure> {
+    fn try_from(mut arguments: CompareArguments) -> Result<CompareOptions, Failure> {
+        if arguments.floor {
+            let binary = std::env::current_exe();
+            let binary = binary.map_err(|error| Failure::Run(format!("cannot find this program: {error}")))?;
+            arguments.competitors.push(Competitor { name: floor::NAME.into(), binary });
+        }
         check_names(&arguments.competitors)?;
         if let Some(row) = repeated(arguments.rows.iter().map(Row::to_string)) {
             return Err(Failure::Usage(format!("--rows has '{row}' twice; leave one out")));
@@ -389,6 +425,7 @@ impl TryFrom<CompareArguments> for CompareOptions {
             value_size: arguments.data.value_size,
             keys: arguments.data.keys,
             connections: arguments.connections,
+            has_floor: arguments.floor,
             dir: arguments.dir.unwrap_or_else(std::env::temp_dir),
             out: arguments.out,
         })
@@ -478,112 +515,4 @@ impl fmt::Display for Row {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse_words(words: &str) -> Result<Command, Failure> {
-        parse(std::iter::once("detcd-bench").chain(words.split_whitespace()).map(OsString::from))
-    }
-
-    #[test]
-    fn an_error_is_one_line() {
-        #[track_caller]
-        fn check(words: &str, expected: &str) {
-            match parse_words(words) {
-                Err(Failure::Usage(line)) => assert_eq!(line, format!("{expected}; see 'detcd-bench --help'")),
-                other => panic!("{other:?}"),
-            }
-        }
-        check("", "no subcommand");
-        check("race", "unrecognized subcommand 'race'");
-        check("load --workload put", "the following required arguments were not provided: --endpoints <HOST:PORT,...>");
-        check(
-            "load --workload put --endpoints a:1 --total 5 --seconds 5",
-            "the argument '--total <TOTAL>' cannot be used with '--seconds <SECONDS>'",
-        );
-        check(
-            "load --workload sit --endpoints a:1",
-            "invalid value 'sit' for '--workload <WORKLOAD>' [possible values: put, get, serializable-get, range, txn, \
-             mixed, lease-grant, keep-alive, kubernetes, watch-fan-out]",
-        );
-        check(
-            "load --workload put --endpoints nowhere",
-            "invalid value 'nowhere' for '--endpoints <HOST:PORT,...>': expected host:port",
-        );
-        check(
-            "load --workload put --endpoints a:1 --clients 0",
-            "invalid value '0' for '--clients <CLIENTS>': 0 is not in 1..=100000",
-        );
-        check("compare", "the following required arguments were not provided: --competitor <NAME=PATH>");
-        check("compare --competitor etcd", "invalid value 'etcd' for '--competitor <NAME=PATH>': expected NAME=PATH");
-        check(
-            "compare --competitor a=b --rows put-many",
-            "invalid value 'put-many' for '--rows <ROW,...>': 'many' is not a number of clients",
-        );
-    }
-
-    #[test]
-    fn repeated_names_and_rows_are_errors() {
-        let same_name = parse_words("compare --competitor a=b --competitor a=c").unwrap_err().to_string();
-        assert_eq!(same_name, "two competitors have the name 'a'; give each --competitor its own name");
-        let same_row = parse_words("compare --competitor a=b --rows put-1,put-1").unwrap_err().to_string();
-        assert_eq!(same_row, "--rows has 'put-1' twice; leave one out");
-    }
-
-    #[test]
-    fn rows_are_parsed_as_they_are_printed() {
-        #[track_caller]
-        fn check(text: &str, expected: Result<Row, &str>) {
-            assert_eq!(text.parse::<Row>().as_ref().map_err(String::as_str), expected.as_ref().map_err(|line| *line));
-            if let Ok(row) = expected {
-                assert_eq!(row.to_string(), text);
-            }
-        }
-        check("memory", Ok(Row::Memory));
-        check("put-1000", Ok(Row::Load { workload: Workload::Put, clients: 1000, watched: false }));
-        check("put-1-watched", Ok(Row::Load { workload: Workload::Put, clients: 1, watched: true }));
-        check("serializable-get-1", Ok(Row::Load { workload: Workload::SerializableGet, clients: 1, watched: false }));
-        check("watch-fan-out-9", Ok(Row::Load { workload: Workload::WatchFanOut, clients: 9, watched: false }));
-        check("put", Err("expected WORKLOAD-CLIENTS or memory"));
-        check("fly-1", Err("there is no workload 'fly'"));
-        check("put-0", Err("'0' is not a number of clients"));
-    }
-
-    #[test]
-    fn the_number_of_connections_depends_on_the_clients() {
-        #[track_caller]
-        fn check(words: &str, expected: u32) {
-            match parse_words(&format!("load --workload put --endpoints a:1,b:1,c:1 {words}")) {
-                Ok(Command::Load(options)) => assert_eq!(options.plan.connections, expected),
-                other => panic!("{other:?}"),
-            }
-        }
-        check("--clients 1", 3);
-        check("--clients 50", 50);
-        check("--clients 1000", 100);
-        check("--clients 1000 --connections 7", 7);
-    }
-
-    #[test]
-    fn a_run_with_a_total_has_no_warm_up_by_default() {
-        #[track_caller]
-        fn check(words: &str, until: Until, warmup_s: u64) {
-            match parse_words(&format!("load --workload put --endpoints a:1 {words}")) {
-                Ok(Command::Load(options)) => {
-                    assert_eq!(options.plan.until, until);
-                    assert_eq!(options.plan.warmup.as_secs(), warmup_s);
-                }
-                other => panic!("{other:?}"),
-            }
-        }
-        check("", Until::Elapsed(Duration::from_secs(5)), 1);
-        check("--total 9", Until::Total(9), 0);
-        check("--total 9 --warmup-seconds 2", Until::Total(9), 2);
-    }
-
-    #[test]
-    fn help_is_not_an_error() {
-        assert!(matches!(parse_words("--help"), Ok(Command::Help(text)) if text.contains("compare")));
-        assert!(matches!(parse_words("load --help"), Ok(Command::Help(text)) if text.contains("--endpoints")));
-    }
-}
+mod tests;

@@ -87,7 +87,7 @@ impl Connection {
         Ok(Connection {
             auth: AuthClient::with_origin(channel.clone(), origin.clone()),
             kv: KvClient::with_origin(channel.clone(), origin.clone()).max_decoding_message_size(usize::MAX),
-            lease: LeaseClient::with_origin(channel.clone(), origin.clone()),
+            lease: LeaseClient::with_origin(channel.clone(), origin.clone()).max_decoding_message_size(usize::MAX),
             cluster: ClusterClient::with_origin(channel.clone(), origin.clone()),
             maintenance: MaintenanceClient::with_origin(channel.clone(), origin.clone()),
             watch: WatchClient::with_origin(channel.clone(), origin.clone()).max_decoding_message_size(usize::MAX),

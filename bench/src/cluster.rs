@@ -56,16 +56,7 @@ type Environment = Vec<(&'static str, String)>;
 
 impl Cluster {
     /// Starts the members in a new directory in `dir`, and returns when each of them serves linearizable reads.
-    pub async fn start(binary: &Path, size: usize, dir: &Path) -> Result<Cluster, Failure> {
-        Cluster::start_with(binary, size, dir, Vec::new()).await
-    }
-
-    pub async fn start_with(
-        binary: &Path,
-        size: usize,
-        dir: &Path,
-        environment: Environment,
-    ) -> Result<Cluster, Failure> {
+    pub async fn start(binary: &Path, size: usize, dir: &Path, environment: Environment) -> Result<Cluster, Failure> {
         let dir = tempfile::Builder::new().prefix("detcd-bench-").tempdir_in(dir).map_err(|error| {
             Failure::Run(format!("cannot create a directory in {}: {error}; give another --dir", dir.display()))
         })?;
@@ -392,7 +383,8 @@ mod tests {
     #[tokio::test]
     async fn an_error_has_the_log_of_the_member_that_stopped() {
         let dir = tempfile::tempdir().unwrap();
-        let failure = Cluster::start(Path::new("/bin/false"), 1, dir.path()).await.err().unwrap().to_string();
+        let failure =
+            Cluster::start(Path::new("/bin/false"), 1, dir.path(), Vec::new()).await.err().unwrap().to_string();
         assert_eq!(failure, "m1 stopped with exit status: 1; the end of its log: nothing");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0, "the cluster's directory is removed");
     }

@@ -10,6 +10,7 @@ use crate::{
     client::{Endpoint, metrics},
     cluster::Cluster,
     contest::Contest,
+    floor,
     load::{self, Figures, Plan, Until, default_connections},
     process::Memory,
     report::{Measure, Reading},
@@ -25,8 +26,8 @@ const MEMORY_CLIENTS: u32 = 100;
 const MEMORY_SETTLE: Duration = Duration::from_secs(1);
 
 pub const OPS: Measure = Measure { name: "ops/s", decimals: 0, headline: true };
-const P50: Measure = Measure { name: "p50, ms", decimals: 2, headline: true };
-const P99: Measure = Measure { name: "p99, ms", decimals: 2, headline: true };
+pub const P50: Measure = Measure { name: "p50, ms", decimals: 2, headline: true };
+pub const P99: Measure = Measure { name: "p99, ms", decimals: 2, headline: true };
 pub const CPU: Measure = Measure { name: "server CPU, µs/op", decimals: 1, headline: true };
 /// The thread that orders all calls, on the leader. It bounds what a machine with many cores can do.
 const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals: 1, headline: true };
@@ -116,7 +117,9 @@ async fn open_watches(endpoints: &[Endpoint]) -> Result<Vec<Streaming<WatchRespo
 }
 
 pub async fn start(options: &CompareOptions, competitor: &Competitor) -> Result<Cluster, Failure> {
-    let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir).await?;
+    let is_floor = options.has_floor && competitor.name == floor::NAME;
+    let environment = if is_floor { floor::environment(options.value_size) } else { Vec::new() };
+    let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
     if competitor.name.ends_with(users::SUFFIX) {
         cluster.enable_auth().await?;
     }

@@ -53,7 +53,7 @@ impl Contest<'_> {
         let competitors: Vec<_> = self.competitors.iter().map(|competitor| competitor.name.clone()).collect();
         let rows =
             rows.into_iter().map(|name| ReportRow { name, rounds: vec![Vec::new(); competitors.len()] }).collect();
-        Ok(Report { facts, competitors, rows })
+        Ok(Report { facts, summary: String::new(), competitors, rows })
     }
 }
 

@@ -13,18 +13,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_node::proto::etcdserverpb::{PutRequest, RangeRequest, StatusRequest};
+use detcd_node::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest, StatusRequest};
 use tokio::time::{sleep, sleep_until};
+use tonic::Code;
 
 use crate::{
     Failure,
-    attack::{self, Attack, Damage, TXN_OPS},
+    attack::{self, Attack, Damage},
     burn,
     cli::{Competitor, HostileOptions},
-    client::{Connection, make_calls, metrics},
+    client::{Connection, metrics},
     cluster::Cluster,
     contest::Contest,
-    expiry, os,
+    expiry, fill, os,
     process::{CpuTime, Memory},
     report::{Measure, Reading},
     stats::Latencies,
@@ -38,6 +39,8 @@ const MARGIN: Duration = Duration::from_millis(500);
 /// What [`Attack::Compaction`] removes.
 const COMPACTED_VERSIONS: u64 = 1_000_000;
 const COMPACTED_KEYS: u64 = 4_096;
+/// What [`Attack::RevokeLarge`] deletes.
+const LEASED_KEYS: u64 = 300_000;
 /// The processor time of a step of detcd's driver that is too long, as its metrics spell it.
 const STEP_BOUND: &str = "0.005";
 
@@ -81,8 +84,8 @@ async fn run_round(
         // Without it, detcd's steps would include the time for which their thread waited for a processor.
         ("ETCD_METRICS", "extensive".to_owned()),
     ];
-    let mut cluster = Cluster::start_with(&competitor.binary, 3, &options.dir, environment).await?;
-    write(&cluster, attack::BULK.trim_end_matches('/'), options.keys, options.keys).await?;
+    let mut cluster = Cluster::start(&competitor.binary, 3, &options.dir, environment).await?;
+    write(&cluster, attack::BULK, options.keys, options.keys, 0).await?;
     cluster.wait_until_idle().await?;
     let time = Duration::from_secs(options.seconds);
     let plain = ordinary(&cluster, sleep(time)).await?.0;
@@ -139,18 +142,28 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
 }
 
 /// Writes so many versions of so many keys.
-async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64) -> Result<(), Failure> {
-    let (txns, differ) = (versions.div_ceil(TXN_OPS as u64), keys.div_ceil(TXN_OPS as u64));
-    let write = async |connection: &mut Connection, number| {
-        connection.kv.txn(attack::large_txn(start, number % differ, TXN_OPS)).await.map(drop)
+async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: i64) -> Result<(), Failure> {
+    let put = |number| {
+        let key = format!("{start}{:08}", number % keys).into();
+        PutRequest { key, value: "a value".into(), lease, ..Default::default() }
     };
-    make_calls(&cluster.endpoints(), txns, write).await
+    fill::write(&cluster.endpoints(), 0..versions, put).await
 }
 
 /// Does what an attack needs, and what ordinary clients shall not notice.
 async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
     match attack {
-        Attack::Compaction => write(cluster, "versions", COMPACTED_VERSIONS, COMPACTED_KEYS).await?,
+        Attack::Compaction => write(cluster, "versions/", COMPACTED_VERSIONS, COMPACTED_KEYS, 0).await?,
+        Attack::KeptValues => fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::large_put).await?,
+        Attack::LeaseKeys | Attack::RevokeLarge => {
+            let mut connection = Connection::open(&cluster.endpoints()[0]).await?;
+            match connection.lease.lease_grant(LeaseGrantRequest { id: attack::LEASE, ttl: 3_600 }).await {
+                Ok(_) => write(cluster, attack::LEASED, LEASED_KEYS, LEASED_KEYS, attack::LEASE).await?,
+                // The attack before has the same keys.
+                Err(status) if status.code() == Code::FailedPrecondition => {}
+                Err(status) => return Err(Failure::Run(format!("cannot grant a lease: {}", status.message()))),
+            }
+        }
         // It waits itself.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,
         _ => {}

@@ -6,7 +6,7 @@
 //! them.
 use std::time::{Duration, Instant};
 
-use detcd_node::proto::etcdserverpb::SnapshotRequest;
+use detcd_node::proto::etcdserverpb::{PutRequest, SnapshotRequest};
 
 use crate::{
     Failure,
@@ -14,13 +14,13 @@ use crate::{
     client::Connection,
     cluster::{Cluster, End},
     contest::Contest,
+    fill,
     load::{self, Figures, Plan, Until},
     process::Memory,
     report::{Measure, Reading},
     workload::{Data, KeyOrder, Workload},
 };
 
-const FILL_CLIENTS: u32 = 100;
 /// The `--snapshot-count` for the row with checkpoints.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
 /// Before it is killed, each member has at least this many puts for each second of a load row, so that all members
@@ -37,7 +37,7 @@ const PEAK: Measure = Measure { name: "peak resident so far / data", decimals: 2
 const P50: Measure = Measure { name: "puts' p50, ms", decimals: 2, headline: false };
 const P99: Measure = Measure { name: "puts' p99, ms", decimals: 2, headline: true };
 const P99_RATIO: Measure = Measure { name: "puts' p99 / plain load", decimals: 2, headline: true };
-const MAX: Measure = Measure { name: "longest put, ms", decimals: 1, headline: false };
+const MAX: Measure = Measure { name: "longest put, ms", decimals: 1, headline: true };
 const ENDED: Measure = Measure { name: "until it ended, s", decimals: 2, headline: true };
 const SERVING: Measure = Measure { name: "until it serves, s", decimals: 2, headline: true };
 const CAUGHT_UP: Measure = Measure { name: "until it caught up, s", decimals: 2, headline: true };
@@ -74,7 +74,7 @@ fn describe_setup(options: &LargeOptions) -> [String; 3] {
     let keys = options.keys();
     [
         format!("one member and the clients on one machine; {rounds} rounds"),
-        format!("{data_mb} MB: {keys} keys of 8 bytes, values of {value_size} bytes"),
+        format!("{data_mb} MB: {keys} keys of 8 bytes, values of {value_size} bytes, written in transactions"),
         format!(
             "the load: {clients} clients overwrite random keys, for {seconds} s if the row has no end of its own; \
              a checkpoint every {CHECKPOINT_ENTRIES} entries in the row with checkpoints; at least {} puts before the kill",
@@ -85,7 +85,7 @@ fn describe_setup(options: &LargeOptions) -> [String; 3] {
 
 /// One competitor's round: the readings of each of [`ROWS`].
 async fn run_round(options: &LargeOptions, competitor: &Competitor, place: &str) -> Result<Vec<Vec<Reading>>, Failure> {
-    let cluster = Cluster::start_with(&competitor.binary, 1, &options.dir, environment(None)).await?;
+    let cluster = Cluster::start(&competitor.binary, 1, &options.dir, environment(None)).await?;
     let mut round = Round { options, cluster, peak: 0, puts: 0, plain_p99_ms: 0.0 };
     let mut rows = Vec::new();
     for name in ROWS {
@@ -134,22 +134,18 @@ impl Round<'_> {
         }
     }
 
-    fn plan(&self, order: KeyOrder, clients: u32, until: Until) -> Plan {
+    fn scattered(&self) -> Plan {
+        let clients = self.options.clients;
         Plan {
             endpoints: self.cluster.endpoints(),
             workload: Workload::Put,
             clients,
             connections: clients.min(100),
-            until,
+            until: Until::Elapsed(Duration::from_secs(self.options.seconds)),
             warmup: Duration::ZERO,
-            data: Data::new(self.options.keys(), order, self.options.value_size as usize),
+            data: Data::new(self.options.keys(), KeyOrder::Scattered, self.options.value_size as usize),
             pids: self.cluster.pids(),
         }
-    }
-
-    fn scattered(&self) -> Plan {
-        let until = Until::Elapsed(Duration::from_secs(self.options.seconds));
-        self.plan(KeyOrder::Scattered, self.options.clients, until)
     }
 
     /// The resident memory now, and the highest so far divided by the size of the data.
@@ -161,11 +157,23 @@ impl Round<'_> {
     }
 
     async fn fill(&mut self) -> Result<Vec<Reading>, Failure> {
-        let plan = self.plan(KeyOrder::Sequential, FILL_CLIENTS, Until::Total(self.options.keys()));
-        let figures = load::run(&plan).await?;
-        self.puts += figures.operations;
+        let rate = self.write(self.options.keys()).await?;
+        Ok([(OPS, rate)].into_iter().chain(self.memory()?).collect())
+    }
+
+    /// Puts so many keys in order, in transactions. Returns the puts in a second.
+    async fn write(&mut self, puts: u64) -> Result<f64, Failure> {
+        let begun = Instant::now();
+        let keys = self.options.keys();
+        let data = Data::new(keys, KeyOrder::Sequential, self.options.value_size as usize);
+        let put = |number| PutRequest { key: data.key(number), value: data.value(number), ..Default::default() };
+        for first in (0..puts).step_by(keys as usize) {
+            fill::write(&self.cluster.endpoints(), first..puts.min(first + keys), put).await?;
+        }
+        let rate = puts as f64 / begun.elapsed().as_secs_f64();
+        self.puts += puts;
         self.cluster.wait_until_idle().await?;
-        Ok([(OPS, figures.operations_per_second)].into_iter().chain(self.memory()?).collect())
+        Ok(rate)
     }
 
     async fn restart(&mut self, end: End, checkpoint_entries: Option<u64>) -> Result<Vec<Reading>, Failure> {
@@ -179,12 +187,7 @@ impl Round<'_> {
 
     /// Writes until the member has as many puts as all others, because a fast one did more in the rows before.
     async fn level(&mut self) -> Result<(), Failure> {
-        let missing = level_puts(self.options).saturating_sub(self.puts);
-        if missing > 0 {
-            let plan = self.plan(KeyOrder::Scattered, FILL_CLIENTS, Until::Total(missing));
-            self.puts += load::run(&plan).await?.operations;
-        }
-        self.cluster.wait_until_idle().await
+        self.write(level_puts(self.options).saturating_sub(self.puts)).await.map(drop)
     }
 
     async fn load(&mut self) -> Result<Vec<Reading>, Failure> {

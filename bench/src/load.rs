@@ -5,6 +5,7 @@
 //!
 //! At saturation a closed loop shows lower latencies than an open one, because clients that wait send no calls.
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
@@ -20,7 +21,7 @@ use tonic::Status;
 use crate::{
     Failure,
     client::{Connection, Endpoint},
-    process::{CpuTime, Memory},
+    process::{CpuTime, Memory, ThreadTimes},
     stats::Latencies,
     watches,
     workload::{Data, Session, Workload},
@@ -91,6 +92,8 @@ pub struct Figures {
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ServerFigures {
     pub cpu_us_per_op: f64,
+    /// The same by the names of the threads. Those that have ended are missing.
+    pub thread_us_per_op: BTreeMap<String, f64>,
     /// The number of cores that were busy with other processes. A high number makes the results less reliable. It
     /// includes the kernel's work for network and disk.
     pub other_cores: f64,
@@ -111,18 +114,44 @@ pub async fn command(plan: &Plan, json: bool) -> Result<(), Failure> {
 
 /// Connects, writes the keys if the workload reads them, warms up and measures.
 pub async fn run(plan: &Plan) -> Result<Figures, Failure> {
-    let Plan { endpoints, workload, clients, .. } = plan;
-    let connections = watches::connect(endpoints, plan.connections.into()).await?;
-    let mut session = Session::new(plan.data.clone());
-    if let Some(preparation) = workload.preparation() {
-        prepare(preparation, &connections, &session).await?;
+    Clients::open(plan.clone()).await?.measure(plan.until).await
+}
+
+/// Clients that are connected and warm.
+pub struct Clients {
+    plan: Plan,
+    connections: Vec<Connection>,
+    session: Session,
+    /// The number of the next call.
+    next: u64,
+    /// Of all measurements so far.
+    pub latencies: Latencies,
+}
+
+impl Clients {
+    pub async fn open(plan: Plan) -> Result<Clients, Failure> {
+        let Plan { endpoints, workload, clients, .. } = &plan;
+        let connections = watches::connect(endpoints, plan.connections.into()).await?;
+        let mut session = Session::new(plan.data.clone());
+        if let Some(preparation) = workload.preparation() {
+            prepare(preparation, &connections, &session).await?;
+        }
+        session.open(*workload, *clients, endpoints, &connections).await?;
+        if !plan.warmup.is_zero() {
+            let job = Job::new(*workload, session.clone(), Until::Elapsed(plan.warmup));
+            drive(Arc::new(job), workload.callers(*clients), &connections).await?;
+        }
+        Ok(Clients { plan, connections, session, next: 0, latencies: Latencies::new() })
     }
-    session.open(*workload, *clients, endpoints, &connections).await?;
-    let job = |until| Arc::new(Job::new(*workload, session.clone(), until));
-    if !plan.warmup.is_zero() {
-        drive(job(Until::Elapsed(plan.warmup)), workload.callers(*clients), &connections).await?;
+
+    /// Goes on with the calls where the last measurement ended.
+    pub async fn measure(&mut self, until: Until) -> Result<Figures, Failure> {
+        let job = Job { first: self.next, ..Job::new(self.plan.workload, self.session.clone(), until) };
+        let (figures, latencies) = measure(&self.plan, Arc::new(job), &self.connections).await?;
+        self.next += figures.operations;
+        self.latencies.add(&latencies);
+        Ok(figures)
     }
-    measure(plan, job(plan.until), &connections).await
 }
 
 /// Runs until `work` is done, and ignores [`Plan::until`].
@@ -140,10 +169,10 @@ pub async fn run_during<T>(
     };
     let (figures, result) = tokio::join!(measure(plan, job.clone(), &connections), working);
     let result = result?;
-    Ok((figures?, result))
+    Ok((figures?.0, result))
 }
 
-async fn measure(plan: &Plan, job: Arc<Job>, connections: &[Connection]) -> Result<Figures, Failure> {
+async fn measure(plan: &Plan, job: Arc<Job>, connections: &[Connection]) -> Result<(Figures, Latencies), Failure> {
     let before = CpuUse::now(&plan.pids)?;
     let start = job.start;
     let tally = drive(job, plan.workload.callers(plan.clients), connections).await?;
@@ -158,12 +187,17 @@ async fn measure(plan: &Plan, job: Arc<Job>, connections: &[Connection]) -> Resu
         let others = (after.machine - before.machine).saturating_sub(load + servers);
         Some(ServerFigures {
             cpu_us_per_op: us_per_op(servers),
+            thread_us_per_op: after
+                .threads
+                .since(&before.threads)
+                .map(|(name, time)| (name, us_per_op(time)))
+                .collect(),
             other_cores: others.as_secs_f64() / elapsed.as_secs_f64(),
             resident_mb: memory.resident_bytes as f64 / 1e6,
             resident_mb_max: memory.resident_bytes_max as f64 / 1e6,
         })
     };
-    Ok(Figures {
+    let figures = Figures {
         workload: plan.workload.name(),
         clients: plan.clients,
         connections: plan.connections,
@@ -177,19 +211,22 @@ async fn measure(plan: &Plan, job: Arc<Job>, connections: &[Connection]) -> Resu
         max_ms: tally.latencies.max_ms(),
         load_cpu_us_per_op: us_per_op(load),
         server,
-    })
+    };
+    Ok((figures, tally.latencies))
 }
 
 struct CpuUse {
     servers: CpuTime,
     load: CpuTime,
     machine: CpuTime,
+    threads: ThreadTimes,
 }
 
 impl CpuUse {
     fn now(servers: &[u32]) -> Result<CpuUse, Failure> {
+        let threads = ThreadTimes::of(servers);
         let (servers, load) = (CpuTime::of(servers)?, CpuTime::of(&[std::process::id()])?);
-        Ok(CpuUse { servers, load, machine: CpuTime::of_machine()? })
+        Ok(CpuUse { servers, load, machine: CpuTime::of_machine()?, threads })
     }
 }
 
@@ -211,6 +248,8 @@ struct Job {
     session: Session,
     until: Until,
     start: Instant,
+    /// The number of the first call.
+    first: u64,
     next: AtomicU64,
     /// Set by [`run_during`] when its work is done.
     over: AtomicBool,
@@ -227,7 +266,7 @@ impl Job {
     fn new(workload: Workload, session: Session, until: Until) -> Job {
         let tally = Tally { latencies: Latencies::new(), failed_calls: 0, last_failure: None };
         let (next, over) = (AtomicU64::new(0), AtomicBool::new(false));
-        Job { workload, session, until, start: Instant::now(), next, over, tally: Mutex::new(tally) }
+        Job { workload, session, until, start: Instant::now(), first: 0, next, over, tally: Mutex::new(tally) }
     }
 
     /// The number of the next operation; `None` if there is none left.
@@ -237,7 +276,7 @@ impl Job {
             Until::Total(total) => number >= total,
             Until::Elapsed(_) => self.time_is_up(),
         };
-        (!over).then_some(number)
+        (!over).then_some(self.first + number)
     }
 
     fn time_is_up(&self) -> bool {
@@ -355,6 +394,7 @@ fn render(figures: &Figures) -> String {
     line("load CPU, us/op", figures.load_cpu_us_per_op, 1);
     if let Some(server) = &figures.server {
         line("server CPU, us/op", server.cpu_us_per_op, 1);
+        server.thread_us_per_op.iter().for_each(|(thread, time)| line(&format!("  {thread}"), *time, 1));
         line("other CPU, cores", server.other_cores, 2);
         line("resident, MB", server.resident_mb, 1);
         line("resident peak, MB", server.resident_mb_max, 1);

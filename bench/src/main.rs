@@ -5,11 +5,12 @@
 //! detcd-bench compare  starts clusters of several binaries, one after the other, and compares them in a table
 //! detcd-bench turns    runs the clusters at once and loads them in short turns, which shows small differences
 //! detcd-bench large    compares binaries with much data in a single member
+//! detcd-bench growth   compares the memory of a key, a watch and a lease, at two sizes
 //! detcd-bench hostile  attacks clusters, and measures what ordinary clients notice
 //! detcd-bench sim      measures the speed of the simulator
 //! ```
 //!
-//! Each subcommand has a module: `load`, `compare`, `turns`, `large`, `hostile` and `simulation`. `workload` defines the clients' calls,
+//! Each subcommand has a module: `load`, `compare`, `turns`, `large`, `growth`, `hostile` and `simulation`. `workload` defines the clients' calls,
 //! `cluster` runs servers, `process` and `machine` read `/proc`, and `report` writes the table.
 //!
 //! The exit code is 0 for success, 1 for a failure and 64 for a wrong command line. An error is one line on stderr.
@@ -22,6 +23,10 @@ mod cluster;
 mod compare;
 mod contest;
 mod expiry;
+mod fill;
+mod floor;
+mod goals;
+mod growth;
 mod hostile;
 mod large;
 mod load;
@@ -66,11 +71,12 @@ impl Failure {
 
 fn main() -> ExitCode {
     let result = match cli::parse(std::env::args_os()) {
+        _ if floor::is_member() => run(floor::serve()),
         Ok(Command::Help(text)) => {
             print!("{text}");
             Ok(())
         }
-        Ok(command) => run(command),
+        Ok(command) => run(dispatch(command)),
         Err(failure) => Err(failure),
     };
     let Err(failure) = result else { return ExitCode::SUCCESS };
@@ -83,7 +89,7 @@ fn main() -> ExitCode {
 
 /// Runs everything in one thread. A second one would take a core from the servers, and the kernel kills a server when
 /// the thread that started it ends.
-fn run(command: Command) -> Result<(), Failure> {
+fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Run(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(async {
@@ -94,7 +100,7 @@ fn run(command: Command) -> Result<(), Failure> {
                 // Dropping the other future kills the members and removes their directories.
                 Err(Failure::Run("stopped by a signal; no report was written".into()))
             }
-            result = dispatch(command) => result,
+            result = work => result,
         }
     })
 }
@@ -106,6 +112,7 @@ async fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Compare(options) => compare::command(&options).await,
         Command::Turns(options) => turns::command(&options).await,
         Command::Large(options) => large::command(&options).await,
+        Command::Growth(options) => growth::command(&options).await,
         Command::Hostile(options) => hostile::command(&options).await,
         Command::Attack(options) => attack::command(&options).await,
         Command::Burn { cores } => burn::command(&cores),

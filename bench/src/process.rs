@@ -1,5 +1,5 @@
 //! Reads the CPU time and memory of processes from `/proc`.
-use std::{fs, ops::Sub, time::Duration};
+use std::{collections::BTreeMap, fs, ops::Sub, time::Duration};
 
 use crate::{Failure, os};
 
@@ -31,6 +31,30 @@ impl Sub for CpuTime {
 
     fn sub(self, earlier: CpuTime) -> Duration {
         self.0.saturating_sub(earlier.0)
+    }
+}
+
+/// The CPU time of the living threads of several processes. Threads with the same name are added up.
+pub struct ThreadTimes(BTreeMap<String, u64>);
+
+impl ThreadTimes {
+    pub fn of(pids: &[u32]) -> ThreadTimes {
+        let mut ticks = BTreeMap::new();
+        let threads = pids.iter().filter_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).ok()).flatten().flatten();
+        for stat in threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok()) {
+            if let Some((name, _)) = stat.split_once('(').and_then(|(_, rest)| rest.rsplit_once(')')) {
+                *ticks.entry(name.to_owned()).or_default() += parse_cpu_ticks(&stat).unwrap_or(0);
+            }
+        }
+        ThreadTimes(ticks)
+    }
+
+    /// Leaves out the threads that have not run.
+    pub fn since(&self, earlier: &ThreadTimes) -> impl Iterator<Item = (String, Duration)> {
+        self.0.iter().filter_map(|(name, ticks)| {
+            let ticks = ticks.saturating_sub(earlier.0.get(name).copied().unwrap_or(0));
+            (ticks > 0).then(|| (name.clone(), CpuTime::from_ticks(ticks).0))
+        })
     }
 }
 

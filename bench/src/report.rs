@@ -22,6 +22,8 @@ pub type Reading = (Measure, f64);
 pub struct Report {
     /// The conditions of the measurement, each printed on a line.
     pub facts: Vec<String>,
+    /// Markdown that stands before the medians.
+    pub summary: String,
     pub competitors: Vec<String>,
     pub rows: Vec<ReportRow>,
 }
@@ -45,7 +47,7 @@ impl Report {
 
     pub fn render(&self) -> String {
         let facts: String = self.facts.iter().map(|fact| format!("- {fact}\n")).collect();
-        format!("{facts}\n{}\n{}", self.render_medians(), self.render_rounds())
+        format!("{facts}\n{}{}\n{}", self.summary, self.render_medians(), self.render_rounds())
     }
 
     fn render_medians(&self) -> String {
@@ -85,6 +87,13 @@ impl Report {
 }
 
 impl ReportRow {
+    /// The median ratio of the first competitor to another one.
+    pub fn ratio(&self, measure: Measure, other: usize) -> f64 {
+        let (at, _) = self.measures().find(|(_, own)| *own == measure).expect("the row has this measure");
+        let ratios = self.values(0, at).into_iter().zip(self.values(other, at)).map(|(first, other)| first / other);
+        median(&ratios.collect::<Vec<_>>())
+    }
+
     fn measures(&self) -> impl Iterator<Item = (usize, Measure)> {
         self.rounds[0][0].iter().map(|(measure, _)| *measure).enumerate()
     }
@@ -96,13 +105,13 @@ impl ReportRow {
 }
 
 /// The header of a table: columns of text, then columns of numbers.
-fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
+pub fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
     let alignment = vec!["---"; texts.len()].into_iter().chain(vec!["---:"; numbers.len()]);
     let alignment = table_line(alignment.map(String::from));
     table_line(texts.iter().map(|name| name.to_string()).chain(numbers)) + &alignment
 }
 
-fn table_line(cells: impl Iterator<Item = String>) -> String {
+pub fn table_line(cells: impl Iterator<Item = String>) -> String {
     let cells: Vec<_> = cells.collect();
     format!("| {} |\n", cells.join(" | "))
 }
@@ -160,6 +169,7 @@ mod tests {
         let memory = |values: [f64; 3]| values.map(|value| vec![(resident, value)]).to_vec();
         let report = Report {
             facts: vec!["2 cores".into(), "3 members".into()],
+            summary: String::new(),
             competitors: vec!["new".into(), "old".into()],
             rows: vec![
                 ReportRow { name: "put-100".into(), rounds: vec![new, old] },

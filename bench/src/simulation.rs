@@ -45,7 +45,8 @@ pub fn command(options: &SimOptions) -> Result<(), Failure> {
         "three members, their clients and all checkers in one thread".into(),
         format!("{} rounds; {} simulated seconds without calls, {} with", options.rounds, ROWS[0].2, ROWS[1].2),
     ];
-    Report { facts, competitors: vec!["cargo sim".into()], rows }.publish(options.out.as_deref())
+    Report { summary: String::new(), facts, competitors: vec!["cargo sim".into()], rows }
+        .publish(options.out.as_deref())
 }
 
 fn run(simulator: &Path, load: &str, seconds: u64) -> Result<Vec<Reading>, Failure> {

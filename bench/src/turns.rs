@@ -1,23 +1,26 @@
-//! Compares binaries whose speeds are close. All clusters run at once, and the load goes from one to the next in short turns.
+//! Compares binaries on a machine whose speed varies. All clusters run at once, and the load goes from one to the next in short turns.
 //!
 //! The speed of a shared machine changes within seconds, often by more than the difference in question. With short turns such a change
 //! hits all competitors alike. A cluster that waits uses a little processor time, so the absolute figures of `compare` are better.
 use std::time::Duration;
 
+use tokio::time::sleep;
+
 use crate::{
     Failure,
     cli::{CompareOptions, Row},
     cluster::Cluster,
-    compare::{self, CPU, OPS},
+    compare::{self, CPU, OPS, P50, P99},
     contest::{Contest, round_order},
-    load::{self, Figures, Plan, Until},
+    goals,
+    load::{Clients, Figures, Until},
     report::Reading,
     workload::Workload,
 };
 
-const TURN: Duration = Duration::from_millis(250);
-/// Each turn has new connections, which are slower at first.
-const TURN_WARMUP: Duration = Duration::from_millis(50);
+const TURN: Duration = Duration::from_millis(500);
+/// Time for what a cluster does after its last answer, so that the next one has the machine to itself.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// The subcommand `turns`.
 pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
@@ -49,6 +52,9 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
             cluster.stop().await?;
         }
     }
+    if options.has_floor && competitors.len() == 3 {
+        report.summary = goals::table(&report);
+    }
     report.publish(contest.out)
 }
 
@@ -58,26 +64,24 @@ async fn run_row(
     workload: Workload,
     clients: u32,
 ) -> Result<Vec<Sum>, Failure> {
-    let turns_in = |seconds: u64| (u128::from(seconds) * 1_000 / TURN.as_millis()) as usize;
-    let warmup_turns = turns_in(options.warmup_seconds);
-    let mut sums = vec![Sum::default(); clusters.len()];
-    for turn in 0..warmup_turns + turns_in(options.seconds) {
+    let mut sums = Vec::new();
+    for cluster in &*clusters {
+        let clients = Clients::open(compare::plan(options, cluster, workload, clients)).await?;
+        sums.push(Sum { clients, operations: 0.0, seconds: 0.0, cpu_us: 0.0 });
+    }
+    for turn in 0..(u128::from(options.seconds) * 1_000 / TURN.as_millis()) as usize {
         for index in round_order(clusters.len(), turn) {
-            let cluster = &mut clusters[index];
-            let whole = compare::plan(options, cluster, workload, clients);
-            let plan = Plan { until: Until::Elapsed(TURN), warmup: TURN_WARMUP, ..whole };
-            let figures = compare::explain(load::run(&plan).await, cluster)?;
-            if turn >= warmup_turns {
-                sums[index].add(&figures);
-            }
+            let figures = sums[index].clients.measure(Until::Elapsed(TURN)).await;
+            sums[index].add(&compare::explain(figures, &mut clusters[index])?);
+            sleep(PAUSE).await;
         }
     }
     Ok(sums)
 }
 
 /// The turns of one competitor in one row.
-#[derive(Debug, Clone, Default)]
 struct Sum {
+    clients: Clients,
     operations: f64,
     seconds: f64,
     cpu_us: f64,
@@ -92,6 +96,11 @@ impl Sum {
     }
 
     fn readings(&self) -> Vec<Reading> {
-        vec![(OPS, self.operations / self.seconds), (CPU, self.cpu_us / self.operations)]
+        vec![
+            (OPS, self.operations / self.seconds),
+            (P50, self.clients.latencies.percentile_ms(50.0)),
+            (P99, self.clients.latencies.percentile_ms(99.0)),
+            (CPU, self.cpu_us / self.operations),
+        ]
     }
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Status;
 
+pub use self::kubernetes::value_bytes_of;
 use crate::{
     Failure,
     audience::Audience,

@@ -546,6 +546,7 @@ impl Future for Driver {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<ExitReason> {
         let began = self.time();
+        self.handle.offered_view().withdraw();
         self.poll_writing(cx);
         if self.exit.is_none() {
             self.iterate(cx);
@@ -553,6 +554,9 @@ impl Future for Driver {
         self.start_writing();
         if self.poll_writing(cx) {
             cx.waker().wake_by_ref();
+        }
+        if self.exit.is_none() {
+            self.handle.offered_view().offer(self.replica.state_machine());
         }
         self.metrics.driver_ran(self.time().saturating_sub(began));
         if self.exit.is_none() && self.poll_unfinished(cx).is_ready() {

@@ -11,6 +11,7 @@
 //! | a new watch, the renewal of a lease | this member's |
 mod credentials;
 mod leases;
+mod long_writes;
 mod refusals;
 mod watches;
 
@@ -30,7 +31,7 @@ use detcd_core::{
 };
 
 pub use self::{credentials::Credentials, leases::AdmittedCall, watches::Watches};
-use self::{credentials::LastSigned, refusals::Refusals};
+use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
 use crate::{
     host::Clock,
     inbox::{Handle, View},
@@ -45,6 +46,7 @@ pub struct Gate {
     clock: Arc<dyn Clock>,
     last_signed: Arc<LastSigned>,
     refusals: Arc<Refusals>,
+    write_turns: WriteTurns,
 }
 
 /// A command that its caller may propose.
@@ -64,7 +66,13 @@ pub struct Root(());
 
 impl Gate {
     pub fn new(handle: Handle, clock: Arc<dyn Clock>) -> Gate {
-        Gate { handle, clock, last_signed: Arc::default(), refusals: Arc::default() }
+        Gate {
+            handle,
+            clock,
+            last_signed: Arc::default(),
+            refusals: Arc::default(),
+            write_turns: WriteTurns::default(),
+        }
     }
 
     pub fn for_connection(&self, address: Option<SocketAddr>) -> Gate {
@@ -190,6 +198,9 @@ impl Gate {
     }
 
     pub async fn propose(&self, admitted: Admitted, trace: TraceId) -> Result<Answer, RequestError> {
+        if let Some(turn) = self.turn_of(&admitted.command).await? {
+            return Box::pin(self.propose_in_turn(turn, admitted, trace)).await;
+        }
         self.handle.propose_as(admitted.caller, admitted.command, trace).await
     }
 

@@ -1,10 +1,11 @@
 //! The driver's inbox, and the [`Handle`] through which all other tasks use the driver.
 use std::{collections::VecDeque, io, ops::Deref, sync::Arc, task::Context};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use detcd_core::{
     consensus::Message,
     error::RequestError,
+    limits::STEP_WORK_MAX,
     mvcc::HistoryHash,
     replica::{Answer, AppliedLongCommand, Snapshot},
     state_machine::{
@@ -20,8 +21,8 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    background, error::Failure, host::Threads, overview::Overview, repair_order::RepairOrder,
-    storage::snapshots::Written, watch_queue::WatchQueue,
+    background, error::Failure, host::Threads, offered_view::OfferedView, overview::Overview,
+    repair_order::RepairOrder, storage::snapshots::Written, watch_queue::WatchQueue,
 };
 
 /// Commands of this length or longer are encoded on another thread, in bytes.
@@ -121,6 +122,9 @@ pub struct LeaseState {
 struct Inbox {
     inputs: Mutex<VecDeque<DriverInput>>,
     waker: AtomicWaker,
+    view: OfferedView,
+    /// Held while the keys of a large lease are listed.
+    listing: tokio::sync::Mutex<()>,
 }
 
 /// Access to the driver, for what the member does by itself. Requests of clients go through the [`Gate`](crate::gate::Gate).
@@ -142,6 +146,10 @@ impl Deref for Handle {
 impl Handle {
     pub fn new(overview: Overview) -> Handle {
         Handle { inbox: Arc::default(), overview, repair: Arc::default() }
+    }
+
+    pub(crate) fn offered_view(&self) -> &OfferedView {
+        &self.inbox.view
     }
 
     pub fn push(&self, input: DriverInput) {
@@ -182,11 +190,9 @@ impl Handle {
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
         }
-        let message = CommandMessage::from(command);
-        let command = match message.encoded_len() {
-            ..BACKGROUND_ENCODING_BYTES => message.encode(),
-            _ => background::run(|| message.encode()).await,
-        };
+        let is_large = command.operations() > STEP_WORK_MAX || command.bytes() >= BACKGROUND_ENCODING_BYTES;
+        let encode = || CommandMessage::from(command).encode();
+        let command = if is_large { background::run(encode).await } else { encode() };
         self.push(DriverInput::Propose { caller, command, trace, reply });
         answer.await.map_err(|_| RequestError::Stopped)
     }
@@ -210,7 +216,15 @@ impl Handle {
         let view = self.view().await?;
         let keys = view.leases.get(id).ok_or(RequestError::LeaseNotFound)?.keys.clone();
         drop(view);
-        let list = move || keys.iter().map(|key| Bytes::copy_from_slice(key)).collect();
+        let is_long = keys.len() > self.limits.inline_range_keys_max;
+        let _turn = if is_long { Some(self.inbox.listing.lock().await) } else { None };
+        // In one buffer, because the thread that serves the client frees them.
+        let list = move || {
+            let mut all = BytesMut::new();
+            keys.iter().for_each(|key| all.extend_from_slice(key));
+            let mut all = all.freeze();
+            keys.iter().map(|key| all.split_to(key.len())).collect()
+        };
         Ok(background::run(list).await)
     }
 
@@ -253,6 +267,9 @@ impl Handle {
 
     /// A view of this member's own state, which may lag behind the leader's.
     pub async fn view(&self) -> Result<View, RequestError> {
+        if let Some(view) = self.inbox.view.take() {
+            return Ok(view);
+        }
         let (reply, view) = oneshot::channel();
         self.push(DriverInput::View { reply });
         view.await.unwrap_or(Err(RequestError::Stopped))

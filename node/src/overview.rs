@@ -1,9 +1,10 @@
-//! What every task may know of its member without asking the driver. It has no keys and no values.
+//! What every task may know of its member without asking the driver. It has no keys and no values, and reading it takes no lock.
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
+use arc_swap::ArcSwap;
 use detcd_core::{
     format::wal::Metadata,
     limits::Limits,
@@ -11,7 +12,6 @@ use detcd_core::{
     state_machine::{Downgrade, StateMachine, auth::Auth, membership::Membership, version::MinorVersion},
     types::{ClusterId, Index, MemberId, Term},
 };
-use parking_lot::Mutex;
 
 use crate::{compaction_hashes::CompactionHashes, tokens::Issuer, turns::Turns};
 
@@ -23,10 +23,21 @@ struct Published {
     membership: Arc<Membership>,
 }
 
+impl Published {
+    fn new(status: Status, state: &StateMachine) -> Published {
+        Published {
+            status,
+            cluster_version: state.cluster_version.clone(),
+            downgrade: state.downgrade,
+            membership: state.membership.clone(),
+        }
+    }
+}
+
 struct Shared {
-    published: Mutex<Published>,
+    published: ArcSwap<Published>,
     /// As of the driver's last step.
-    auth: Mutex<Arc<Auth>>,
+    auth: ArcSwap<Auth>,
     /// Set when the first linearizable read after the start has succeeded.
     auth_when_caught_up: OnceLock<Arc<Auth>>,
     next_number: AtomicU64,
@@ -56,15 +67,9 @@ impl Overview {
         issuer: Issuer,
         watch_turns: Turns,
     ) -> Overview {
-        let published = Published {
-            status,
-            cluster_version: state.cluster_version.clone(),
-            downgrade: state.downgrade,
-            membership: state.membership.clone(),
-        };
         let shared = Shared {
-            published: Mutex::new(published),
-            auth: Mutex::new(state.auth.clone()),
+            published: ArcSwap::from_pointee(Published::new(status, state)),
+            auth: ArcSwap::new(state.auth.clone()),
             auth_when_caught_up: OnceLock::new(),
             next_number: AtomicU64::new(1),
             has_known_leader: AtomicBool::new(false),
@@ -82,31 +87,31 @@ impl Overview {
     }
 
     pub fn status(&self) -> Status {
-        self.shared.published.lock().status
+        self.shared.published.load().status
     }
 
     /// The cluster version, once the members have agreed on one.
     pub fn cluster_version(&self) -> Option<Arc<str>> {
-        self.shared.published.lock().cluster_version.clone()
+        self.shared.published.load().cluster_version.clone()
     }
 
     /// The version to which an operator lowers the cluster.
     pub fn downgrade_target(&self) -> Option<MinorVersion> {
-        self.shared.published.lock().downgrade?.target
+        self.shared.published.load().downgrade?.target
     }
 
     pub fn membership(&self) -> Arc<Membership> {
-        self.shared.published.lock().membership.clone()
+        self.shared.published.load().membership.clone()
     }
 
     /// It is at least as new as any answer or event that this member has sent.
     pub fn auth(&self) -> Arc<Auth> {
-        self.shared.auth.lock().clone()
+        self.shared.auth.load_full()
     }
 
     pub(crate) fn publish_auth(&self, auth: Arc<Auth>) {
         let is_enabled = auth.is_enabled();
-        let before = std::mem::replace(&mut *self.shared.auth.lock(), auth);
+        let before = self.shared.auth.swap(auth);
         if before.is_enabled() != is_enabled {
             tracing::info!(target: "auth", "{} authentication", if is_enabled { "enabled" } else { "disabled" });
         }
@@ -116,14 +121,9 @@ impl Overview {
         if status.leader != MemberId(0) {
             self.shared.has_known_leader.store(true, Ordering::Relaxed);
         }
-        let mut published = self.shared.published.lock();
-        published.status = status;
-        published.downgrade = state.downgrade;
-        if published.cluster_version != state.cluster_version {
-            published.cluster_version.clone_from(&state.cluster_version);
-        }
-        if !Arc::ptr_eq(&published.membership, &state.membership) {
-            published.membership = state.membership.clone();
+        // Everything else changes only together with the applied index.
+        if status != self.status() {
+            self.shared.published.store(Arc::new(Published::new(status, state)));
         }
     }
 

@@ -42,6 +42,11 @@ pub async fn create(connection: &mut Connection, session: &Session, pod: u64) ->
     write_pod(connection, session, pod, pod).await
 }
 
+/// The size of a key's value in any workload, if ordinary values have this one.
+pub fn value_bytes_of(key: &[u8], value_bytes: usize) -> usize {
+    if key.starts_with(PODS.as_bytes()) { value_bytes * POD_SIZE } else { value_bytes }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Renewal,

@@ -7,6 +7,7 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     pub step_work_max: usize,
+    pub parallel_write_work_max: usize,
     pub log_tail_bytes: u64,
     pub log_bytes_max: u64,
     pub append_bytes_max: u64,
@@ -45,6 +46,7 @@ pub struct Limits {
 impl Limits {
     pub const DEFAULT: Limits = Limits {
         step_work_max: STEP_WORK_MAX,
+        parallel_write_work_max: PARALLEL_WRITE_WORK_MAX,
         log_tail_bytes: LOG_TAIL_BYTES,
         log_bytes_max: LOG_BYTES_MAX,
         append_bytes_max: APPEND_BYTES_MAX,
@@ -165,6 +167,17 @@ pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// When a step reaches the limit, the next one goes on, so that heartbeats never wait for long. A command that takes more is
 /// applied on another thread.
 pub const STEP_WORK_MAX: usize = 1_500;
+/// A member proposes one write at a time that has more work than this. Further ones wait as long as a request may take, and then fail with
+/// "too many requests". So few of them stand in the log before the write of another client.
+pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
+/// A write with more bytes is large.
+pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
+/// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.
+pub const LARGE_WRITES_BYTES_MAX: usize = 3 << 20;
+/// Records in one answer to a transaction that writes. With more, the client learns only that it was applied.
+pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
+/// Records that a range in a replicated command reads while the command is applied. A longer range is read afterwards.
+pub const APPLIED_RANGE_WORK_MAX: usize = 4;
 /// Bytes of an entry that count as much as one record.
 pub const WORK_BYTES: usize = 512;
 /// Batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next step takes the rest.

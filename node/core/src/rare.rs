@@ -20,6 +20,8 @@ rare! {
     StepLeavesWork,
     /// A command that takes long was applied on another thread.
     CommandAppliedAside,
+    /// A long or large write waits until its member's earlier ones are answered.
+    LongWriteWaits,
     /// A proposal waits: there is no leader, or the leader takes none now.
     ProposalDeferred,
     /// A deferred proposal was dropped, because there were too many or no leader for long.

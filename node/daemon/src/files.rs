@@ -34,6 +34,8 @@ use tokio::sync::oneshot;
 const WRITE_BEHIND_BYTES_MIN: usize = 128 << 10;
 /// Bytes of a large file that may wait to be written by the kernel. The log's next fsync may have to wait for them.
 const WRITE_BEHIND_BYTES_MAX: u64 = 1 << 20;
+/// Bytes of zeros that are written ahead of the log, see [`OpenFile::zeros_after`].
+const ZEROS_BYTES: u64 = 256 << 10;
 /// Interval between two attempts to write to a full disk.
 const ROOM_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -115,7 +117,8 @@ impl Disk for Files {
                 lock(&file)?;
             }
             let reserved = AtomicU64::new(file.metadata()?.len());
-            Ok(Arc::new(OpenFile { file: Arc::new(file), log, reserved: Arc::new(reserved), is_stopping })
+            let written = AtomicU64::new(if how == Open::Create { 0 } else { u64::MAX });
+            Ok(Arc::new(OpenFile { file: Arc::new(file), log, reserved: Arc::new(reserved), written, is_stopping })
                 as Arc<dyn File>)
         })
     }
@@ -252,10 +255,25 @@ struct OpenFile {
     log: mpsc::Sender<Job>,
     /// The length up to which space was reserved.
     reserved: Arc<AtomicU64>,
+    /// Nothing was ever written from this offset on.
+    written: AtomicU64,
     is_stopping: Arc<AtomicBool>,
 }
 
 impl OpenFile {
+    /// Notes a write of the log, and returns the range after it that is to be filled with zeros.
+    ///
+    /// An fsync takes twice as long if it must also note that reserved space is in use now. Zeros do that for many small writes at once.
+    fn zeros_after(&self, write: Range<u64>) -> Range<u64> {
+        let is_small = write.end - write.start <= ZEROS_BYTES / 4;
+        if self.written.fetch_max(write.end, Relaxed) >= write.end || !is_small {
+            return 0..0;
+        }
+        let end = (write.end + ZEROS_BYTES).min(self.reserved.load(Relaxed));
+        self.written.fetch_max(end, Relaxed);
+        write.end..end
+    }
+
     fn run<T: Send + 'static>(
         &self,
         operation: impl FnOnce(&fs::File) -> io::Result<T> + Send + 'static,
@@ -286,6 +304,7 @@ impl File for OpenFile {
     }
 
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
+        self.written.fetch_max(offset + data.len() as u64, Relaxed);
         self.run(move |file| {
             file.write_all_at(&data, offset)?;
             if data.len() < WRITE_BEHIND_BYTES_MIN { Ok(()) } else { write_behind(file, offset, data.len() as u64) }
@@ -293,6 +312,7 @@ impl File for OpenFile {
     }
 
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
+        self.written.store(u64::MAX, Relaxed);
         self.run(move |file| file.set_len(len))
     }
 
@@ -318,9 +338,14 @@ impl File for OpenFile {
     fn write_sync(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
         let (file, is_stopping, (done, result)) = (self.file.clone(), self.is_stopping.clone(), oneshot::channel());
         let is_reserved = offset + data.len() as u64 <= self.reserved.load(Relaxed);
+        let zeros = self.zeros_after(offset..offset + data.len() as u64);
         let job: Job = Box::new(move || {
             let write = || file.write_all_at(&data, offset);
             let written = if is_reserved { when_there_is_room(&is_stopping, write) } else { write() };
+            if !zeros.is_empty() {
+                // The range reads as zeros in any case.
+                let _ = file.write_all_at(&vec![0; (zeros.end - zeros.start) as usize], zeros.start);
+            }
             // A sync is never repeated: the kernel may have dropped what it could not write.
             let _ = done.send(written.and_then(|()| file.sync_data())); // the caller may have given up
         });
@@ -363,6 +388,24 @@ mod tests {
         is_stopping.store(true, Relaxed);
         let failed = when_there_is_room(&is_stopping, || Err(full.into()));
         assert_eq!(failed.unwrap_err().kind(), full);
+    }
+
+    #[tokio::test]
+    async fn zeros_ahead_of_the_log_change_neither_its_bytes_nor_its_length() {
+        let dir = tempfile::tempdir().unwrap();
+        let (files, path) = (Files::new(Arc::default()), dir.path().join("segment"));
+        let mut expected = vec![0; 3 * ZEROS_BYTES as usize];
+        for how in [Open::Create, Open::Write] {
+            let file = files.open(&path, how).await.unwrap();
+            file.allocate(expected.len() as u64).await.unwrap();
+            file.write_at(5_000, vec![9]).await.unwrap();
+            expected[5_000] = 9;
+            for at in [10, 6_000, 300_000, 7_000, expected.len() - 10].map(|at| at - usize::from(how == Open::Write)) {
+                file.write_sync(at as u64, vec![7]).await.unwrap();
+                expected[at] = 7;
+                assert!(fs::read(&path).unwrap() == expected, "{how:?}, after a write at {at}");
+            }
+        }
     }
 
     #[tokio::test]

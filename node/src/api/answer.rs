@@ -155,6 +155,7 @@ impl Answer {
         let header = ResponseHeader { revision: revision.0, ..ResponseHeader::default() };
         let (field, response) = match response {
             Response::Range { result, keys_only } => (1, Answer::range(&header, result, keys_only)),
+            Response::DeferredRange(range) => (1, Answer::range(&header, range.read(), range.keys_only())),
             Response::Put { previous } => (2, Answer::put(&header, previous)),
             Response::Delete { deleted, previous } => (3, Answer::delete(&header, deleted, previous)),
             Response::Txn { succeeded, responses } => {

@@ -3,12 +3,14 @@
 //! A read that looks at many records runs beside the driver. So does the conversion of a large answer.
 use std::{pin::pin, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
-    limits::REQUEST_BYTES_MAX,
+    limits::{ANSWER_RECORDS_MAX, REQUEST_BYTES_MAX},
+    mvcc::RangeResult,
     rare::{self, Rare},
     state_machine::{
-        Response as Outcome,
+        DeferredRange, Response as Outcome,
         command::{Command, Range, Txn},
     },
     types::{Revision, TraceId},
@@ -41,6 +43,8 @@ use crate::{
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
 /// Answers up to this length need no room, see `unsent.rs`.
 const SHORT_BYTES: usize = 4 << 10;
+/// Another thread decodes a longer transaction, because it may have thousands of operations.
+const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// Who sends a request, its tag, and its message.
 type Call<M> = (Credentials, TraceId, M);
@@ -97,10 +101,14 @@ impl Api {
     }
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
-        let (who, trace, request): Call<TxnRequest> = self.receive(request).await?;
-        check::operations(&request, self.txn_ops_max).map_err(status)?;
-        let txn = Txn::try_from(request).map_err(status)?;
-        check::duplicates(&txn).map_err(status)?;
+        let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
+        let ops_max = self.txn_ops_max;
+        let checked = match message.len() {
+            ..=DECODED_BYTES_MAX => decode_txn(message, ops_max)?,
+            _ => self.long_requests.begin().await.run_soon(move || decode_txn(message, ops_max)).await?,
+        };
+        self.check_leader(&metadata).await?;
+        let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
             return self.propose(&who, Command::Txn(txn), trace).await;
         }
@@ -132,15 +140,28 @@ impl Api {
     }
 
     async fn answer_write(&self, header: ResponseHeader, outcome: Outcome) -> Result<Sending, Status> {
-        let records = records_in(&outcome);
-        if records <= self.overview.limits.inline_range_keys_max {
+        if records_in(&outcome, DeferredRange::work) <= self.overview.limits.inline_range_keys_max {
             return self.send(Answer::of(&header, outcome)).await;
         }
         Box::pin(async move {
-            let (room, permit) = self.begin_long_read(records).await?;
-            self.compute(permit, room, move || Ok(Answer::of(&header, outcome))).await
+            let (room, permit) = self.begin_long_read(records_in(&outcome, DeferredRange::returned)).await?;
+            self.compute(permit, room, move || {
+                let mut outcome = outcome;
+                read_all(&mut outcome, &mut 0)?;
+                Ok(Answer::of(&header, outcome))
+            })
+            .await
         })
         .await
+    }
+
+    /// For a range that returns few records.
+    pub(super) async fn read_deferred(&self, range: Box<DeferredRange>) -> Result<RangeResult, Status> {
+        if range.work() <= self.overview.limits.inline_range_keys_max {
+            return Ok(range.read());
+        }
+        let result = self.long_reads.begin().await.run(&*self.host.threads, move || range.read()).await;
+        result.ok_or_else(|| status(RequestError::Stopped))
     }
 
     /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.
@@ -167,7 +188,7 @@ impl Api {
             // A later view is as good.
             let view = self.gate.view(who, query.action()).await.map_err(status)?;
             let header = self.header_at(view.store.revision());
-            self.compute(permit, room, move || query.answer(&view, &header)).await
+            self.compute(permit, room, move || query.answer(&view, &header).map_err(status)).await
         })
         .await
     }
@@ -194,10 +215,10 @@ impl Api {
         &self,
         permit: Permit,
         mut room: Room,
-        make: impl FnOnce() -> Result<Answer, RequestError> + Send + 'static,
+        make: impl FnOnce() -> Result<Answer, Status> + Send + 'static,
     ) -> Result<Sending, Status> {
         let made = permit.run(&*self.host.threads, make).await;
-        let answer = made.unwrap_or(Err(RequestError::Stopped)).map_err(status)?;
+        let answer = made.ok_or_else(|| status(RequestError::Stopped))??;
         // The estimate may have been much too high.
         room.shrink(answer.memory());
         self.send_with(answer, Some(room))
@@ -224,11 +245,42 @@ fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
 }
 
-fn records_in(outcome: &Outcome) -> usize {
+/// The outer error is that of a malformed message, and the inner one that of an invalid transaction.
+fn decode_txn(message: Bytes, ops_max: usize) -> Result<Result<Txn, RequestError>, Status> {
+    let request = TxnRequest::decode(message).map_err(|error| Status::internal(error.to_string()))?;
+    let txn = check::operations(&request, ops_max).and_then(|()| Txn::try_from(request));
+    Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
+}
+
+/// Reads the deferred ranges, and adds their records to `records`. Nested transactions could ask for all keys thousands of times.
+fn read_all(outcome: &mut Outcome, records: &mut usize) -> Result<(), Status> {
     match outcome {
+        Outcome::Txn { responses, .. } => {
+            responses.iter_mut().try_for_each(|op| read_all(&mut op.response, records))?
+        }
+        Outcome::DeferredRange(range) => {
+            let result = range.read();
+            *records += result.records.len();
+            *outcome = Outcome::Range { result, keys_only: range.keys_only() };
+        }
+        _ => {}
+    }
+    if *records > ANSWER_RECORDS_MAX {
+        return Err(Status::resource_exhausted(format!(
+            "it would have over {ANSWER_RECORDS_MAX} keys; read with a limit"
+        )));
+    }
+    Ok(())
+}
+
+fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
+    match outcome {
+        Outcome::DeferredRange(range) => of_deferred(range),
         Outcome::Range { result, .. } => result.records.len(),
         Outcome::Delete { previous, .. } => previous.len(),
-        Outcome::Txn { responses, .. } => responses.iter().map(|response| records_in(&response.response)).sum(),
+        Outcome::Txn { responses, .. } => {
+            responses.iter().map(|response| records_in(&response.response, of_deferred)).sum()
+        }
         _ => 1,
     }
 }
@@ -238,6 +290,22 @@ mod tests {
     use tonic::Code;
 
     use super::*;
+
+    #[test]
+    fn no_further_range_is_read_for_an_answer_that_has_too_many_keys() {
+        let mut state = detcd_core::state_machine::StateMachine::default();
+        let mut writer = state.store.write();
+        (1..=9).for_each(|key| drop(writer.put(&[key], b"", Default::default())));
+        writer.finish();
+        let all =
+            Range::try_from(RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() });
+        let success = vec![detcd_core::state_machine::command::Op::Range(all.unwrap()); 2];
+        let outcome = state.read_txn(&Txn { success, ..Txn::default() }).unwrap();
+        assert!(read_all(&mut outcome.clone(), &mut (ANSWER_RECORDS_MAX - 18)).is_ok());
+        let mut records = ANSWER_RECORDS_MAX - 8;
+        assert_eq!(read_all(&mut outcome.clone(), &mut records).unwrap_err().code(), Code::ResourceExhausted);
+        assert_eq!(records, ANSWER_RECORDS_MAX + 1);
+    }
 
     /// Clients may repeat a write that was rejected. So an applied one must not look like that.
     #[test]

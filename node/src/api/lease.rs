@@ -19,7 +19,7 @@ use futures::{
 };
 use tonic::{Request, Response, Status, Streaming, async_trait};
 
-use super::{Api, status::status, trace};
+use super::{Api, answer::memory_of, status::status, trace};
 use crate::{
     gate::{AdmittedCall, Credentials},
     inbox::{LeaseCall, LeaseState},
@@ -98,6 +98,11 @@ impl Lease for Api {
         let who = self.credentials(request.metadata());
         let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
         let found = self.call_lease(&who, LeaseId(id), LeaseCall::TimeToLive { keys }).await;
+        if let Ok(state) = &found
+            && state.keys.len() > self.overview.limits.inline_range_keys_max
+        {
+            self.turns.wait(memory_of(state.keys.len())).await;
+        }
         let header = Some(self.present_header());
         Ok(Response::new(match found {
             Ok(LeaseState { granted_ttl, ttl_left: ttl, keys }) => {

@@ -23,6 +23,11 @@ impl LongReads {
 pub struct Permit(OwnedSemaphorePermit);
 
 impl Permit {
+    /// The same as [`Permit::run`] with the usual priority, for work that a write may wait for.
+    pub async fn run_soon<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        background::run(move || (work(), self).0).await
+    }
+
     /// Runs a long read on another thread. The permit is released when the read has ended, even if the caller is gone by
     /// then. Returns `None` if the runtime shuts down.
     pub async fn run<T: Send + 'static>(

@@ -57,7 +57,7 @@ fn snapshot_messages(
             return None;
         }
         if sending.chunk.is_empty() {
-            match sending.encoder.next().await {
+            match sending.encoder.next_and_go_on().await {
                 Some(chunk) => sending.chunk = chunk.into(),
                 None => {
                     sending.done = true;

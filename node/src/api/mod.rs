@@ -45,10 +45,10 @@ use futures::future::{Either, select};
 use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
+pub use self::{batched_writes::BatchedWrites, serve::serve, web::Served};
 use self::{
     gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, long_reads::LongReads, passwords::Passwords, unsent::Unsent,
 };
-pub use self::{serve::serve, web::Served};
 use crate::{
     config::{Config, WebAccess},
     corruption::Checker,
@@ -88,6 +88,8 @@ pub struct Api {
     /// For deadlines, and for requests to other members.
     pub host: Host,
     pub long_reads: LongReads,
+    /// For decoding long requests, which must not wait for long reads.
+    pub long_requests: LongReads,
     pub unsent: Unsent,
     /// For long answers as JSON.
     pub unsent_json: Unsent,
@@ -119,6 +121,7 @@ impl Api {
             metrics,
             host: host.clone(),
             long_reads: LongReads::new(config.long_reads),
+            long_requests: LongReads::new(config.long_reads.div_ceil(2)),
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),

@@ -49,7 +49,7 @@ impl Query {
     pub fn work(&self, view: &StateMachine) -> usize {
         match self {
             Query::Range(range) | Query::RangeStream(range) => view.store.range_cost(&range.range, &range.options),
-            Query::Txn(txn) => view.txn_work(txn, true),
+            Query::Txn(txn) => view.read_work(txn),
         }
     }
 

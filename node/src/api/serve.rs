@@ -22,8 +22,8 @@ use super::{
     web::{self, Served},
 };
 use crate::{
-    accept::accept, config::KeepAlive, host::Listener, shutdown::ShutdownSignal, silent::NotSilent, spawner::Spawner,
-    timer::NodeTimer, turns::Turns,
+    accept::accept, config::KeepAlive, host::Listener, seldom::seldom, shutdown::ShutdownSignal, silent::NotSilent,
+    spawner::Spawner, timer::NodeTimer, turns::Turns,
 };
 
 /// Accepts clients until the member is about to stop. Silent and dead connections are closed.
@@ -77,7 +77,7 @@ async fn serve_connection(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let served = async {
         let begun = begin_in_turns(connection.as_mut(), beginnings);
-        let stops = matches!(select(pin!(begun), pin!(shutdown.sent())).await, Either::Right(..));
+        let stops = matches!(select(pin!(begun), pin!(seldom(shutdown.sent()))).await, Either::Right(..));
         if stops {
             // The client makes no further calls here, and gets the answers to those in progress.
             connection.as_mut().graceful_shutdown();
@@ -87,7 +87,7 @@ async fn serve_connection(
     let clock = &*api.host.clock;
     let (abandoned, late_data) = (api.unsent.abandoned(clock), api.late_data.read(clock, &shutdown));
     // An error here concerns only this client.
-    let _ = select(pin!(served), select(pin!(abandoned), pin!(late_data))).await;
+    let _ = select(pin!(served), pin!(seldom(select(pin!(abandoned), pin!(late_data))))).await;
 }
 
 /// Answers a request of a client.

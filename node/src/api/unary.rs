@@ -28,6 +28,9 @@ pub const PREFIX_BYTES: usize = 5;
 /// Another thread frees an answer that refers to more memory than this when its client leaves.
 const DISCARDED_BYTES: usize = 64 << 10;
 
+/// Another thread inflates a compressed message with more bytes, because it may become a thousand times as long.
+const INFLATED_BYTES_MAX: usize = 256;
+
 /// What a message of this length begins with. Fails if gRPC does not allow a message of this length.
 pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let len = u32::try_from(len).map_err(|_| {
@@ -65,7 +68,9 @@ pub async fn receive_bytes(request: http::Request<Body>, bytes_max: usize) -> Re
             received.push(data)?;
         }
     }
-    Ok((MetadataMap::from_headers(head.headers), received.message()?))
+    let may_be_long = received.is_gzip && received.bytes.len() > INFLATED_BYTES_MAX;
+    let message = if may_be_long { Box::pin(background::run(|| received.message())).await } else { received.message() };
+    Ok((MetadataMap::from_headers(head.headers), message?))
 }
 
 /// The bytes of a request so far. The first frame is kept as it is, because it usually has the whole message.

@@ -50,6 +50,8 @@ const FRAME_BYTES: usize = 16 << 10;
 const OPEN_BYTES: usize = 32 << 10;
 /// The room for a client's next request at first. It grows when it is needed, and most streams have one short request.
 const REQUEST_BUFFER_BYTES: usize = 256;
+/// Bytes of requests after which a stream lets others run. Compressed ones may be very long.
+const ACCEPTED_BYTES_MAX: usize = 64 << 10;
 /// How long a stream waits before it looks again whether the driver's inbox has room.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(5);
 /// The client opens the stream again.
@@ -142,7 +144,11 @@ impl WatchStream {
     /// error that ended the stream.
     fn accept_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let updates_max = self.api.overview.limits.watch_updates_max;
+        let mut bytes = 0;
         for _ in 0..WATCH_REQUESTS_IN_FLIGHT_MAX {
+            if bytes > ACCEPTED_BYTES_MAX {
+                break;
+            }
             if self.watches.updates.waiting() >= updates_max {
                 rare::reached(Rare::WatchRequestsWait);
                 return Ok(());
@@ -156,7 +162,10 @@ impl WatchStream {
                 return Ok(());
             }
             match Pin::new(requests).poll_next(cx) {
-                Poll::Ready(Some(Ok(request))) => self.forward(request),
+                Poll::Ready(Some(Ok(request))) => {
+                    bytes += prost::Message::encoded_len(&request);
+                    self.forward(request);
+                }
                 Poll::Ready(Some(Err(status))) => {
                     self.api.metrics.stream_failed("watch", &status);
                     return Err(status);

@@ -229,7 +229,10 @@ where
     } else {
         let header = Some(ResponseHeader::default());
         let answer = LeaseTimeToLiveResponse { header, id, ttl: ttl_left, granted_ttl, keys };
-        LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec()
+        crate::background::run(move || {
+            LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec()
+        })
+        .await
     })
 }
 

@@ -172,7 +172,7 @@ pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, mov
         if let Some(head) = sending.head.take() {
             return Some((Ok(Frame::data(Bytes::from(head))), sending));
         }
-        let Some(chunk) = sending.encoder.as_mut()?.next().await else {
+        let Some(chunk) = sending.encoder.as_mut()?.next_and_go_on().await else {
             sending.encoder = None;
             sending.moved.store(ALL, Relaxed);
             let end = sending.checksum.take()?.bytes();

@@ -16,6 +16,7 @@ macro_rules! limits {
 pub(super) fn read(fields: &mut Fields) -> Limits {
     limits! { fields,
         step_work_max: "records and outputs of one step of a node; a command with more records is applied beside the steps",
+        parallel_write_work_max: "records of a write, as for `step_work_max`; a node proposes writes with more one at a time",
         log_tail_bytes: "bytes of applied entries that stay in memory for followers that are behind",
         log_bytes_max: "bytes of all entries in memory; with more, a node rejects writes",
         append_bytes_max: "bytes of entries in one append",

@@ -42,7 +42,8 @@ pub fn draw(seed: u64) -> String {
     // latency bound.
     let is_quick = draw.chance(15);
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
-    let run = draw.between(40, 80) * election.0;
+    // The longest faults just fit. Many short runs try more clusters and faults than a few long ones.
+    let run = draw.between(40, 48) * election.0;
     let mut text = format!("run_ms = {run}\nrecovery_phase_ms = {}\n", 30 * election.0);
     let users = Users::draw(&mut draws("users"), is_quick);
     if nodes >= 3 && draws("recovers").chance(50) {
@@ -52,7 +53,7 @@ pub fn draw(seed: u64) -> String {
     let _ = writeln!(
         text,
         "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, jwt = {}, {}, limits = {{ {} }}, upkeep = {{ {} }} }}",
-        if is_quick { 100 } else { election.0 / draw.between(5, 10) },
+        if is_quick { 100 } else { election.0 / draw.one_of(&[5, 5, 5, 6, 7, 10]) },
         election.0,
         users.has_jwts,
         files(&mut draws("files"), is_quick).join(", "),
@@ -178,7 +179,7 @@ fn workload(
     let rests = draw.chance(20);
     // Such a run, as one with users, has the most calls, so that enough are left for the other checkers.
     let has_focus = draw.chance(15);
-    let calls = if has_focus || users.count > 0 { 1_200 } else { draw.between(400, 1_000) };
+    let calls = if has_focus || users.count > 0 { 1_000 } else { draw.between(400, 600) };
     vec![
         // So many that some of them use another member than one that a fault affects to the end.
         format!("clients = {}", draw.between(5, 10)),

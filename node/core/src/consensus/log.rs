@@ -202,7 +202,6 @@ impl Storage for Log {
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         (metadata.index, metadata.term) = self.applied;
-        metadata.set_conf_state(self.conf_state.clone());
         Ok(snapshot)
     }
 }

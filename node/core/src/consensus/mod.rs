@@ -20,6 +20,7 @@
 //! - A proposal that raft-rs would silently drop is deferred instead, up to a limit (`proposals.rs`).
 //!
 //! Not here: what an entry does (`state_machine`), and which client waits for it (`replica`).
+mod acknowledgements;
 mod appends;
 mod effect;
 mod election;
@@ -137,6 +138,9 @@ pub struct Consensus {
     /// The batch that makes the last received snapshot durable. `None` once it is durable.
     snapshot_batch: Option<PersistId>,
 
+    /// The term and the index of this member's last acknowledgement of an append.
+    acknowledged: (u64, u64),
+
     soft_state: SoftState,
     /// Events that the next ready reports.
     pending_events: Vec<NodeEvent>,
@@ -205,6 +209,7 @@ impl Consensus {
             vote_batch: PersistId(0),
             conf_change_batch: PersistId(0),
             snapshot_batch: None,
+            acknowledged: (0, 0),
             soft_state: SoftState { role: Role::Follower, term: state.term, leader: MemberId(0) },
             pending_events: Vec::new(),
             noted_commit: commit,
@@ -399,6 +404,8 @@ impl Consensus {
         let (from, commit) = (MemberId(message.from), Index(message.commit));
         if message.msg_type == MessageType::MsgRequestPreVote {
             self.step_pre_vote(message);
+        } else if message.msg_type == MessageType::MsgAppend {
+            self.step_append(message);
         } else {
             // raft-rs returns an error for local messages and for responses of unknown members. Both can be ignored.
             let _ = self.raft.step(message);

@@ -6,6 +6,9 @@
 //! treat it as a new request. Late answers to the first round would then confirm reads that arrived since, although the
 //! leader may be deposed (etcd issue 20418). So a leader puts a sequence number before each context, and removes it
 //! from the response.
+//!
+//! A follower's request names its term. That proves as much as its answer to a heartbeat would: it had voted in no later term when its
+//! reads arrived. If the two members are a quorum, the leader answers at once. etcd neither sets nor reads that field.
 use std::mem::take;
 
 use bytes::Buf;
@@ -49,11 +52,31 @@ impl Consensus {
         }
     }
 
-    /// Starts a round of heartbeats that confirms this leader for the request.
+    /// Answers the request, or starts a round of heartbeats that confirms this leader for it.
     fn confirm_leadership(&mut self, mut message: eraftpb::Message) {
         let context = &mut message.entries[0].data; // a valid request has exactly one entry
         *context = self.add_sequence(context).into();
-        let _ = self.raft.step(message); // an error means that raft-rs ignores the request, and the sender retries
+        let raft = &mut self.raft.raft;
+        if message.log_term == raft.term && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect()) {
+            raft.msgs.push(eraftpb::Message {
+                msg_type: MessageType::MsgReadIndexResp,
+                to: message.from,
+                from: raft.id,
+                term: raft.term,
+                index: raft.raft_log.committed,
+                entries: message.entries,
+                ..eraftpb::Message::default()
+            });
+        } else {
+            let _ = self.raft.step(message); // an error means that raft-rs ignores the request, and the sender retries
+        }
+    }
+
+    /// Puts this member's term into its request. Not as `term`, at which a member of etcd would panic if it had to pass the request on.
+    pub(super) fn name_term(&self, message: &mut eraftpb::Message) {
+        if message.msg_type == MessageType::MsgReadIndex {
+            message.log_term = self.raft.raft.term;
+        }
     }
 
     fn add_sequence(&mut self, context: &[u8]) -> Vec<u8> {

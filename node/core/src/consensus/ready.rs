@@ -252,6 +252,7 @@ impl Consensus {
 
     fn send(&self, mut messages: Vec<eraftpb::Message>, effects: &mut Vec<Effect>) {
         messages.iter_mut().for_each(remove_sequence);
+        messages.iter_mut().for_each(|message| self.name_term(message));
         messages.iter_mut().for_each(|message| self.date_pre_vote(message));
         let merged = appends::merge(messages, self.limits.append_bytes_max);
         effects.extend(merged.into_iter().map(|message| Effect::Send(Message(message))));

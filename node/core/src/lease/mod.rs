@@ -6,7 +6,12 @@ use std::ops::Bound;
 use imbl::{OrdMap, OrdSet};
 
 pub use self::deadlines::{Deadlines, LeaseTime, to_ms};
-use crate::{error::RequestError, limits::LEASE_TTL_MAX, mvcc::Key, types::LeaseId};
+use crate::{
+    error::RequestError,
+    limits::LEASE_TTL_MAX,
+    mvcc::{Key, Record},
+    types::LeaseId,
+};
 
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
@@ -110,6 +115,25 @@ impl Leases {
         }
     }
 
+    /// Detaches the keys of these records, which ascend, from their leases. A key that etcd has left may name a lease without being attached.
+    pub fn detach(&mut self, records: &[Record]) {
+        let mut keys: Vec<_> = records.iter().map(|record| (record.lease(), record.key())).collect();
+        keys.sort_by_key(|(id, _)| *id);
+        for group in keys.chunk_by(|one, next| one.0 == next.0) {
+            let Some(lease) = self.by_id.get_mut(&group[0].0) else { continue };
+            let mut leaving = group.iter().map(|(_, key)| *key).peekable();
+            if 2 * group.len() <= lease.keys.len() {
+                leaving.for_each(|key| drop(lease.keys.remove(key)));
+                continue;
+            }
+            let stays = |key: &&Key| {
+                while leaving.next_if(|other| *other < &key[..]).is_some() {}
+                leaving.next_if(|other| *other == &key[..]).is_none()
+            };
+            lease.keys = lease.keys.iter().filter(stays).cloned().collect();
+        }
+    }
+
     /// Moves `key` from one lease to another. Either may be 0, "no lease".
     pub fn move_key(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
         if from == to {
@@ -127,6 +151,20 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mvcc::Fields;
+
+    #[test]
+    fn exactly_the_given_keys_are_detached() {
+        let record = |key: &u8| Record::new(&Fields { key: &[*key], lease: LeaseId(1), ..Fields::default() });
+        // The keys a and c name the lease, but are not attached.
+        for (leaving, staying) in [("d", "bef"), ("abcd", "ef"), ("bdef", ""), ("ac", "bdef"), ("cdef", "b")] {
+            let mut leases = Leases::default();
+            leases.grant(LeaseId(1), 1).unwrap();
+            b"bdef".iter().for_each(|key| leases.attach(&[*key], LeaseId(1)));
+            leases.detach(&leaving.as_bytes().iter().map(record).collect::<Vec<_>>());
+            assert!(leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq(staying.bytes()), "{leaving}");
+        }
+    }
 
     #[test]
     fn leases_are_listed_in_the_order_of_the_backend() {

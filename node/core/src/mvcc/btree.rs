@@ -13,6 +13,8 @@
 //! Invariants:
 //! - All leaves have the same depth. A branch has at least one child, and one separator less than children.
 //! - Every record below a child of a branch is at or above the separator before that child, and below the separator after it.
+mod bulk;
+
 use std::{
     borrow::Borrow,
     collections::VecDeque,
@@ -23,6 +25,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
+pub use self::bulk::Builder;
 use super::{Key, Position, Record};
 
 /// The largest number of records in a leaf and of children of a branch. A write copies up to this many in each node on
@@ -146,12 +149,17 @@ impl<O: SortKey> BTree<O> {
     /// Inserts the record and returns the one that it replaces.
     pub fn insert(&mut self, record: Record) -> Option<Record> {
         let (replaced, split) = self.root.insert::<O>(record);
+        self.grow(split);
+        self.len += usize::from(replaced.is_none());
+        replaced
+    }
+
+    /// Adds a level if the root was split.
+    fn grow(&mut self, split: Split<O::Separator>) {
         if let Some((separator, right)) = split {
             let left = std::mem::replace(&mut self.root, Node::Leaf(Arc::default()));
             self.root = Node::Branch(Arc::new(Branch::new(vec![separator], vec![left, right])));
         }
-        self.len += usize::from(replaced.is_none());
-        replaced
     }
 
     pub fn remove(&mut self, key: &O::Key) -> Option<Record> {
@@ -198,62 +206,10 @@ impl<O: SortKey> BTree<O> {
     }
 }
 
-/// Builds a tree from records in ascending order, faster than insertion does.
-#[derive(Debug)]
-pub struct Builder<O: SortKey> {
-    /// The last leaf, which is not full yet.
-    leaf: Leaf,
-    /// The leaves before it, each with the separator before it.
-    leaves: Vec<(O::Separator, Node<O::Separator>)>,
-    len: usize,
-}
-
-impl<O: SortKey> Default for Builder<O> {
-    fn default() -> Self {
-        Builder { leaf: Leaf::default(), leaves: Vec::new(), len: 0 }
-    }
-}
-
-impl<O: SortKey> Builder<O> {
-    /// Adds the next record. Its key must be above all keys so far.
-    pub fn push(&mut self, record: Record) {
-        debug_assert!(self.leaf.records.last().is_none_or(|last| O::key(last) < O::key(&record)));
-        if self.leaf.records.len() == NODE_LEN_MAX {
-            self.end_leaf();
-        }
-        let tag = O::tag(O::key(&record));
-        self.leaf.put(self.leaf.records.len(), tag, record);
-        self.len += 1;
-    }
-
-    fn end_leaf(&mut self) {
-        let next = Leaf { records: Vec::with_capacity(NODE_LEN_MAX), ..Leaf::default() };
-        let leaf = std::mem::replace(&mut self.leaf, next);
-        self.leaves.push((O::separator(&leaf.records[0]), Node::Leaf(Arc::new(leaf))));
-    }
-
-    pub fn finish(mut self) -> BTree<O> {
-        if self.len > 0 {
-            self.leaf.records.shrink_to_fit();
-            self.end_leaf();
-        }
-        let mut nodes = self.leaves;
-        while nodes.len() > 1 {
-            let mut below = nodes.into_iter().peekable();
-            nodes = Vec::new();
-            while below.peek().is_some() {
-                let (mut separators, children): (Vec<_>, Vec<_>) = below.by_ref().take(NODE_LEN_MAX).unzip();
-                let separator = separators.remove(0);
-                nodes.push((separator, Node::Branch(Arc::new(Branch::new(separators, children)))));
-            }
-        }
-        let root = nodes.pop().map_or_else(|| Node::Leaf(Arc::default()), |(_, root)| root);
-        BTree { root, len: self.len }
-    }
-}
-
-/// The result of an insertion: the replaced record, and the node that was split off with the separator before it.
-type Inserted<B> = (Option<Record>, Option<(B, Node<B>)>);
+/// The node that an insertion has split off, with the separator before it.
+type Split<B> = Option<(B, Node<B>)>;
+/// The result of an insertion, with the replaced record.
+type Inserted<B> = (Option<Record>, Split<B>);
 
 impl<B: Clone> Node<B> {
     /// The number of records or children.
@@ -345,12 +301,17 @@ impl<B: Clone> Branch<B> {
         let at = self.child::<O>(O::key(&record));
         let is_live = !record.is_tombstone();
         let (replaced, split) = self.children[at].insert::<O>(record);
-        let Some((separator, mut right)) = split else {
+        let Some((separator, right)) = split else {
             let was_live = replaced.as_ref().is_some_and(|replaced| !replaced.is_tombstone());
             self.live[at] = self.live[at] + u32::from(is_live) - u32::from(was_live);
             return (replaced, None);
         };
         self.live[at] = self.children[at].live();
+        (replaced, self.adopt(at, separator, right))
+    }
+
+    /// Takes the node that was split off the child at this place.
+    fn adopt(&mut self, at: usize, separator: B, mut right: Node<B>) -> Split<B> {
         // Keys may arrive in descending order after a full leaf. Then each split would yield a node with one record, so
         // such nodes are merged with the next one.
         if let Some(next) = self.children.get(at + 1)
@@ -359,13 +320,13 @@ impl<B: Clone> Branch<B> {
             right.append(self.separators[at].clone(), next.clone());
             self.live[at + 1] = right.live();
             (self.separators[at], self.children[at + 1]) = (separator, right);
-            return (replaced, None);
+            return None;
         }
         self.separators.insert(at, separator);
         self.live.insert(at + 1, right.live());
         self.children.insert(at + 1, right);
         if self.children.len() <= NODE_LEN_MAX {
-            return (replaced, None);
+            return None;
         }
         let middle = if at + 2 == self.children.len() { NODE_LEN_MAX } else { NODE_LEN_MAX / 2 };
         let right = Branch {
@@ -374,7 +335,7 @@ impl<B: Clone> Branch<B> {
             live: self.live.split_off(middle),
         };
         let separator = self.separators.pop().expect("each child except the first has a separator before it");
-        (replaced, Some((separator, Node::Branch(Arc::new(right)))))
+        Some((separator, Node::Branch(Arc::new(right))))
     }
 
     fn remove<O: SortKey<Separator = B>>(&mut self, key: &O::Key) -> Record {

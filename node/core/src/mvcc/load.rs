@@ -324,7 +324,7 @@ mod tests {
         assert_eq!(self::rows(&store), rows);
         let everything = KeyRange { start: Bytes::from_static(b"\0"), end: RangeEnd::Unbounded };
         let mut writer = store.write();
-        assert_eq!(writer.delete(&everything).len(), 2);
+        assert_eq!(writer.delete(&everything), 2);
         let _ = writer.finish();
         store.compact_at_once(Revision(1_001));
         store.check();

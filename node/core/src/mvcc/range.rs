@@ -47,6 +47,11 @@ impl KeyRange {
         }
     }
 
+    /// The size of its start and end.
+    pub fn bytes(&self) -> usize {
+        self.start.len() + if let RangeEnd::Before(end) = &self.end { end.len() } else { 0 }
+    }
+
     /// Whether the range cannot contain any key.
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, RangeEnd::Before(end) if *end <= self.start)
@@ -115,6 +120,11 @@ impl Store {
     pub fn live<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Record> {
         let several = |end| self.keys.live_range(Bound::Included(&range.start[..]), end);
         records(range, || self.get(&range.start), several)
+    }
+
+    /// The same for the keys from `start` to before `end`, which must be above it.
+    pub fn live_between<'a>(&'a self, start: &'a [u8], end: Option<&'a [u8]>) -> impl Iterator<Item = &'a Record> {
+        self.keys.live_range(Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
     /// The records that existed in `range` at `revision`, in ascending order of keys. [`Store::check_revision`] must
@@ -272,6 +282,9 @@ impl RangeOptions {
         sort(&mut result.records, self);
         if self.limit() > 0 && result.records.len() > self.limit() {
             result.records.truncate(self.limit());
+            if result.records.capacity() > 4 * self.limit() {
+                result.records.shrink_to_fit();
+            }
             result.more = true;
         }
         result

@@ -10,7 +10,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use prost::encoding::{decode_varint, encode_varint};
 use triomphe::{Arc, HeaderWithLength, ThinArc, UniqueArc};
 
 use super::Position;
@@ -49,20 +48,18 @@ const NUMBERS_BYTES_MAX: usize = 30;
 impl Record {
     pub fn new(fields: &Fields<'_>) -> Record {
         let mut space = [0; NUMBERS_BYTES_MAX];
-        let mut rest = &mut space[..];
-        encode_varint(fields.position.main.wrapping_sub(fields.created.0) as u64, &mut rest);
-        encode_varint(fields.version as u64, &mut rest);
-        encode_varint(fields.lease.0 as u64, &mut rest);
-        let unused = rest.len();
+        let numbers = [fields.position.main.wrapping_sub(fields.created.0), fields.version, fields.lease.0];
+        let len = numbers.into_iter().fold(0, |at, number| at + put_varint(number as u64, &mut space[at..]));
         let key_bytes = u32::try_from(fields.key.len()).expect("a key is smaller than a request, which is below 4 GiB");
         let head = Head { position: fields.position, previous: fields.previous, key_bytes };
-        Record(allocate(head, [fields.key, &space[..NUMBERS_BYTES_MAX - unused], fields.value]))
+        Record(allocate(head, [fields.key, &space[..len], fields.value]))
     }
 
+    #[inline]
     pub fn fields(&self) -> Fields<'_> {
         let Head { position, previous, .. } = *self.head();
         let (key, mut rest) = self.0.slice.split_at(self.head().key_bytes as usize);
-        let mut number = || decode_varint(&mut rest).expect("`new` wrote three varints") as i64;
+        let mut number = || take_varint(&mut rest) as i64;
         let [back, version, lease] = [number(), number(), number()];
         let created = Revision(position.main.wrapping_sub(back));
         Fields { key, value: rest, position, created, version, lease: LeaseId(lease), previous }
@@ -137,6 +134,32 @@ impl Record {
             let record = Arc::get_mut(arc).expect("only the loader refers to the record");
             record.header_mut().previous = previous;
         });
+    }
+}
+
+/// Returns the length. This and [`take_varint`] are much faster than prost's, which must expect any bytes in any buffer.
+fn put_varint(mut number: u64, out: &mut [u8]) -> usize {
+    let mut len = 0;
+    while number >= 0x80 {
+        out[len] = number as u8 | 0x80;
+        number >>= 7;
+        len += 1;
+    }
+    out[len] = number as u8;
+    len + 1
+}
+
+#[inline]
+fn take_varint(bytes: &mut &[u8]) -> u64 {
+    let mut number = 0;
+    let mut shift = 0;
+    loop {
+        let byte = *bytes.split_off_first().expect("`put_varint` wrote the number");
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return number;
+        }
+        shift += 7;
     }
 }
 

@@ -59,7 +59,7 @@ fn run(changes: &[Change]) -> (Store, Model) {
             }
             Change::Delete(a, b) => {
                 let range = KeyRange { start: key(*a), end: RangeEnd::Before(key(*b)) };
-                let dead = writer.delete(&range).len();
+                let dead = writer.delete(&range);
                 let before = state.len();
                 state.retain(|key, _| !range.contains(key));
                 assert_eq!(dead, before - state.len());

@@ -44,14 +44,25 @@ impl Writer<'_> {
         replaced
     }
 
-    /// Deletes every key in `range` by writing tombstones. Returns the deleted records in the order of their keys.
-    pub fn delete(&mut self, range: &KeyRange) -> Vec<Record> {
-        let deleted: Vec<_> = self.store.live(range).cloned().collect();
-        for record in &deleted {
-            let position = self.next();
-            self.push(&Fields { key: record.key(), position, previous: *record.position(), ..Fields::default() });
+    /// Deletes every key in `range` by writing tombstones. Returns their number.
+    pub fn delete(&mut self, range: &KeyRange) -> usize {
+        self.delete_chosen(range, |_| true)
+    }
+
+    /// The same for the keys that `chooses` accepts. It sees the records in the order of their keys.
+    pub fn delete_chosen(&mut self, range: &KeyRange, mut chooses: impl FnMut(&Record) -> bool) -> usize {
+        let first = self.changes.len();
+        let mut bytes = 0;
+        for record in self.store.live(range).filter(|record| chooses(record)) {
+            let (key, previous) = (record.key(), *record.position());
+            let tombstone = Record::new(&Fields { key, position: self.next(), previous, ..Fields::default() });
+            bytes += tombstone.stored_bytes();
+            self.changes.push(tombstone);
         }
-        deleted
+        self.store.bytes += bytes;
+        self.store.keys.insert_ascending(self.changes[first..].iter().cloned());
+        self.store.log.insert_ascending(self.changes[first..].iter().cloned());
+        self.changes.len() - first
     }
 
     /// Ends the transaction and returns its changes in order.

@@ -12,7 +12,9 @@ pub mod alarms;
 pub mod auth;
 pub mod backend;
 pub mod command;
+mod compares;
 pub mod conf_state;
+mod deferred_range;
 mod digest;
 pub mod membership;
 mod txn;
@@ -35,15 +37,19 @@ use self::{
     version::MinorVersion,
 };
 pub use self::{
+    deferred_range::DeferredRange,
     digest::hash_bytes,
     txn::{OpResponse, Response},
 };
 use crate::{
     error::RequestError,
     lease::Leases,
-    mvcc::{KeyRange, Record, Store},
+    mvcc::{KeyRange, RangeEnd, Record, Store},
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
+
+/// To search for a key and delete it takes as long as to pass so many other keys.
+const SEARCH_COST: usize = 16;
 
 #[derive(Debug, Clone, Default)]
 pub struct StateMachine {
@@ -300,9 +306,17 @@ impl StateMachine {
     fn revoke(&mut self, id: LeaseId, changes: &mut Vec<Record>) -> Result<Response, RequestError> {
         let keys = self.leases.revoke(id)?;
         let mut writer = self.store.write();
-        for key in keys {
-            let start = Bytes::copy_from_slice(&key);
-            writer.delete(&KeyRange::single(start));
+        let span = keys.get_min().zip(keys.get_max()).map(|(first, last)| KeyRange {
+            start: Bytes::copy_from_slice(first),
+            end: RangeEnd::Before([last, &[0][..]].concat().into()),
+        });
+        if let Some(span) = span.filter(|span| writer.store().count(span) <= SEARCH_COST * keys.len()) {
+            let mut keys = keys.iter().peekable();
+            writer.delete_chosen(&span, |record| keys.next_if(|key| key[..] == *record.key()).is_some());
+        } else {
+            for key in keys {
+                writer.delete(&KeyRange::single(Bytes::copy_from_slice(&key)));
+            }
         }
         *changes = writer.finish();
         Ok(Response::Done)

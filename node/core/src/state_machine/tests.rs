@@ -131,6 +131,49 @@ fn operations_see_earlier_writes_of_their_transaction_and_share_a_revision() {
 }
 
 #[test]
+fn a_long_range_in_a_transaction_is_read_later_as_it_was_at_its_place() {
+    let keys = ["a", "b", "c", "d", "e", "f"];
+    let range = KeyRange::new("a".into(), "z".into());
+    let read = Op::Range(command::Range {
+        range: range.clone(),
+        options: Default::default(),
+        keys_only: false,
+        serializable: false,
+    });
+    let delete = Op::Delete(command::Delete { range, previous: false });
+    let success = keys.iter().map(|key| Op::Put(put(key, "1"))).chain([read, delete]).collect();
+    let (state_machine, outcome) = run(vec![Command::Txn(Txn { success, ..Txn::default() })]);
+    assert_eq!(state_machine.store.live_keys(), 0);
+    let Ok(Response::Txn { responses, .. }) = outcome.result else { panic!() };
+    let Response::DeferredRange(range) = &responses[keys.len()].response else { panic!() };
+    assert!(range.read().records.iter().map(Record::key).eq(keys.map(str::as_bytes)));
+}
+
+#[test]
+fn a_revocation_spares_a_key_that_etcd_has_left_with_the_id_of_its_lease() {
+    let leased = |key| Command::Put(Put { lease: LeaseId(7), ..put(key, "x") });
+    let (mut state_machine, _) =
+        run(vec![Command::LeaseGrant { id: LeaseId(7), ttl: 5 }, leased("a"), leased("m"), leased("z")]);
+    state_machine.leases.move_key(b"m", LeaseId(7), LeaseId(0));
+    let mut changes = Vec::new();
+    state_machine.revoke(LeaseId(7), &mut changes).unwrap();
+    assert!(changes.iter().map(Record::key).eq([b"a", b"z"]));
+}
+
+#[test]
+fn a_revocation_spares_the_keys_between_those_of_its_lease_however_many_they_are() {
+    for between in [1, 3 * SEARCH_COST] {
+        let leased = |key| Command::Put(Put { lease: LeaseId(7), ..put(key, "x") });
+        let others = (0..between).map(|number| Command::Put(Put { key: format!("m{number}").into(), ..put("m", "x") }));
+        let commands =
+            [Command::LeaseGrant { id: LeaseId(7), ttl: 5 }, leased("a"), leased("z")].into_iter().chain(others);
+        let (state_machine, outcome) = run(commands.chain([Command::LeaseRevoke { id: LeaseId(7) }]).collect());
+        assert!(outcome.changes.iter().map(Record::key).eq([b"a", b"z"]));
+        assert_eq!(state_machine.store.live_keys(), between);
+    }
+}
+
+#[test]
 fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     let leased = |key| Command::Put(Put { lease: LeaseId(-7), ..put(key, "x") });
     let (state_machine, outcome) = run(vec![

@@ -1,15 +1,18 @@
 //! Executes transactions in three steps: choose the branches, check every operation, and then write.
-use std::{cmp::Ordering, sync::Arc};
+use std::sync::Arc;
 
 use super::{
     alarms::Alarm,
     auth::Login,
-    command::{Compare, Delete, Op, Put, Range, Relation, Target, Txn},
+    command::{Delete, Op, Put, Range, Txn},
+    compares::Compares,
+    deferred_range::DeferredRange,
     membership::Membership,
 };
 use crate::{
     error::RequestError,
     lease::Leases,
+    limits::APPLIED_RANGE_WORK_MAX,
     mvcc::{RangeResult, Record, Store, Writer},
     types::{LeaseId, Revision},
 };
@@ -24,6 +27,7 @@ pub enum Response {
         result: RangeResult,
         keys_only: bool,
     },
+    DeferredRange(Box<DeferredRange>),
     Delete {
         deleted: i64,
         previous: Vec<Record>,
@@ -78,45 +82,14 @@ enum ChosenOp<'a> {
 
 /// Evaluates the compares of the transaction and of the nested transactions in the chosen branches. All of them see the
 /// store as it was before the transaction.
-fn choose<'a>(store: &Store, txn: &'a Txn) -> ChosenTxn<'a> {
-    let succeeded = txn.compare.iter().all(|compare| holds(store, compare));
+fn choose<'a>(compares: &Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
+    let succeeded = txn.compare.iter().all(|compare| compares.holds(compare));
     let ops = if succeeded { &txn.success } else { &txn.failure };
     let ops = ops.iter().map(|op| match op {
-        Op::Txn(txn) => ChosenOp::Txn(choose(store, txn)),
+        Op::Txn(txn) => ChosenOp::Txn(choose(compares, txn)),
         op => ChosenOp::Op(op),
     });
     ChosenTxn { succeeded, ops: ops.collect() }
-}
-
-/// Whether all keys in the range satisfy the compare. An empty range counts as one key that does not exist.
-fn holds(store: &Store, compare: &Compare) -> bool {
-    let mut records = store.live(&compare.range).peekable();
-    if records.peek().is_none() {
-        return satisfies(None, compare);
-    }
-    records.all(|record| satisfies(Some(record), compare))
-}
-
-fn satisfies(record: Option<&Record>, compare: &Compare) -> bool {
-    let number = |of: fn(&Record) -> i64, than: i64| record.map_or(0, of).cmp(&than);
-    let order = match &compare.target {
-        Target::Version(than) => number(Record::version, *than),
-        Target::Created(than) => number(|record| record.created().0, *than),
-        Target::Modified(than) => number(|record| record.modified().0, *than),
-        Target::Lease(than) => number(|record| record.lease().0, *than),
-        Target::Value(than) => match record {
-            Some(record) => record.value().cmp(than),
-            None => return false,
-        },
-        Target::Unknown => Ordering::Equal,
-    };
-    match compare.relation {
-        Relation::Equal => order.is_eq(),
-        Relation::Greater => order.is_gt(),
-        Relation::Less => order.is_lt(),
-        Relation::NotEqual => order.is_ne(),
-        Relation::Unknown => true,
-    }
 }
 
 /// Checks each operation against the store as it was before the transaction, as etcd does.
@@ -153,7 +126,7 @@ impl Executor<'_> {
     /// etcd crashes then. Other errors change nothing.
     pub fn txn(&mut self, txn: &Txn) -> Result<Response, RequestError> {
         let store = self.writer.store();
-        let chosen = choose(store, txn);
+        let chosen = choose(&Compares::of(store, txn), txn);
         check(store, self.leases, &chosen)?;
         self.run(&chosen)
     }
@@ -193,21 +166,24 @@ impl Executor<'_> {
     }
 
     pub fn delete(&mut self, delete: &Delete) -> Response {
-        let deleted = self.writer.delete(&delete.range);
-        for record in &deleted {
-            self.leases.move_key(record.key(), record.lease(), LeaseId(0));
-        }
-        Response::Delete { deleted: deleted.len() as i64, previous: if delete.previous { deleted } else { Vec::new() } }
+        let mut needed = Vec::new();
+        let deleted = self.writer.delete_chosen(&delete.range, |record| {
+            if delete.previous || record.lease() != LeaseId(0) {
+                needed.push(record.clone());
+            }
+            true
+        });
+        self.leases.detach(&needed);
+        Response::Delete { deleted: deleted as i64, previous: if delete.previous { needed } else { Vec::new() } }
     }
 
     pub fn range(&mut self, range: &Range) -> Result<Response, RequestError> {
         let store = self.writer.store();
-        let result = if self.serving {
-            store.range(&range.range, &range.options)?
-        } else {
-            store.check_revision(range.options.revision)?;
-            RangeResult::default()
-        };
+        store.check_revision(range.options.revision)?;
+        if self.serving && store.range_cost(&range.range, &range.options) > APPLIED_RANGE_WORK_MAX {
+            return Ok(Response::DeferredRange(Box::new(DeferredRange::new(store, range))));
+        }
+        let result = if self.serving { store.range(&range.range, &range.options)? } else { RangeResult::default() };
         Ok(Response::Range { result, keys_only: range.keys_only })
     }
 }

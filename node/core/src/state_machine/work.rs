@@ -4,24 +4,25 @@
 //! records there are.
 use super::{
     StateMachine,
-    command::{Command, Delete, Op, Range, Txn},
+    command::{Command, Delete, Op, Put, Range, Txn},
 };
 use crate::{
-    limits::STEP_WORK_MAX,
+    limits::{APPLIED_RANGE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES},
     mvcc::{KeyRange, RangeEnd},
 };
 
 impl StateMachine {
     /// The work of a command, at the most. `serving` is as in [`StateMachine::apply`].
     pub fn work(&self, command: &Command, serving: bool) -> usize {
+        let read_max = if serving { APPLIED_RANGE_WORK_MAX } else { 0 };
         match command {
-            Command::Range(range) => self.range_work(range, serving),
+            Command::Range(range) => self.range_work(range, read_max),
             Command::Delete(delete) => self.delete_work(delete),
             // So many searches would take too long themselves.
             Command::Txn(txn) if txn.operations() > STEP_WORK_MAX => 2 * txn.operations(),
-            Command::Txn(txn) => self.txn_work(txn, serving),
+            Command::Txn(txn) => self.compare_work(txn) + self.branch_work(txn, read_max),
             Command::LeaseRevoke { id } => 2 * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
-            Command::Put(_) => 2,
+            Command::Put(put) => self.put_work(put),
             Command::LeaseCheckpoint { remaining } => remaining.len(),
             Command::Auth(_) => self.auth.work(),
             Command::LeaseGrant { .. }
@@ -36,24 +37,43 @@ impl StateMachine {
         }
     }
 
-    /// The same for a transaction. It runs one of its branches, so the larger one counts.
-    pub fn txn_work(&self, txn: &Txn, serving: bool) -> usize {
-        let of = |ops: &[Op]| ops.iter().map(|op| self.op_work(op, serving)).sum::<usize>();
-        let compares = txn.compare.iter().map(|compare| self.keys_in(&compare.range)).sum::<usize>();
-        compares + of(&txn.success).max(of(&txn.failure))
+    /// The same for a transaction that only reads, with all its ranges.
+    pub fn read_work(&self, txn: &Txn) -> usize {
+        self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
 
-    fn op_work(&self, op: &Op, serving: bool) -> usize {
-        match op {
-            Op::Range(range) => self.range_work(range, serving),
-            Op::Put(_) => 2,
-            Op::Delete(delete) => self.delete_work(delete),
-            Op::Txn(txn) => self.txn_work(txn, serving),
+    /// The keys that the compares of ranges read. Each is read once.
+    fn compare_work(&self, txn: &Txn) -> usize {
+        match txn.range_compares().iter().map(|compare| self.keys_in(&compare.range)).sum::<usize>() {
+            0 => 0,
+            keys => keys.min(self.store.live_keys()),
         }
     }
 
-    fn range_work(&self, range: &Range, serving: bool) -> usize {
-        if serving { self.store.range_cost(&range.range, &range.options) } else { 0 }
+    /// A transaction runs one of its branches, so the larger one counts. A range counts up to `read_max`.
+    fn branch_work(&self, txn: &Txn, read_max: usize) -> usize {
+        let of = |ops: &[Op]| ops.iter().map(|op| self.op_work(op, read_max)).sum::<usize>();
+        let compares = txn.compare.len();
+        compares + of(&txn.success).max(of(&txn.failure))
+    }
+
+    fn op_work(&self, op: &Op, read_max: usize) -> usize {
+        match op {
+            Op::Range(range) => self.range_work(range, read_max),
+            Op::Put(put) => self.put_work(put),
+            Op::Delete(delete) => self.delete_work(delete),
+            Op::Txn(txn) => self.branch_work(txn, read_max),
+        }
+    }
+
+    fn range_work(&self, range: &Range, read_max: usize) -> usize {
+        if read_max == 0 { 0 } else { self.store.range_cost(&range.range, &range.options).min(read_max) }
+    }
+
+    /// A value that is kept is copied, although the request does not have it.
+    fn put_work(&self, put: &Put) -> usize {
+        let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
+        2 + kept.map_or(0, |record| record.value().len() / WORK_BYTES)
     }
 
     fn delete_work(&self, delete: &Delete) -> usize {

@@ -14,7 +14,7 @@ use super::{
         json::{self, ObjectEnd},
         unary::{PREFIX_BYTES, prefix},
     },
-    compute,
+    LONG_BYTES,
 };
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
@@ -66,8 +66,10 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
 
     async fn convert(&mut self, text: Bytes) -> Result<Bytes, Status> {
         let (kind, len) = (self.kind.clone(), text.len());
+        let convert = move || json::to_protobuf(kind, &text);
         let message =
-            compute(&self.api, len, move || json::to_protobuf(kind, &text)).await?.map_err(Status::invalid_argument)?;
+            if len <= LONG_BYTES { convert() } else { self.api.long_requests.begin().await.run_soon(convert).await };
+        let message = message.map_err(Status::invalid_argument)?;
         Ok([&prefix(message.len())?[..], &message].concat().into())
     }
 

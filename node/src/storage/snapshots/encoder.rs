@@ -2,7 +2,9 @@
 use detcd_core::{format::bbolt::Writer, replica::Snapshot, state_machine::backend::View};
 use sha2::{Digest, Sha256};
 
-use crate::background;
+use tokio::sync::oneshot::Receiver;
+
+use crate::{background, tasks};
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -10,8 +12,12 @@ const CHUNK_BYTES: usize = 256 << 10;
 pub struct SnapshotEncoder {
     /// `None` while a chunk is being encoded.
     encoding: Option<Box<Encoding>>,
+    /// The chunk that is being encoded while the one before it is sent.
+    ahead: Option<Receiver<Encoded>>,
     total_len: u64,
 }
+
+type Encoded = (Box<Encoding>, Option<Vec<u8>>);
 
 struct Encoding {
     writer: Writer<View>,
@@ -37,7 +43,7 @@ impl SnapshotEncoder {
 
     async fn start(view: impl FnOnce() -> View + Send + 'static, sha256: Option<Sha256>) -> SnapshotEncoder {
         let encoding = background::run(move || Box::new(Encoding { writer: Writer::new(view()), sha256 })).await;
-        SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding) }
+        SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding), ahead: None }
     }
 
     /// The length of the file in bytes.
@@ -46,17 +52,28 @@ impl SnapshotEncoder {
     }
 
     pub async fn next(&mut self) -> Option<Vec<u8>> {
+        let encoded = self.ahead.take().unwrap_or_else(|| self.begin_chunk());
+        let (encoding, chunk) = encoded.await.expect("the work does not panic, and the runtime is running");
+        self.encoding = Some(encoding);
+        chunk
+    }
+
+    /// The same, and the following chunk is encoded meanwhile.
+    pub async fn next_and_go_on(&mut self) -> Option<Vec<u8>> {
+        let chunk = self.next().await?;
+        self.ahead = Some(self.begin_chunk());
+        Some(chunk)
+    }
+
+    fn begin_chunk(&mut self) -> Receiver<Encoded> {
         let mut encoding = self.encoding.take().expect("only one chunk is encoded at a time");
-        let (encoding, chunk) = background::run(move || {
+        tasks::spawn_blocking(move || {
             let chunk = encoding.writer.next_chunk(CHUNK_BYTES);
             if let (Some(sha256), Some(chunk)) = (&mut encoding.sha256, &chunk) {
                 sha256.update(chunk);
             }
             (encoding, chunk)
         })
-        .await;
-        self.encoding = Some(encoding);
-        chunk
     }
 
     /// The hash of all chunks, if it is wanted.
@@ -69,8 +86,6 @@ impl SnapshotEncoder {
 impl Drop for SnapshotEncoder {
     fn drop(&mut self) {
         // The snapshot may hold much memory that nothing else uses.
-        if let Some(encoding) = self.encoding.take() {
-            background::discard(encoding);
-        }
+        background::discard((self.encoding.take(), self.ahead.take()));
     }
 }

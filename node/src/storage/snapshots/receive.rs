@@ -9,7 +9,7 @@ use super::{Checksum, NewFile, Snapshots, load, record_of, snap_file};
 use crate::{background, error::Failure};
 
 /// Bytes that are collected before a write.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BYTES: usize = 1 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReceiveError {
@@ -147,7 +147,8 @@ impl Sink {
     }
 
     async fn write(&mut self, ready: usize) -> io::Result<()> {
-        let rest = self.buffer.split_off(ready);
+        let mut rest = Vec::with_capacity(self.buffer.capacity());
+        rest.extend(self.buffer.drain(ready..));
         let bytes = std::mem::replace(&mut self.buffer, rest);
         self.file.append(bytes).await
     }

@@ -7,8 +7,8 @@ use detcd_core::{
 use super::{CONFIG, CheckerConfig, Checkers, Verdict, all};
 use crate::{
     history::{
-        Auth, Event, KeyValue, Keys, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped, Watch, Watched,
-        WatchedEvent, WatcherId,
+        Auth, Event, KeyValue, Keys, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped, TimeToLive, Watch,
+        Watched, WatchedEvent, WatcherId,
     },
     model::Refusal,
 };
@@ -44,6 +44,20 @@ fn a_denial_needs_a_reason_in_the_state_of_its_member() {
     let history = |node| [enabling(), vec![applied(LAGGING, 1)], denied(node)].concat();
     assert!(holds("access", history(OTHER)));
     assert!(!holds("access", history(LAGGING)));
+}
+
+#[test]
+fn the_keys_of_a_lease_may_be_decided_in_a_state_that_only_the_leader_has() {
+    let history = |keys| {
+        let op = OpId::new(1, 1);
+        let request = Request::TimeToLive(TimeToLive { lease: 7, keys });
+        let outcome = Outcome::Failed(Refusal::NoUser.error(&request));
+        let denied =
+            vec![Event::Call { op, client: 1, node: LAGGING, request, token: None }, Event::Return { op, outcome }];
+        [enabling(), vec![applied(LAGGING, 1)], denied].concat()
+    };
+    assert!(holds("access", history(true)));
+    assert!(!holds("access", history(false)));
 }
 
 #[test]

@@ -205,3 +205,23 @@ fn appending_leaves_full_leaves_behind() {
     let leaves = Leaves { nodes: [&history.root].into(), skips_dead: false };
     assert_eq!(leaves.count(), 10_000_usize.div_ceil(NODE_LEN_MAX));
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn ascending_records_are_inserted_together_as_they_are_one_by_one(
+        runs in vec((0..3_000u16, 0..1_500u16, 1..4u16), 1..6),
+    ) {
+        let (mut together, mut one_by_one) = (BTree::<ByKey>::default(), BTree::<ByKey>::default());
+        for (run, (first, count, stride)) in (0..).zip(runs) {
+            let (view, before) = (together.clone(), one_by_one.clone());
+            let records = (0..count).map(|step| record(first + step * stride, run + i64::from(step)));
+            together.insert_ascending(records.clone());
+            records.for_each(|record| drop(one_by_one.insert(record)));
+            together.check();
+            prop_assert!(together.iter().eq(one_by_one.iter()));
+            prop_assert!(view.iter().eq(before.iter()));
+        }
+    }
+}

@@ -44,6 +44,23 @@ fn a_response_has_the_context_of_its_request() {
 }
 
 #[test]
+fn a_request_needs_no_heartbeats_if_it_names_the_term_and_its_sender_completes_a_quorum() {
+    // Member 9 is no voter.
+    for (size, from, terms_ago, at_once) in [(3, 2, 0, true), (3, 2, 1, false), (3, 9, 0, false), (4, 2, 0, false)] {
+        let mut members = cluster(size);
+        elect(&mut members, 0);
+        let log_term = members[0].replica.status().term.0 - terms_ago;
+        members[0].receive([RaftMessage { log_term, ..request(from, 1, b"context") }]);
+        let expected = at_once.then(|| (from, b"context".to_vec()));
+        assert_eq!(
+            responses(&mut members[0]),
+            Vec::from_iter(expected),
+            "{size} members, from {from}, {terms_ago} terms ago"
+        );
+    }
+}
+
+#[test]
 fn a_sole_voter_responds_at_once() {
     let mut members = cluster(1);
     elect(&mut members, 0);

@@ -19,6 +19,20 @@ pub enum AuthChange {
 }
 
 impl AuthChange {
+    /// The size of its request.
+    pub(super) fn bytes(&self) -> usize {
+        use prost::Message as _;
+        match self {
+            AuthChange::AddUser(request) => request.encoded_len(),
+            AuthChange::ChangePassword(request) => request.encoded_len(),
+            AuthChange::GrantRole(request) => request.encoded_len(),
+            AuthChange::RevokeRole(request) => request.encoded_len(),
+            AuthChange::GrantPermission(request) => request.encoded_len(),
+            AuthChange::RevokePermission(request) => request.encoded_len(),
+            _ => self.subject().len(),
+        }
+    }
+
     /// The name of the user or role whose row it changes.
     pub fn subject(&self) -> &str {
         match self {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 pub use self::auth::AuthChange;
 pub use self::entry::{Caller, CommandError, CommandMessage, EncodedCommand, Header, LoggedCommand};
 use crate::{
-    mvcc::{KeyRange, RangeOptions},
+    mvcc::{KeyRange, RangeEnd, RangeOptions},
     state_machine::{Downgrade, alarms::Alarm},
     types::{LeaseId, MemberId, Revision},
 };
@@ -24,6 +24,11 @@ pub struct Put {
 }
 
 impl Put {
+    /// The size of its key and value.
+    fn bytes(&self) -> usize {
+        self.key.len() + self.value.len()
+    }
+
     /// Whether it needs the key's present value or lease.
     pub fn keeps_something(&self) -> bool {
         self.ignore_value || self.ignore_lease
@@ -83,6 +88,13 @@ pub struct Compare {
     pub target: Target,
 }
 
+impl Compare {
+    /// Whether it may concern several keys.
+    pub fn is_of_range(&self) -> bool {
+        self.range.end != RangeEnd::Single && !self.range.is_empty()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Txn {
     pub compare: Vec<Compare>,
@@ -98,6 +110,41 @@ impl Txn {
             Op::Put(_) | Op::Range(_) | Op::Delete(_) => 1,
         });
         self.compare.len() + nested.sum::<usize>()
+    }
+
+    /// The size of all keys and values, in both branches and in nested transactions.
+    fn bytes(&self) -> usize {
+        let compares = self.compare.iter().map(|compare| match &compare.target {
+            Target::Value(value) => compare.range.bytes() + value.len(),
+            _ => compare.range.bytes(),
+        });
+        let ops = self.success.iter().chain(&self.failure).map(|op| match op {
+            Op::Put(put) => put.bytes(),
+            Op::Txn(txn) => txn.bytes(),
+            Op::Range(Range { range, .. }) | Op::Delete(Delete { range, .. }) => range.bytes(),
+        });
+        compares.chain(ops).sum()
+    }
+
+    fn depends_on_data(&self) -> bool {
+        let depends = |op: &Op| match op {
+            Op::Put(put) => put.ignore_value,
+            Op::Delete(delete) => delete.range.end != RangeEnd::Single,
+            Op::Txn(txn) => txn.depends_on_data(),
+            Op::Range(_) => false,
+        };
+        self.compare.iter().any(Compare::is_of_range) || self.success.iter().chain(&self.failure).any(depends)
+    }
+
+    /// The compares that may concern several keys, in both branches and in nested transactions.
+    pub fn range_compares(&self) -> Vec<&Compare> {
+        let mut compares: Vec<_> = self.compare.iter().filter(|compare| compare.is_of_range()).collect();
+        for op in self.success.iter().chain(&self.failure) {
+            if let Op::Txn(txn) = op {
+                compares.extend(txn.range_compares());
+            }
+        }
+        compares
     }
 
     /// Whether it has such a put, in either branch or in a nested transaction.
@@ -155,6 +202,33 @@ pub enum Command {
 }
 
 impl Command {
+    /// The size of the keys and values that it names.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Command::Put(put) => put.bytes(),
+            Command::Txn(txn) => txn.bytes(),
+            Command::Range(Range { range, .. }) | Command::Delete(Delete { range, .. }) => range.bytes(),
+            Command::Auth(change) => change.bytes(),
+            _ => 0,
+        }
+    }
+
+    /// Whether its work may be large because of what is stored.
+    pub fn depends_on_data(&self) -> bool {
+        match self {
+            Command::Put(put) => put.ignore_value,
+            Command::Delete(delete) => delete.range.end != RangeEnd::Single,
+            Command::Txn(txn) => txn.depends_on_data(),
+            Command::LeaseRevoke { .. } => true,
+            _ => false,
+        }
+    }
+
+    /// See [`Txn::operations`].
+    pub fn operations(&self) -> usize {
+        if let Command::Txn(txn) = self { txn.operations() } else { 1 }
+    }
+
     /// The leases that it grants, revokes or checkpoints.
     pub fn leases(&self) -> Vec<LeaseId> {
         match self {

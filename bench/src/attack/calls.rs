@@ -1,0 +1,149 @@
+//! The expensive calls of the attacks.
+use detcd_node::proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
+    TxnRequest,
+    compare::{CompareResult, CompareTarget, TargetUnion},
+    range_request::{SortOrder, SortTarget},
+    request_op::Request as Op,
+};
+use tonic::Status;
+
+use crate::{client::Connection, fill::TXN_OPS, watches::prefix};
+
+/// The keys that the attacks read. `hostile` writes them before.
+pub const BULK: &str = "bulk/";
+/// A lease with many keys, and their prefix.
+pub const LEASE: i64 = 1 << 40;
+pub const LEASED: &str = "leased/";
+/// Keys that get large values.
+pub const LARGE_KEYS: u64 = 20;
+
+pub fn range_of(start: &str) -> RangeRequest {
+    let (key, range_end) = prefix(start);
+    RangeRequest { key, range_end, ..Default::default() }
+}
+
+pub enum Call {
+    Range(RangeRequest),
+    Put(PutRequest),
+    Txn(TxnRequest),
+    Delete(DeleteRangeRequest),
+    Revoke(i64),
+    LeaseKeys(i64),
+}
+
+impl Call {
+    pub async fn send(self, connection: &mut Connection) -> Result<(), Status> {
+        match self {
+            Call::Range(range) => connection.kv.range(range).await.map(drop),
+            Call::Put(put) => connection.kv.put(put).await.map(drop),
+            Call::Txn(txn) => connection.kv.txn(txn).await.map(drop),
+            Call::Delete(delete) => connection.kv.delete_range(delete).await.map(drop),
+            Call::LeaseKeys(id) => {
+                connection.lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await.map(drop)
+            }
+            Call::Revoke(id) => connection.lease.lease_revoke(LeaseRevokeRequest { id }).await.map(drop),
+        }
+    }
+}
+
+fn op(request: Op) -> RequestOp {
+    RequestOp { request: Some(request) }
+}
+
+pub fn counts(_: u64) -> Call {
+    let count = || op(Op::RequestRange(RangeRequest { count_only: true, ..range_of(BULK) }));
+    Call::Txn(TxnRequest { success: (0..TXN_OPS).map(|_| count()).collect(), ..Default::default() })
+}
+
+pub fn page(_: u64) -> Call {
+    Call::Range(RangeRequest { limit: 500, ..range_of(BULK) })
+}
+
+pub fn sorted(_: u64) -> Call {
+    Call::Range(largest_values())
+}
+
+fn largest_values() -> RangeRequest {
+    let (sort_order, sort_target) = (SortOrder::Descend as i32, SortTarget::Value as i32);
+    RangeRequest { sort_order, sort_target, limit: 10, ..range_of(BULK) }
+}
+
+pub fn large_key(number: u64) -> PutRequest {
+    PutRequest { key: format!("large/{}", number % LARGE_KEYS).into(), ..Default::default() }
+}
+
+pub fn large_value(number: u64) -> Call {
+    Call::Put(large_put(number))
+}
+
+pub fn large_put(number: u64) -> PutRequest {
+    PutRequest { value: vec![7; 1_400_000].into(), ..large_key(number) }
+}
+
+pub fn kept_values(_: u64) -> Call {
+    let puts = (0..LARGE_KEYS).map(|number| PutRequest { ignore_value: true, ..large_key(number) });
+    Call::Txn(TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() })
+}
+
+/// Four levels of 20 operations, with keys of three bytes and no values.
+pub fn largest_txn(_: u64) -> Call {
+    fn level(depth: u32, number: u32) -> Op {
+        if depth == 0 {
+            let key = (0xf0_0000 + number).to_be_bytes()[1..].to_vec().into();
+            return Op::RequestPut(PutRequest { key, ..Default::default() });
+        }
+        let success = (0..20).map(|at| op(level(depth - 1, number * 20 + at))).collect();
+        Op::RequestTxn(TxnRequest { success, ..Default::default() })
+    }
+    let Op::RequestTxn(txn) = level(4, 0) else { unreachable!("only the lowest level has puts") };
+    Call::Txn(txn)
+}
+
+/// The puts of so many keys. They differ for each `number`.
+fn puts(start: &str, number: u64, keys: usize) -> TxnRequest {
+    let keys = (0..keys as u64).map(|n| format!("{start}/{:08}", number * TXN_OPS as u64 + n));
+    let puts = keys.map(|key| PutRequest { key: key.into(), value: "a value".into(), ..Default::default() });
+    TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() }
+}
+
+pub fn large_txn(number: u64) -> Call {
+    Call::Txn(puts("txn", number, TXN_OPS))
+}
+
+/// A nested transaction may have as many operations as its parent leaves of the limit.
+pub fn nested_txn(_: u64) -> Call {
+    let nested = (0..TXN_OPS as u64 / 2).map(|number| op(Op::RequestTxn(puts("nested", number, TXN_OPS / 2))));
+    Call::Txn(TxnRequest { success: nested.collect(), ..Default::default() })
+}
+
+/// All compares hold, and no two have the same range or operand.
+pub fn wide_compares(number: u64) -> Call {
+    let compare = (0..TXN_OPS as i64).map(|at| {
+        let (target, operand) = match at % 4 {
+            0 => (CompareTarget::Mod, TargetUnion::ModRevision(-at)),
+            1 => (CompareTarget::Create, TargetUnion::CreateRevision(-at)),
+            2 => (CompareTarget::Version, TargetUnion::Version(-at)),
+            _ => (CompareTarget::Value, TargetUnion::Value(at.to_string().into())),
+        };
+        Compare {
+            result: if at % 3 == 0 { CompareResult::NotEqual } else { CompareResult::Greater } as i32,
+            target: target as i32,
+            key: format!("{BULK}{at:08}").into(),
+            range_end: prefix(BULK).1,
+            target_union: Some(operand),
+        }
+    });
+    Call::Txn(TxnRequest { compare: compare.collect(), ..puts("compared", number % 10, 1) })
+}
+
+pub fn write_and_read_all(number: u64) -> Call {
+    let mut txn = puts("read", number % 10, 1);
+    txn.success.extend(vec![op(Op::RequestRange(largest_values())); 4]);
+    Call::Txn(txn)
+}
+
+pub fn delete_all() -> Call {
+    let (key, range_end) = prefix(BULK);
+    Call::Delete(DeleteRangeRequest { key, range_end, ..Default::default() })
+}

@@ -1,0 +1,30 @@
+//! Writes many keys quickly, in transactions.
+use std::ops::Range;
+
+use detcd_node::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
+
+use crate::{
+    Failure,
+    client::{Connection, Endpoint, make_calls},
+};
+
+/// Operations in a transaction, as etcd permits by default.
+pub const TXN_OPS: usize = 128;
+/// Bytes of values in a transaction, unless a single one has more.
+const TXN_BYTES: usize = 256 << 10;
+
+/// Makes the put of each number. Their keys must differ within a transaction, and their values have one size.
+pub async fn write(
+    endpoints: &[Endpoint],
+    numbers: Range<u64>,
+    put: impl Fn(u64) -> PutRequest,
+) -> Result<(), Failure> {
+    let together = (TXN_BYTES / put(numbers.start).value.len().max(1)).clamp(1, TXN_OPS) as u64;
+    let write = async |connection: &mut Connection, txn: u64| {
+        let first = numbers.start + txn * together;
+        let puts = (first..numbers.end.min(first + together)).map(|number| Request::RequestPut(put(number)));
+        let success = puts.map(|put| RequestOp { request: Some(put) }).collect();
+        connection.kv.txn(TxnRequest { success, ..Default::default() }).await.map(drop)
+    };
+    make_calls(endpoints, (numbers.end - numbers.start).div_ceil(together), write).await
+}

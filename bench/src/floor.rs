@@ -1,0 +1,73 @@
+//! The floor: a cluster that does only what no store can avoid. Its members are processes of this program.
+//!
+//! | call | what a member does |
+//! |---|---|
+//! | any | takes it over HTTP/2 through hyper, as detcd does, and sends an answer of the right size |
+//! | a linearizable read, a renewal | waits for one exchange over loopback with a quorum, which all waiting reads share |
+//! | a write | sends all waiting writes to the other members; it and the rest of a quorum each do one `fdatasync`, at the same time |
+//!
+//! It has no leader, no data and no checksums. The members outside the quorum write nothing.
+mod answers;
+mod quorum;
+mod watchers;
+
+use std::{convert::Infallible, fs, io, path::PathBuf, sync::Arc};
+
+use detcd_node::{api::BatchedWrites, spawner::Spawner};
+use hyper::{server::conn::http2, service::service_fn};
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpListener;
+
+use self::{answers::Answers, quorum::Quorum};
+use crate::Failure;
+
+pub const NAME: &str = "floor";
+/// Makes this program a member. It has the size of a value.
+const VARIABLE: &str = "DETCD_BENCH_FLOOR";
+
+/// What a member needs beside etcd's flags.
+pub fn environment(value_bytes: u32) -> Vec<(&'static str, String)> {
+    vec![(VARIABLE, value_bytes.to_string())]
+}
+
+pub fn is_member() -> bool {
+    std::env::var_os(VARIABLE).is_some()
+}
+
+pub async fn serve() -> Result<(), Failure> {
+    serve_clients().await.map_err(|error| Failure::Run(format!("a member of the floor failed: {error}")))
+}
+
+async fn serve_clients() -> io::Result<()> {
+    let value_bytes = std::env::var(VARIABLE).unwrap_or_default().parse().map_err(io::Error::other)?;
+    let dir = PathBuf::from(flag("--data-dir")?);
+    fs::create_dir_all(&dir)?;
+    let members: Vec<_> = flag("--initial-cluster")?.split(',').map(address).collect();
+    let own = address(&flag("--listen-peer-urls")?);
+    let quorum = Quorum::join(&members, &own, &dir.join("log")).await?;
+    let answers = Arc::new(Answers::new(quorum, value_bytes));
+    let listener = TcpListener::bind(address(&flag("--advertise-client-urls")?)).await?;
+    loop {
+        let (stream, _) = listener.accept().await?;
+        stream.set_nodelay(true)?;
+        let answers = answers.clone();
+        let service = service_fn(move |request| {
+            let answers = answers.clone();
+            async move { Ok::<_, Infallible>(answers.answer(request).await) }
+        });
+        tokio::spawn(BatchedWrites::new(stream).run(|stream| {
+            let mut builder = http2::Builder::new(Spawner);
+            builder.auto_date_header(false).max_concurrent_streams(None);
+            builder.serve_connection(TokioIo::new(stream), service)
+        }));
+    }
+}
+
+fn flag(name: &str) -> io::Result<String> {
+    let value = std::env::args().skip_while(|word| word != name).nth(1);
+    value.ok_or_else(|| io::Error::other(format!("{name} is missing; unset {VARIABLE}")))
+}
+
+fn address(url: &str) -> String {
+    url.rsplit('/').next().unwrap_or(url).to_owned()
+}

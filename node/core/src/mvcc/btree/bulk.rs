@@ -1,0 +1,102 @@
+//! Fills a tree with many records in ascending order, faster than one insertion after another.
+use std::{iter::Peekable, sync::Arc};
+
+use super::{BTree, Branch, Leaf, NODE_LEN_MAX, Node, SortKey, Split};
+use crate::mvcc::Record;
+
+/// Builds a tree from records in ascending order, faster than insertion does.
+#[derive(Debug)]
+pub struct Builder<O: SortKey> {
+    /// The last leaf, which is not full yet.
+    leaf: Leaf,
+    /// The leaves before it, each with the separator before it.
+    leaves: Vec<(O::Separator, Node<O::Separator>)>,
+    len: usize,
+}
+
+impl<O: SortKey> Default for Builder<O> {
+    fn default() -> Self {
+        Builder { leaf: Leaf::default(), leaves: Vec::new(), len: 0 }
+    }
+}
+
+impl<O: SortKey> Builder<O> {
+    /// Adds the next record. Its key must be above all keys so far.
+    pub fn push(&mut self, record: Record) {
+        debug_assert!(self.leaf.records.last().is_none_or(|last| O::key(last) < O::key(&record)));
+        if self.leaf.records.len() == NODE_LEN_MAX {
+            self.end_leaf();
+        }
+        let tag = O::tag(O::key(&record));
+        self.leaf.put(self.leaf.records.len(), tag, record);
+        self.len += 1;
+    }
+
+    fn end_leaf(&mut self) {
+        let next = Leaf { records: Vec::with_capacity(NODE_LEN_MAX), ..Leaf::default() };
+        let leaf = std::mem::replace(&mut self.leaf, next);
+        self.leaves.push((O::separator(&leaf.records[0]), Node::Leaf(Arc::new(leaf))));
+    }
+
+    pub fn finish(mut self) -> BTree<O> {
+        if self.len > 0 {
+            self.leaf.records.shrink_to_fit();
+            self.end_leaf();
+        }
+        let mut nodes = self.leaves;
+        while nodes.len() > 1 {
+            let mut below = nodes.into_iter().peekable();
+            nodes = Vec::new();
+            while below.peek().is_some() {
+                let (mut separators, children): (Vec<_>, Vec<_>) = below.by_ref().take(NODE_LEN_MAX).unzip();
+                let separator = separators.remove(0);
+                nodes.push((separator, Node::Branch(Arc::new(Branch::new(separators, children)))));
+            }
+        }
+        let root = nodes.pop().map_or_else(|| Node::Leaf(Arc::default()), |(_, root)| root);
+        BTree { root, len: self.len }
+    }
+}
+
+impl<O: SortKey> BTree<O> {
+    /// Inserts records whose keys ascend. It looks for each leaf only once.
+    pub fn insert_ascending(&mut self, records: impl Iterator<Item = Record>) {
+        let mut records = records.peekable();
+        while records.peek().is_some() {
+            let split = self.root.fill_leaf::<O>(&mut records, None, &mut self.len);
+            self.grow(split);
+        }
+    }
+}
+
+impl<B: Clone> Node<B> {
+    /// Inserts the next record, and those after it that belong into the same leaf, until that is split. The keys of this node are below `end`.
+    fn fill_leaf<O: SortKey<Separator = B>>(
+        &mut self,
+        records: &mut Peekable<impl Iterator<Item = Record>>,
+        end: Option<&O::Key>,
+        len: &mut usize,
+    ) -> Split<B> {
+        match self {
+            Node::Leaf(leaf) => {
+                let leaf = Arc::make_mut(leaf);
+                while let Some(record) = records.next_if(|record| end.is_none_or(|end| O::key(record) < end)) {
+                    let (replaced, split) = leaf.insert::<O>(record);
+                    *len += usize::from(replaced.is_none());
+                    if split.is_some() {
+                        return split;
+                    }
+                }
+                None
+            }
+            Node::Branch(branch) => {
+                let branch = Arc::make_mut(branch);
+                let at = branch.child::<O>(O::key(records.peek()?));
+                let end = branch.separators.get(at).map(O::key_of).or(end);
+                let split = branch.children[at].fill_leaf::<O>(records, end, len);
+                branch.live[at] = branch.children[at].live();
+                split.and_then(|(separator, right)| branch.adopt(at, separator, right))
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! A range in a replicated command that is read after the command was applied.
+//!
+//! Only the member that answers needs the result, and nothing in the state depends on it. So later entries do not wait for it.
+use super::command::Range;
+use crate::mvcc::{RangeResult, Store};
+
+#[derive(Debug, Clone)]
+pub struct DeferredRange {
+    /// As it was at the range's place in its transaction.
+    store: Store,
+    range: Range,
+}
+
+impl DeferredRange {
+    /// The store must have the range's revision.
+    pub(super) fn new(store: &Store, range: &Range) -> DeferredRange {
+        DeferredRange { store: store.clone(), range: range.clone() }
+    }
+
+    pub fn keys_only(&self) -> bool {
+        self.range.keys_only
+    }
+
+    /// The number of records that [`DeferredRange::read`] looks at, at the most.
+    pub fn work(&self) -> usize {
+        self.store.range_cost(&self.range.range, &self.range.options)
+    }
+
+    /// The number of records in the result, at the most.
+    pub fn returned(&self) -> usize {
+        self.store.range_len_max(&self.range.range, &self.range.options)
+    }
+
+    pub fn read(&self) -> RangeResult {
+        self.store.range(&self.range.range, &self.range.options).expect("the store has the revision")
+    }
+}
+
+impl PartialEq for DeferredRange {
+    fn eq(&self, other: &DeferredRange) -> bool {
+        self.range == other.range && self.read() == other.read()
+    }
+}
+
+impl Eq for DeferredRange {}

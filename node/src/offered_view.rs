@@ -1,0 +1,58 @@
+//! The view with which serializable reads go on without the driver, on any thread and without a lock.
+//!
+//! The driver offers it when it pauses, and withdraws it before its next step. So the view is never behind an answer of this member, and
+//! writes need not copy what it shares with the state machine. Without readers nothing is offered.
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use arc_swap::ArcSwapOption;
+use detcd_core::state_machine::StateMachine;
+
+#[derive(Default)]
+pub struct OfferedView {
+    view: ArcSwapOption<StateMachine>,
+    /// Whether a reader has come since the last offer.
+    is_wanted: AtomicBool,
+}
+
+impl OfferedView {
+    /// `None` if the reader must ask the driver.
+    pub fn take(&self) -> Option<Arc<StateMachine>> {
+        // Readers on many cores should not all write to one place.
+        if !self.is_wanted.load(Relaxed) {
+            self.is_wanted.store(true, Relaxed);
+        }
+        self.view.load_full()
+    }
+
+    pub fn offer(&self, state_machine: &StateMachine) {
+        if self.is_wanted.load(Relaxed) {
+            self.is_wanted.store(false, Relaxed);
+            self.view.store(Some(Arc::new(state_machine.clone())));
+        }
+    }
+
+    pub fn withdraw(&self) {
+        if self.view.load().is_some() {
+            self.view.store(None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_view_is_offered_only_while_readers_come() {
+        let (offered, state_machine) = (OfferedView::default(), StateMachine::default());
+        offered.offer(&state_machine);
+        assert!(offered.take().is_none(), "no reader had come");
+        offered.offer(&state_machine);
+        assert!(offered.take().is_some() && offered.take().is_some());
+        offered.withdraw();
+        assert!(offered.take().is_none());
+    }
+}
