@@ -33,7 +33,7 @@ pub const CPU: Measure = Measure { name: "server CPU, µs/op", decimals: 1, head
 const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals: 1, headline: true };
 const LOAD_CPU: Measure = Measure { name: "load CPU, µs/op", decimals: 1, headline: false };
 const OTHER_CPU: Measure = Measure { name: "other CPU, cores", decimals: 2, headline: false };
-const FAILED_CALLS: Measure = Measure { name: "failed calls", decimals: 0, headline: false };
+pub const FAILED_CALLS: Measure = Measure { name: "failed calls", decimals: 0, headline: false };
 /// The faster a competitor, the more data it has.
 const RESIDENT_SO_FAR: Measure = Measure { name: "resident so far, MB", decimals: 1, headline: false };
 const RESIDENT: Measure = Measure { name: "resident, MB", decimals: 1, headline: true };

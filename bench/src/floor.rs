@@ -2,11 +2,12 @@
 //!
 //! | call | what a member does |
 //! |---|---|
-//! | any | takes it over HTTP/2 through hyper, as detcd does, and sends an answer of the right size |
-//! | a linearizable read, a renewal | waits for one exchange over loopback with a quorum, which all waiting reads share |
+//! | any | takes it over HTTP/2 through hyper, as detcd does, and sends an answer of about the right size |
+//! | a linearizable read | waits for one exchange over loopback with a quorum, which all waiting reads share |
 //! | a write | sends all waiting writes to the other members; it and the rest of a quorum each do one `fdatasync`, at the same time |
 //!
-//! It has no leader, no data and no checksums. The members outside the quorum write nothing.
+//! It has no leader, no data and no checksums, and a batch is written only by a quorum. A member does nothing else during an
+//! `fdatasync`, so with many cores or a slow disk a store may beat it.
 mod answers;
 mod quorum;
 mod watchers;
@@ -22,7 +23,7 @@ use self::{answers::Answers, quorum::Quorum};
 use crate::Failure;
 
 pub const NAME: &str = "floor";
-/// Makes this program a member. It has the size of a value.
+/// Makes this program a member. Its value is the size of the values that reads return.
 const VARIABLE: &str = "DETCD_BENCH_FLOOR";
 
 /// What a member needs beside etcd's flags.

@@ -1,6 +1,7 @@
 //! Compares what a key, a watch and a lease cost in memory, and how a member does with ten times as many.
 //!
-//! Each kind has a new member. Its memory is measured against that of the empty member, after a load that lets it allocate its buffers.
+//! Each kind has a new member. Its memory is measured against what it had after a first load, in which it allocates its buffers. A
+//! member of etcd may hold garbage at both times, which distorts the smaller size most.
 use std::time::Duration;
 
 use detcd_node::proto::etcdserverpb::{
@@ -41,12 +42,14 @@ enum Kind {
     Leases,
 }
 
+/// Each with its name, and how many keys there are for one of it.
 const KINDS: [(Kind, &str, u64); 3] =
     [(Kind::Keys, "keys", 1), (Kind::Watches, "watches", 10), (Kind::Leases, "leases", 10)];
 
 /// The subcommand `growth`.
 pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
-    let rows = KINDS.iter().flat_map(|(_, name, share)| sizes(options, *share).map(|size| format!("{size} {name}")));
+    let rows =
+        KINDS.iter().flat_map(|(_, name, divisor)| sizes(options, *divisor).map(|size| format!("{size} {name}")));
     let setup = [
         format!("one member and the clients on one machine; {} rounds", options.rounds),
         format!("keys and values of 8 bytes; each watch has a prefix of its own, and {BATCH} share a stream"),
@@ -63,9 +66,9 @@ pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
     };
     let round = async |competitor: &Competitor, place: &str| {
         let mut rows = Vec::new();
-        for (kind, name, share) in KINDS {
+        for (kind, name, divisor) in KINDS {
             let cluster = Cluster::start(&competitor.binary, 1, &dir, Vec::new()).await?;
-            let measured = grow(cluster, kind, sizes(options, share)).await.map_err(|failure| failure.at(name))?;
+            let measured = grow(cluster, kind, sizes(options, divisor)).await.map_err(|failure| failure.at(name))?;
             measured.iter().for_each(|readings| eprintln!("{place}, {name}: {}", compare::show(readings)));
             rows.extend(measured);
         }
@@ -74,8 +77,8 @@ pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
     contest.run(setup, rows.collect(), round).await
 }
 
-fn sizes(options: &GrowthOptions, share: u64) -> [u64; 2] {
-    let first = (options.keys / share).next_multiple_of(BATCH);
+fn sizes(options: &GrowthOptions, divisor: u64) -> [u64; 2] {
+    let first = (options.keys / divisor).next_multiple_of(BATCH);
     [first, first * FACTOR]
 }
 

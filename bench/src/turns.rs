@@ -1,7 +1,7 @@
 //! Compares binaries on a machine whose speed varies. All clusters run at once, and the load goes from one to the next in short turns.
 //!
 //! The speed of a shared machine changes within seconds, often by more than the difference in question. With short turns such a change
-//! hits all competitors alike. A cluster that waits uses a little processor time, so the absolute figures of `compare` are better.
+//! hits all competitors alike. A cluster that waits uses a little processor time, so the absolute figures of `compare` are more exact.
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -10,17 +10,21 @@ use crate::{
     Failure,
     cli::{CompareOptions, Row},
     cluster::Cluster,
-    compare::{self, CPU, OPS, P50, P99},
-    contest::{Contest, round_order},
+    compare::{self, CPU, FAILED_CALLS, OPS, P50, P99},
+    contest::Contest,
     goals,
     load::{Clients, Figures, Until},
-    report::Reading,
+    process::CpuTime,
+    report::{Measure, Reading},
     workload::Workload,
 };
 
 const TURN: Duration = Duration::from_millis(500);
 /// Time for what a cluster does after its last answer, so that the next one has the machine to itself.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// Near 1 the clients limit the rate, because they have one thread.
+const LOAD_CORES: Measure = Measure { name: "clients' CPU, cores", decimals: 2, headline: true };
 
 /// The subcommand `turns`.
 pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
@@ -41,11 +45,11 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
             clusters.push(compare::start(options, competitor).await.map_err(|failure| failure.at(&competitor.name))?);
         }
         for (row, &(workload, clients)) in report.rows.iter_mut().zip(&loads) {
-            let sums = run_row(options, &mut clusters, workload, clients).await;
-            let sums = sums.map_err(|failure| failure.at(&row.name).at(&place))?;
-            for ((sum, competitor), rounds) in sums.iter().zip(competitors).zip(&mut row.rounds) {
-                eprintln!("{place}, {}, {}: {}", competitor.name, row.name, compare::show(&sum.readings()));
-                rounds.push(sum.readings());
+            let all = run_row(options, &mut clusters, workload, clients).await;
+            let all = all.map_err(|failure| failure.at(&row.name).at(&place))?;
+            for ((readings, competitor), rounds) in all.into_iter().zip(competitors).zip(&mut row.rounds) {
+                eprintln!("{place}, {}, {}: {}", competitor.name, row.name, compare::show(&readings));
+                rounds.push(readings);
             }
         }
         for cluster in clusters {
@@ -63,44 +67,76 @@ async fn run_row(
     clusters: &mut [Cluster],
     workload: Workload,
     clients: u32,
-) -> Result<Vec<Sum>, Failure> {
+) -> Result<Vec<Vec<Reading>>, Failure> {
     let mut sums = Vec::new();
     for cluster in &*clusters {
-        let clients = Clients::open(compare::plan(options, cluster, workload, clients)).await?;
-        sums.push(Sum { clients, operations: 0.0, seconds: 0.0, cpu_us: 0.0 });
+        sums.push(Sum::new(Clients::open(compare::plan(options, cluster, workload, clients)).await?));
     }
+    let cpu = |clusters: &[Cluster]| {
+        clusters.iter().map(|cluster| CpuTime::of(&cluster.pids())).collect::<Result<Vec<_>, _>>()
+    };
+    let before = cpu(clusters)?;
     for turn in 0..(u128::from(options.seconds) * 1_000 / TURN.as_millis()) as usize {
-        for index in round_order(clusters.len(), turn) {
+        for index in order(clusters.len(), turn) {
             let figures = sums[index].clients.measure(Until::Elapsed(TURN)).await;
             sums[index].add(&compare::explain(figures, &mut clusters[index])?);
             sleep(PAUSE).await;
         }
     }
-    Ok(sums)
+    let used = cpu(clusters)?.into_iter().zip(before).map(|(after, before)| after - before);
+    Ok(sums.iter().zip(used).map(|(sum, used)| sum.readings(used)).collect())
+}
+
+/// Of up to three competitors, each follows each other one equally often.
+fn order(competitors: usize, turn: usize) -> Vec<usize> {
+    let mut order: Vec<_> = (0..competitors).collect();
+    if turn % 2 == 1 {
+        order[1..].reverse();
+    }
+    order
 }
 
 /// The turns of one competitor in one row.
 struct Sum {
     clients: Clients,
     operations: f64,
+    failed_calls: f64,
     seconds: f64,
-    cpu_us: f64,
+    load_cpu_us: f64,
 }
 
 impl Sum {
-    fn add(&mut self, figures: &Figures) {
-        let server = figures.server.as_ref().expect("a cluster has processes");
-        self.operations += figures.operations as f64;
-        self.seconds += figures.seconds;
-        self.cpu_us += server.cpu_us_per_op * figures.operations as f64;
+    fn new(clients: Clients) -> Sum {
+        Sum { clients, operations: 0.0, failed_calls: 0.0, seconds: 0.0, load_cpu_us: 0.0 }
     }
 
-    fn readings(&self) -> Vec<Reading> {
+    fn add(&mut self, figures: &Figures) {
+        self.operations += figures.operations as f64;
+        self.failed_calls += figures.failed_calls as f64;
+        self.seconds += figures.seconds;
+        self.load_cpu_us += figures.load_cpu_us_per_op * figures.operations as f64;
+    }
+
+    /// `cpu`: of the members, also between their turns.
+    fn readings(&self, cpu: Duration) -> Vec<Reading> {
         vec![
             (OPS, self.operations / self.seconds),
             (P50, self.clients.latencies.percentile_ms(50.0)),
             (P99, self.clients.latencies.percentile_ms(99.0)),
-            (CPU, self.cpu_us / self.operations),
+            (CPU, cpu.as_secs_f64() * 1e6 / self.operations),
+            (LOAD_CORES, self.load_cpu_us / 1e6 / self.seconds),
+            (FAILED_CALLS, self.failed_calls),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_competitor_follows_each_other_one() {
+        assert_eq!([0, 1, 2].map(|turn| order(3, turn)).concat(), [0, 1, 2, 0, 2, 1, 0, 1, 2]);
+        assert_eq!(order(1, 1), [0]);
     }
 }

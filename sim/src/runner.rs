@@ -289,6 +289,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     injector.inject_lasting(over + Duration::from_millis(1));
     recorder.record(Event::Phase(Phase::Recovery));
     end.set(recovery_ends);
+    end.set_late(time.now() + Duration::from_millis(scenario.recovery_phase_ms / 3));
     if scenario.recovers == Recovers::Quorum {
         end.spread_clients();
     }

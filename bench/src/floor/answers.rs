@@ -43,13 +43,10 @@ impl Answers {
                 let _ = &body; // the stream lasts as long as its request
                 message
             })),
-            "/etcdserverpb.Lease/LeaseKeepAlive" => {
-                respond(stream::unfold((self, body), |(answers, mut body)| async {
-                    body.frame().await?.ok()?;
-                    answers.quorum.read().await?;
-                    Some((framed(&LeaseKeepAliveResponse { header: header(1), id: 1, ttl: 1 }), (answers, body)))
-                }))
-            }
+            "/etcdserverpb.Lease/LeaseKeepAlive" => respond(stream::unfold(body, |mut body| async {
+                body.frame().await?.ok()?;
+                Some((framed(&LeaseKeepAliveResponse { header: header(1), id: 1, ttl: 1 }), body))
+            })),
             path => match self.unary(path, body).await {
                 Some(message) => respond(stream::once(ready(message))),
                 None => Status::unavailable("the floor cannot answer this call").into_http(),

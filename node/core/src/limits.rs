@@ -174,7 +174,7 @@ pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.
 pub const LARGE_WRITES_BYTES_MAX: usize = 3 << 20;
-/// Records in one answer to a transaction that writes. With more, the client learns only that it was applied.
+/// Records in one answer to a transaction. With more it fails, or says only that the transaction was applied.
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
 /// Records that a range in a replicated command reads while the command is applied. A longer range is read afterwards.
 pub const APPLIED_RANGE_WORK_MAX: usize = 4;

@@ -6,7 +6,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
-    limits::{ANSWER_RECORDS_MAX, REQUEST_BYTES_MAX},
+    limits::REQUEST_BYTES_MAX,
     mvcc::RangeResult,
     rare::{self, Rare},
     state_machine::{
@@ -23,6 +23,7 @@ use super::{
     Api,
     answer::{Answer, CHUNK_BYTES, memory_of},
     check,
+    deferred::read_all,
     long_reads::Permit,
     query::{Query, reads_only},
     status::status,
@@ -175,20 +176,20 @@ impl Api {
 
     async fn read(&self, who: &Credentials, view: View, query: Query) -> Result<Sending, Status> {
         if query.work(&view) <= self.overview.limits.inline_range_keys_max {
-            let answer = query.answer(&view, &self.header_at(view.store.revision())).map_err(status)?;
+            let answer = query.answer(&view, &self.header_at(view.store.revision()))?;
             drop(view);
             return self.send(answer).await;
         }
         rare::reached(Rare::RangeReadAside);
         let returned = query.returned(&view);
-        // While a view lives, writes must copy what they share with it. So no request keeps one while it waits.
+        // While a view lives, writes must copy what they share with it. So no read keeps one while it waits.
         drop(view);
         Box::pin(async move {
             let (room, permit) = self.begin_long_read(returned).await?;
             // A later view is as good.
             let view = self.gate.view(who, query.action()).await.map_err(status)?;
             let header = self.header_at(view.store.revision());
-            self.compute(permit, room, move || query.answer(&view, &header).map_err(status)).await
+            self.compute(permit, room, move || query.answer(&view, &header)).await
         })
         .await
     }
@@ -252,27 +253,6 @@ fn decode_txn(message: Bytes, ops_max: usize) -> Result<Result<Txn, RequestError
     Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
 }
 
-/// Reads the deferred ranges, and adds their records to `records`. Nested transactions could ask for all keys thousands of times.
-fn read_all(outcome: &mut Outcome, records: &mut usize) -> Result<(), Status> {
-    match outcome {
-        Outcome::Txn { responses, .. } => {
-            responses.iter_mut().try_for_each(|op| read_all(&mut op.response, records))?
-        }
-        Outcome::DeferredRange(range) => {
-            let result = range.read();
-            *records += result.records.len();
-            *outcome = Outcome::Range { result, keys_only: range.keys_only() };
-        }
-        _ => {}
-    }
-    if *records > ANSWER_RECORDS_MAX {
-        return Err(Status::resource_exhausted(format!(
-            "it would have over {ANSWER_RECORDS_MAX} keys; read with a limit"
-        )));
-    }
-    Ok(())
-}
-
 fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
     match outcome {
         Outcome::DeferredRange(range) => of_deferred(range),
@@ -290,22 +270,6 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-
-    #[test]
-    fn no_further_range_is_read_for_an_answer_that_has_too_many_keys() {
-        let mut state = detcd_core::state_machine::StateMachine::default();
-        let mut writer = state.store.write();
-        (1..=9).for_each(|key| drop(writer.put(&[key], b"", Default::default())));
-        writer.finish();
-        let all =
-            Range::try_from(RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() });
-        let success = vec![detcd_core::state_machine::command::Op::Range(all.unwrap()); 2];
-        let outcome = state.read_txn(&Txn { success, ..Txn::default() }).unwrap();
-        assert!(read_all(&mut outcome.clone(), &mut (ANSWER_RECORDS_MAX - 18)).is_ok());
-        let mut records = ANSWER_RECORDS_MAX - 8;
-        assert_eq!(read_all(&mut outcome.clone(), &mut records).unwrap_err().code(), Code::ResourceExhausted);
-        assert_eq!(records, ANSWER_RECORDS_MAX + 1);
-    }
 
     /// Clients may repeat a write that was rejected. So an applied one must not look like that.
     #[test]

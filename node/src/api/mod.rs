@@ -8,6 +8,7 @@ mod check;
 mod cluster;
 mod connection;
 mod contenders;
+mod deferred;
 mod election;
 mod gateway;
 mod health;

@@ -1,14 +1,12 @@
 //! The requests of the service `etcdserverpb.KV` that only read.
-use detcd_core::{
-    error::RequestError,
-    state_machine::{
-        StateMachine,
-        auth::Action,
-        command::{Op, Range, Txn},
-    },
+use detcd_core::state_machine::{
+    StateMachine,
+    auth::Action,
+    command::{Op, Range, Txn},
 };
+use tonic::Status;
 
-use super::answer::Answer;
+use super::{answer::Answer, deferred::read_all, status::status};
 use crate::proto::etcdserverpb::ResponseHeader;
 
 pub enum Query {
@@ -58,12 +56,16 @@ impl Query {
         self.ranges().map(|range| view.store.range_len_max(&range.range, &range.options)).sum()
     }
 
-    pub fn answer(&self, view: &StateMachine, header: &ResponseHeader) -> Result<Answer, RequestError> {
-        let read = |range: &Range| view.store.range(&range.range, &range.options);
+    pub fn answer(&self, view: &StateMachine, header: &ResponseHeader) -> Result<Answer, Status> {
+        let read = |range: &Range| view.store.range(&range.range, &range.options).map_err(status);
         Ok(match self {
             Query::Range(range) => Answer::range(header, read(range)?, range.keys_only),
             Query::RangeStream(range) => Answer::range_stream(header, read(range)?, range.keys_only),
-            Query::Txn(txn) => Answer::of(header, view.read_txn(txn)?),
+            Query::Txn(txn) => {
+                let mut outcome = view.read_txn(txn).map_err(status)?;
+                read_all(&mut outcome, &mut 0)?;
+                Answer::of(header, outcome)
+            }
         })
     }
 }

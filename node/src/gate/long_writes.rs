@@ -1,7 +1,7 @@
 //! Long writes and large ones take turns, because everything after them in the log waits for them.
 //!
-//! A long write is followed by a pause of its own duration. Otherwise the fastest member would set the pace, and the others would apply
-//! the log later and later.
+//! A long write is followed by a pause that is as long as its answer took, up to [`PAUSE_MAX`]. Otherwise the fastest member would set the
+//! pace, and the others would apply the log later and later.
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{

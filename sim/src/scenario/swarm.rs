@@ -42,8 +42,7 @@ pub fn draw(seed: u64) -> String {
     // latency bound.
     let is_quick = draw.chance(15);
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
-    // The longest faults just fit. Many short runs try more clusters and faults than a few long ones.
-    let run = draw.between(40, 48) * election.0;
+    let run = draw.between(40, 80) * election.0;
     let mut text = format!("run_ms = {run}\nrecovery_phase_ms = {}\n", 30 * election.0);
     let users = Users::draw(&mut draws("users"), is_quick);
     if nodes >= 3 && draws("recovers").chance(50) {
@@ -118,7 +117,7 @@ fn files(draw: &mut Draw, is_quick: bool) -> Vec<String> {
     ]
 }
 
-/// Each limit is small in some runs, so that little data reaches it. The timeouts are in the same proportion to the
+/// Each of [`SMALL_LIMITS`] is small in some runs, so that little data reaches it. The timeouts are in the same proportion to the
 /// election timeout as by default.
 fn limits(draw: &mut Draw, Election(ms): Election, is_quick: bool) -> Vec<String> {
     let mut limits = vec![
@@ -177,7 +176,7 @@ fn workload(
     let (at_once, bytes) = (draw.one_of(&[1, 1, 4, 20]), draw.one_of(&[0, 100, 2_000, 20_000]));
     let (at_once, bytes) = if is_quick { (1, 100) } else { (at_once, bytes) };
     let rests = draw.chance(20);
-    // Such a run, as one with users, has the most calls, so that enough are left for the other checkers.
+    // A run with a focus, as one with users, has the most calls, so that enough are left for the other checkers.
     let has_focus = draw.chance(15);
     let calls = if has_focus || users.count > 0 { 1_000 } else { draw.between(400, 600) };
     vec![
@@ -188,6 +187,8 @@ fn workload(
         format!("keys = {}", draw.one_of(&[1, 3, 6, 10, 50])),
         // Short runs have more calls a second, so that all runs have some hundreds of them.
         format!("ops_per_second = {}", calls * 1_000 / run_ms),
+        // Most clusters have recovered by then.
+        "late_rate_percent = 20".into(),
         format!("calls_at_once = {at_once}"),
         // In half of the runs the clients wait long enough to hear why a member cannot serve them.
         format!("timeout_ms = {}", draw.one_of(&[5, 12]) * election.0),

@@ -95,6 +95,8 @@ impl Client {
         let (mut next, mut open) = (self.time.now(), FuturesUnordered::<Call>::new());
         let mut has_gone_back = false;
         loop {
+            let percent = if end.is_late(next) { self.common.options.late_rate_percent } else { 100 };
+            let mean_ns = mean_ns * (100.0 / percent as f64);
             next = self.common.options.skip_rest((next + self.pause(mean_ns)).max(self.time.now()));
             if end.has_come(next) {
                 break;

@@ -55,11 +55,21 @@ struct Ending {
     /// When clients stop.
     at: Option<Duration>,
     spreads: bool,
+    /// From then on the rate is that of `late_rate_percent`.
+    late_from: Option<Duration>,
 }
 
 impl End {
     pub fn set(&self, end: Duration) {
         self.0.lock().at = Some(end);
+    }
+
+    pub fn set_late(&self, from: Duration) {
+        self.0.lock().late_from = Some(from);
+    }
+
+    fn is_late(&self, time: Duration) -> bool {
+        self.0.lock().late_from.is_some_and(|from| from <= time)
     }
 
     /// Sends each client back to the node at which it began. Faults may have driven them all to the same one.

@@ -25,6 +25,8 @@ pub struct WorkloadOptions {
     pub calls_at_once: u64,
     /// The load comes for so long, and then rests for as long. 0 means that it never rests.
     pub rest_ms: u64,
+    /// The rate in the last two thirds of the recovery phase, as a share of `ops_per_second`.
+    pub late_rate_percent: u64,
     /// The length of the longest values, in bytes.
     pub value_bytes_max: u64,
     /// How many watchers share a client's stream.
@@ -75,6 +77,12 @@ impl WorkloadOptions {
                 "how many calls a client may have open at the same time",
                 1..=1_000,
                 1,
+            ),
+            late_rate_percent: fields.number(
+                "late_rate_percent",
+                "the rate of calls in the last two thirds of the recovery phase, in percent of `ops_per_second`",
+                1..=100,
+                100,
             ),
             rest_ms: fields.number(
                 "rest_ms",

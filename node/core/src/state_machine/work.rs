@@ -4,7 +4,7 @@
 //! records there are.
 use super::{
     StateMachine,
-    command::{Command, Delete, Op, Put, Range, Txn},
+    command::{Command, Delete, Op, Put, Range, Target, Txn},
 };
 use crate::{
     limits::{APPLIED_RANGE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES},
@@ -42,12 +42,16 @@ impl StateMachine {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
 
-    /// The keys that the compares of ranges read. Each is read once.
+    /// The compares of ranges read each key once, and its value as far as the longest operand goes.
     fn compare_work(&self, txn: &Txn) -> usize {
-        match txn.range_compares().iter().map(|compare| self.keys_in(&compare.range)).sum::<usize>() {
-            0 => 0,
-            keys => keys.min(self.store.live_keys()),
-        }
+        let compares = txn.range_compares();
+        let operand_bytes = compares.iter().map(|compare| match &compare.target {
+            Target::Value(value) => value.len(),
+            _ => 0,
+        });
+        let Some(bytes) = operand_bytes.max() else { return 0 };
+        let keys = compares.iter().map(|compare| self.keys_in(&compare.range)).sum::<usize>();
+        keys.min(self.store.live_keys()) * (1 + bytes / WORK_BYTES)
     }
 
     /// A transaction runs one of its branches, so the larger one counts. A range counts up to `read_max`.
