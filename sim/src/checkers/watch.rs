@@ -9,7 +9,7 @@
 //! - In a calm period, a watch is created in time, delivers in time what its member has applied, and ends only when its
 //!   watcher cancels it. A period is calm after some time without an active fault and without a start or stop of a
 //!   member. Learners reject watches. Nothing is late while the network itself delays the connection, or if the
-//!   watcher reads slowly.
+//!   watcher reads slowly. A new member that has known a leader creates watches only once it serves, because it may lack the users.
 //!
 //! What it does not see: late changes outside of calm periods.
 use std::collections::{BTreeMap, VecDeque};
@@ -69,6 +69,11 @@ struct OpenWatch {
 struct Member {
     is_running: bool,
     started_at: Nanos,
+    /// Whether it started without having seen an election, and does not serve yet.
+    is_new: bool,
+    has_known_leader: bool,
+    /// When it began to serve, if it was new.
+    caught_up_at: Nanos,
     /// The revisions that it applied within [`DELIVERY`], and the newest one before.
     applied: VecDeque<(Nanos, i64)>,
 }
@@ -85,6 +90,9 @@ impl Checker for Watch {
             counts += self.check_late_responses(event.at)?;
         }
         counts += self.update(event)?;
+        if let Event::Node { node, event: what } = &event.event {
+            self.members[*node].observe_start(event.at, what);
+        }
         self.latest_config.observe(event);
         self.delays.observe(event);
         Ok(counts)
@@ -118,7 +126,7 @@ impl Watch {
                     | NodeEvent::Recovered { revision, .. },
             } => self.members[*node].applied(event.at, revision.0, self.delivery_ns),
             Event::Started { node, .. } => {
-                self.members[*node] = Member { is_running: true, started_at: event.at, applied: VecDeque::new() };
+                self.members[*node] = Member { is_running: true, started_at: event.at, ..Member::default() };
                 self.disturbed_at = event.at;
             }
             Event::Killed { node, .. } | Event::Exited { node, .. } => {
@@ -210,6 +218,9 @@ impl Watch {
                 continue;
             }
             if !watch.is_created {
+                if member.is_new && member.has_known_leader || member.caught_up_at > due {
+                    continue;
+                }
                 let (expected, got) = ("to be created in time", format!("no response since {}", watch.requested_at));
                 return Violation::new(watch.describe(*watcher), expected, got).report();
             }
@@ -227,6 +238,15 @@ impl Watch {
 }
 
 impl Member {
+    fn observe_start(&mut self, now: Nanos, event: &NodeEvent) {
+        match event {
+            NodeEvent::Recovered { term, .. } => self.is_new = term.0 <= 1,
+            NodeEvent::RoleChanged { leader, .. } => self.has_known_leader |= leader.0 != 0,
+            NodeEvent::Serving if self.is_new => (self.is_new, self.caught_up_at) = (false, now),
+            _ => {}
+        }
+    }
+
     fn applied(&mut self, at: Nanos, revision: i64, delivery_ns: u64) {
         if self.applied.back().is_some_and(|(_, newest)| *newest >= revision) {
             return;

@@ -77,7 +77,7 @@ pub fn draw(seed: u64) -> String {
     let faults = faults(&mut draws("faults"), nodes, spares, election);
     // A few faults could all fall into the clients' rests. Such a run would prove nothing.
     let may_rest = occurrences(&faults, run) >= 10;
-    let workload = workload(&mut draws("workload"), election, run, is_quick, may_rest, users);
+    let workload = workload(&mut draws("workload"), election, run, nodes, is_quick, may_rest, users);
     let _ = writeln!(text, "workload = {{ {} }}", workload.join(", "));
     let faults = [faults, trial(&mut draws("trial"), election, run, is_quick || users.count > 0)].concat();
     let _ = writeln!(text, "faults = [\n{}\n]", faults.join(",\n"));
@@ -169,6 +169,7 @@ fn workload(
     draw: &mut Draw,
     election: Election,
     run_ms: u64,
+    nodes: u64,
     is_quick: bool,
     may_rest: bool,
     users: Users,
@@ -187,8 +188,8 @@ fn workload(
         format!("keys = {}", draw.one_of(&[1, 3, 6, 10, 50])),
         // Short runs have more calls a second, so that all runs have some hundreds of them.
         format!("ops_per_second = {}", calls * 1_000 / run_ms),
-        // Most clusters have recovered by then.
-        "late_rate_percent = 20".into(),
+        // Most clusters have recovered by then. Small ones need these calls, because they may have been down for long.
+        format!("late_rate_percent = {}", if nodes < 3 { 100 } else { 20 }),
         format!("calls_at_once = {at_once}"),
         // In half of the runs the clients wait long enough to hear why a member cannot serve them.
         format!("timeout_ms = {}", draw.one_of(&[5, 12]) * election.0),

@@ -1,7 +1,7 @@
 //! Watches with missing, repeated, wrong or late events.
 use detcd_core::{
-    event::NodeEvent,
-    types::{Index, MemberId},
+    event::{NodeEvent, Role},
+    types::{Digest, Index, MemberId, Revision, Term},
 };
 
 use super::{
@@ -10,7 +10,9 @@ use super::{
 };
 use crate::{
     checkers::Verdict,
-    history::{Event, Host, NO_ANSWER, Nanos, NodeNumber, Watched, WatchedEvent, WatcherId},
+    history::{
+        Event, Host, Keys, NO_ANSWER, Nanos, NodeNumber, Phase, Stamped, Watch, Watched, WatchedEvent, WatcherId,
+    },
 };
 
 const WATCH: &str = "watch";
@@ -314,4 +316,37 @@ fn a_late_event_in_a_calm_period_breaks_watch() {
         });
         true
     });
+}
+
+#[test]
+fn only_a_new_member_that_has_known_a_leader_may_create_watches_late() {
+    let node = NodeNumber(1);
+    let is_late = |term, leader, serves| {
+        let recovered = NodeEvent::Recovered {
+            term: Term(term),
+            vote: MemberId(0),
+            commit: Index(0),
+            before: Index(0),
+            last: Index(0),
+            entries: Box::default(),
+            applied: Index(0),
+            revision: Revision(1),
+            digest: Digest(0),
+            members: Box::default(),
+        };
+        let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: MemberId(leader) };
+        let own = [recovered, follows, NodeEvent::Serving].into_iter().take(2 + usize::from(serves));
+        let keys = Keys::all();
+        let watch =
+            Watch { keys, start: 0, previous: false, no_puts: false, no_deletes: false, is_slow: false, token: None };
+        let asked = Event::Watch { watcher: WatcherId(0), what: Watched::Asked { node, stream: 1, watch } };
+        let start =
+            [Event::Started { node, member: 1 }].into_iter().chain(own.map(|event| Event::Node { node, event }));
+        let events = start.chain([asked]).map(|event| (0, event)).chain([(1_000 * MS, Event::Phase(Phase::Recovery))]);
+        let history: Vec<_> =
+            (0..).zip(events).map(|(sequence, (at, event))| Stamped { at: Nanos(at), sequence, event }).collect();
+        matches!(check(WATCH, &history), Verdict::Violated(_))
+    };
+    assert!(!is_late(1, 2, false));
+    assert!(is_late(1, 2, true) && is_late(1, 0, false) && is_late(2, 2, false));
 }
