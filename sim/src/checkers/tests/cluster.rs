@@ -248,6 +248,7 @@ impl World {
                 members: Box::default(),
             },
         );
+        self.note(at, NodeEvent::Serving);
         self.emit(Event::Store { node: NodeNumber(at + 1), revision: 1, compacted: -1, content: Content::default() });
         self.apply(at);
     }
