@@ -104,7 +104,7 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/repro.toml");
     let bug = ["--inject-bug", "lost-proposal"];
     let exit_code = |args: &[&str], more: &[&str]| cargo_sim(&[args, more].concat()).status.code();
-    let shrink = ["shrink", "scenarios/mixed/swarm.toml", "--seed", "7", "--out", file];
+    let shrink = ["shrink", "scenarios/mixed/swarm.toml", "--seed", "10", "--out", file];
     assert_eq!(exit_code(&shrink, &bug), Some(0));
     let repro = fs::read_to_string(file).expect("it was written");
     assert!(repro.matches("kind = ").count() <= 3, "{repro}");
