@@ -18,13 +18,13 @@ fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) 
             let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
             let why = row["why"].as_array().expect("a list of reasons");
             let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
-            if let Some(why) = why.next() {
-                assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");
+            // Another rule of the same checker may see the bug first.
+            if why.next().is_some_and(|why| why.contains(message)) {
                 return (seed, violated);
             }
         }
     }
-    panic!("{checker} did not find {bug} within {SEEDS_MAX} seeds of {scenarios:?}");
+    panic!("{checker} did not report {message:?} for {bug} within {SEEDS_MAX} seeds of {scenarios:?}");
 }
 
 fn run(args: &[&str]) -> serde_json::Value {
