@@ -18,8 +18,10 @@ fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) 
             let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
             let why = row["why"].as_array().expect("a list of reasons");
             let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
-            // Another rule of the same checker may see the bug first.
-            if why.next().is_some_and(|why| why.contains(message)) {
+            // A client may ask for the time of a lease before the ignored renewal lets it expire.
+            let is_early_sign = |why: &&str| bug == "ignored-renewal" && why.contains("time to live of lease");
+            if let Some(why) = why.next().filter(|why| !is_early_sign(why)) {
+                assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");
                 return (seed, violated);
             }
         }
