@@ -33,7 +33,7 @@ use detcd_core::{
 pub use self::{credentials::Credentials, leases::AdmittedCall, watches::Watches};
 use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
 use crate::{
-    host::Clock,
+    host::{Clock, Host, Threads},
     inbox::{Handle, View},
 };
 
@@ -44,6 +44,7 @@ const REPLAY_CHECK: Duration = Duration::from_millis(10);
 pub struct Gate {
     handle: Handle,
     clock: Arc<dyn Clock>,
+    threads: Arc<dyn Threads>,
     last_signed: Arc<LastSigned>,
     refusals: Arc<Refusals>,
     write_turns: WriteTurns,
@@ -65,10 +66,11 @@ impl Admitted {
 pub struct Root(());
 
 impl Gate {
-    pub fn new(handle: Handle, clock: Arc<dyn Clock>) -> Gate {
+    pub fn new(handle: Handle, host: &Host) -> Gate {
         Gate {
             handle,
-            clock,
+            clock: host.clock.clone(),
+            threads: host.threads.clone(),
             last_signed: Arc::default(),
             refusals: Arc::default(),
             write_turns: WriteTurns::default(),
@@ -201,7 +203,7 @@ impl Gate {
         if let Some(turn) = self.turn_of(&admitted.command).await? {
             return Box::pin(self.propose_in_turn(turn, admitted, trace)).await;
         }
-        self.handle.propose_as(admitted.caller, admitted.command, trace).await
+        self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }
 
     /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already.

@@ -5,12 +5,11 @@ use bytes::{Bytes, BytesMut};
 use detcd_core::{
     consensus::Message,
     error::RequestError,
-    limits::STEP_WORK_MAX,
     mvcc::HistoryHash,
     replica::{Answer, AppliedLongCommand, Snapshot},
     state_machine::{
         Response, StateMachine,
-        command::{Caller, Command, CommandMessage, EncodedCommand},
+        command::{Caller, Command, EncodedCommand},
         membership::{ConfChange, Membership},
     },
     types::{Index, LeaseId, MemberId, Revision, StreamId, TraceId},
@@ -24,9 +23,6 @@ use crate::{
     background, error::Failure, host::Threads, offered_view::OfferedView, overview::Overview,
     repair_order::RepairOrder, storage::snapshots::Written, watch_queue::WatchQueue,
 };
-
-/// Commands of this length or longer are encoded on another thread, in bytes.
-const BACKGROUND_ENCODING_BYTES: usize = 256 << 10;
 
 /// A state machine as of some moment. Reading it blocks no other task.
 pub type View = Arc<StateMachine>;
@@ -182,17 +178,19 @@ impl Handle {
 
     /// Proposes a command that needs no caller.
     pub async fn propose(&self, command: Command, trace: TraceId) -> Result<Answer, RequestError> {
-        self.propose_as(Caller::default(), command, trace).await
+        self.propose_as(Caller::default(), command.encode(), trace).await
     }
 
-    pub async fn propose_as(&self, caller: Caller, command: Command, trace: TraceId) -> Result<Answer, RequestError> {
+    pub async fn propose_as(
+        &self,
+        caller: Caller,
+        command: EncodedCommand,
+        trace: TraceId,
+    ) -> Result<Answer, RequestError> {
         let (reply, answer) = oneshot::channel();
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
         }
-        let is_large = command.operations() > STEP_WORK_MAX || command.bytes() >= BACKGROUND_ENCODING_BYTES;
-        let encode = || CommandMessage::from(command).encode();
-        let command = if is_large { background::run(encode).await } else { encode() };
         self.push(DriverInput::Propose { caller, command, trace, reply });
         answer.await.map_err(|_| RequestError::Stopped)
     }
@@ -267,7 +265,7 @@ impl Handle {
 
     /// A view of this member's own state, which may lag behind the leader's.
     pub async fn view(&self) -> Result<View, RequestError> {
-        if let Some(view) = self.inbox.view.take() {
+        if let Some(view) = self.inbox.view.get() {
             return Ok(view);
         }
         let (reply, view) = oneshot::channel();

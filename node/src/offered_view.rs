@@ -19,7 +19,7 @@ pub struct OfferedView {
 
 impl OfferedView {
     /// `None` if the reader must ask the driver.
-    pub fn take(&self) -> Option<Arc<StateMachine>> {
+    pub fn get(&self) -> Option<Arc<StateMachine>> {
         // Readers on many cores should not all write to one place.
         if !self.is_wanted.load(Relaxed) {
             self.is_wanted.store(true, Relaxed);
@@ -49,10 +49,10 @@ mod tests {
     fn a_view_is_offered_only_while_readers_come() {
         let (offered, state_machine) = (OfferedView::default(), StateMachine::default());
         offered.offer(&state_machine);
-        assert!(offered.take().is_none(), "no reader had come");
+        assert!(offered.get().is_none(), "no reader had come");
         offered.offer(&state_machine);
-        assert!(offered.take().is_some() && offered.take().is_some());
+        assert!(offered.get().is_some() && offered.get().is_some());
         offered.withdraw();
-        assert!(offered.take().is_none());
+        assert!(offered.get().is_none());
     }
 }

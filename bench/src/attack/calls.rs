@@ -86,11 +86,11 @@ pub fn kept_values(_: u64) -> Call {
     Call::Txn(TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() })
 }
 
-/// Four levels of 20 operations, with keys of three bytes and no values.
+/// Four levels of 20 operations, with keys of three bytes in no order and no values.
 pub fn largest_txn(_: u64) -> Call {
     fn level(depth: u32, number: u32) -> Op {
         if depth == 0 {
-            let key = (0xf0_0000 + number).to_be_bytes()[1..].to_vec().into();
+            let key = (0xf0_0000 + number * 7_919 % 160_000).to_be_bytes()[1..].to_vec().into();
             return Op::RequestPut(PutRequest { key, ..Default::default() });
         }
         let success = (0..20).map(|at| op(level(depth - 1, number * 20 + at))).collect();

@@ -168,12 +168,16 @@ pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// applied on another thread.
 pub const STEP_WORK_MAX: usize = 1_500;
 /// A member proposes one write at a time that has more work than this. Further ones wait as long as a request may take, and then fail with
-/// "too many requests". So few of them stand in the log before the write of another client.
+/// "too many requests". The leader, too, appends one at a time. So only one stands in the log before the write of another client.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
+/// The longest pause of the leader between two such writes, in ticks.
+pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 5;
 /// A write with more bytes is large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.
 pub const LARGE_WRITES_BYTES_MAX: usize = 3 << 20;
+/// Bytes of memory of the long and large writes that wait in one member. One more fails with "too many requests".
+pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
 /// Records in one answer to a transaction. With more it fails, or says only that the transaction was applied.
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
 /// Records that a range in a replicated command reads while the command is applied. A longer range is read afterwards.

@@ -75,7 +75,7 @@ impl Api {
         let txn = Txn {
             compare: vec![created_at(&key, Revision(0))],
             success: vec![put(&key, value, lease)],
-            failure: vec![Op::Range(get)],
+            failure: vec![Op::Range(Box::new(get))],
         };
         let (header, succeeded, existing) = self.change(who, txn, TraceId(0)).await?;
         let (created, value) = match existing {

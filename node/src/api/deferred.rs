@@ -42,7 +42,7 @@ mod tests {
         writer.finish();
         let all =
             Range::try_from(RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() });
-        let success = vec![Op::Range(all.unwrap()); 2];
+        let success = vec![Op::Range(Box::new(all.unwrap())); 2];
         let outcome = state.read_txn(&Txn { success, ..Txn::default() }).unwrap();
         assert!(read_all(&mut outcome.clone(), &mut (ANSWER_RECORDS_MAX - 18)).is_ok());
         let mut records = ANSWER_RECORDS_MAX - 8;

@@ -6,12 +6,12 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
-    limits::REQUEST_BYTES_MAX,
+    limits::{REQUEST_BYTES_MAX, STEP_WORK_MAX},
     mvcc::RangeResult,
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
-        command::{Command, Range, Txn},
+        command::{Command, Range, Txn, count_operations},
     },
     types::{Revision, TraceId},
 };
@@ -24,9 +24,9 @@ use super::{
     answer::{Answer, CHUNK_BYTES, memory_of},
     check,
     deferred::read_all,
-    long_reads::Permit,
     query::{Query, reads_only},
     status::status,
+    thread_limit::Permit,
     trace,
     unary::{self, Long, Sending},
     unsent::{Room, Unsent},
@@ -44,7 +44,7 @@ use crate::{
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
 /// Answers up to this length need no room, see `unsent.rs`.
 const SHORT_BYTES: usize = 4 << 10;
-/// Another thread decodes a longer transaction, because it may have thousands of operations.
+/// Another thread decodes a longer transaction, unless it has few operations.
 const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// Who sends a request, its tag, and its message.
@@ -104,10 +104,9 @@ impl Api {
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
         let ops_max = self.txn_ops_max;
-        let checked = match message.len() {
-            ..=DECODED_BYTES_MAX => decode_txn(message, ops_max)?,
-            _ => self.long_requests.begin().await.run_soon(move || decode_txn(message, ops_max)).await?,
-        };
+        let is_short = message.len() <= DECODED_BYTES_MAX || count_operations(&message, STEP_WORK_MAX).is_some();
+        let decode = move || decode_txn(message, ops_max);
+        let checked = if is_short { decode()? } else { Box::pin(self.run_aside(decode)).await?? };
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
@@ -161,7 +160,12 @@ impl Api {
         if range.work() <= self.overview.limits.inline_range_keys_max {
             return Ok(range.read());
         }
-        let result = self.long_reads.begin().await.run(&*self.host.threads, move || range.read()).await;
+        self.run_aside(move || range.read()).await
+    }
+
+    /// Runs work like a long read.
+    async fn run_aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+        let result = self.long_reads.begin().await.run(&*self.host.threads, work).await;
         result.ok_or_else(|| status(RequestError::Stopped))
     }
 

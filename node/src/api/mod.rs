@@ -18,7 +18,6 @@ mod late_data;
 mod leader;
 mod lease;
 mod lock;
-mod long_reads;
 mod maintenance;
 mod passwords;
 mod query;
@@ -28,6 +27,7 @@ mod serve;
 mod small_frames;
 mod status;
 mod subscription;
+mod thread_limit;
 mod unary;
 mod unsent;
 mod watch;
@@ -48,7 +48,8 @@ use tonic::{Status, metadata::MetadataMap};
 
 pub use self::{batched_writes::BatchedWrites, serve::serve, web::Served};
 use self::{
-    gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, long_reads::LongReads, passwords::Passwords, unsent::Unsent,
+    gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passwords, thread_limit::ThreadLimit,
+    unsent::Unsent,
 };
 use crate::{
     config::{Config, WebAccess},
@@ -88,9 +89,9 @@ pub struct Api {
     pub metrics: Arc<Metrics>,
     /// For deadlines, and for requests to other members.
     pub host: Host,
-    pub long_reads: LongReads,
-    /// For decoding long requests, which must not wait for long reads.
-    pub long_requests: LongReads,
+    pub long_reads: ThreadLimit,
+    /// For long requests in JSON, which must not wait for long reads.
+    pub long_requests: ThreadLimit,
     pub unsent: Unsent,
     /// For long answers as JSON.
     pub unsent_json: Unsent,
@@ -110,7 +111,7 @@ pub struct Api {
 impl Api {
     pub fn new(config: &Config, host: &Host, handle: &Handle, metrics: Arc<Metrics>, leader_lost: Arc<Notify>) -> Api {
         Api {
-            gate: Gate::new(handle.clone(), host.clock.clone()),
+            gate: Gate::new(handle.clone(), host),
             overview: handle.overview.clone(),
             checker: Checker::new(host.clone(), handle.clone(), config.auto_repair),
             pages: Arc::new(Pages::new(handle.clone(), metrics.clone(), host.clone())),
@@ -121,8 +122,8 @@ impl Api {
             quota_bytes: config.quota_bytes,
             metrics,
             host: host.clone(),
-            long_reads: LongReads::new(config.long_reads),
-            long_requests: LongReads::new(config.long_reads.div_ceil(2)),
+            long_reads: ThreadLimit::new(config.long_reads),
+            long_requests: ThreadLimit::new(config.long_reads.div_ceil(2)),
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),

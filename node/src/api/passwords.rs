@@ -9,7 +9,7 @@ use detcd_core::{error::RequestError, state_machine::command::AuthChange};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use super::{Api, LongReads, status::status};
+use super::{Api, ThreadLimit, status::status};
 
 /// bcrypt ignores further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -26,14 +26,14 @@ impl Password {
 
 #[derive(Clone)]
 pub struct Passwords {
-    threads: LongReads,
+    threads: ThreadLimit,
     /// A connection has one password at a time in the queue for the threads.
     connection: Arc<Mutex<()>>,
 }
 
 impl Passwords {
     pub fn new(at_once: usize) -> Passwords {
-        Passwords { threads: LongReads::new(at_once), connection: Arc::default() }
+        Passwords { threads: ThreadLimit::new(at_once), connection: Arc::default() }
     }
 
     pub fn for_connection(&self) -> Passwords {

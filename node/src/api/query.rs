@@ -35,7 +35,7 @@ impl Query {
             Query::Txn(txn) => (None, [&txn.success[..], &txn.failure[..]]),
         };
         let in_txn =
-            ops.into_iter().flatten().filter_map(|op| if let Op::Range(range) = op { Some(range) } else { None });
+            ops.into_iter().flatten().filter_map(|op| if let Op::Range(range) = op { Some(&**range) } else { None });
         range.into_iter().chain(in_txn)
     }
 

@@ -1,43 +1,68 @@
-//! Long writes and large ones take turns, because everything after them in the log waits for them.
-//!
-//! A long write is followed by a pause that is as long as its answer took, up to [`PAUSE_MAX`]. Otherwise the fastest member would set the
-//! pace, and the others would apply the log later and later.
+//! A member's long writes and large ones take turns, because everything after them in the log waits for them.
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
-    limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX},
+    limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX, STEP_WORK_MAX, WAITING_WRITES_BYTES_MAX},
     rare::{self, Rare},
     replica::Answer,
-    state_machine::command::Command,
+    state_machine::command::{Command, Op},
     types::TraceId,
 };
 use futures::future::{Either, select};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{Admitted, Gate};
-use crate::tasks;
+use crate::{background, tasks};
 
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The memory of a call that waits, beside its command.
+const CALL_BYTES: usize = 8 << 10;
 
 /// Of all connections of a member.
 #[derive(Clone)]
 pub struct WriteTurns {
     long: Arc<Semaphore>,
-    /// Has a permit for each byte.
+    /// This and the next have a permit for each byte.
     large: Arc<Semaphore>,
+    waiting: Arc<Semaphore>,
 }
 
 impl Default for WriteTurns {
     fn default() -> WriteTurns {
-        WriteTurns { long: Arc::new(Semaphore::new(1)), large: Arc::new(Semaphore::new(LARGE_WRITES_BYTES_MAX)) }
+        let [long, large, waiting] =
+            [1, LARGE_WRITES_BYTES_MAX, WAITING_WRITES_BYTES_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
+        WriteTurns { long, large, waiting }
     }
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Turn {
     Long,
     Large { bytes: usize },
+}
+
+impl WriteTurns {
+    /// Waits for a turn, which lasts until the permit is dropped. Fails at once if too much waits already.
+    async fn wait(
+        &self,
+        turn: Turn,
+        memory: usize,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<OwnedSemaphorePermit, RequestError> {
+        let place = self.waiting.try_acquire_many(memory.min(WAITING_WRITES_BYTES_MAX) as u32);
+        let _place = place.map_err(|_| RequestError::TooManyRequests)?;
+        let (turns, permits) = match turn {
+            Turn::Long => (&self.long, 1),
+            Turn::Large { bytes } => (&self.large, bytes.min(LARGE_WRITES_BYTES_MAX)),
+        };
+        if turns.available_permits() < permits {
+            rare::reached(Rare::LongWriteWaits);
+        }
+        match select(pin!(turns.clone().acquire_many_owned(permits as u32)), pin!(timeout)).await {
+            Either::Left((permit, _)) => Ok(permit.expect("the semaphore is never closed")),
+            Either::Right(_) => Err(RequestError::TooManyRequests),
+        }
+    }
 }
 
 impl Gate {
@@ -48,42 +73,73 @@ impl Gate {
         if work <= work_max && command.depends_on_data() {
             work = self.handle.view().await?.work(command, false);
         }
+        if work > work_max {
+            return Ok(Some(Turn::Long));
+        }
         let bytes = command.bytes();
-        Ok(if work > work_max {
-            Some(Turn::Long)
-        } else {
-            (bytes > SMALL_WRITE_BYTES_MAX).then_some(Turn::Large { bytes })
-        })
+        Ok((bytes > SMALL_WRITE_BYTES_MAX).then_some(Turn::Large { bytes }))
     }
 
     pub(super) async fn propose_in_turn(
         &self,
         turn: Turn,
-        admitted: Admitted,
+        Admitted { caller, command }: Admitted,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
-        let (turns, permits) = match turn {
-            Turn::Long => (self.write_turns.long.clone(), 1),
-            Turn::Large { bytes } => (self.write_turns.large.clone(), bytes.min(LARGE_WRITES_BYTES_MAX)),
-        };
-        if turns.available_permits() < permits {
-            rare::reached(Rare::LongWriteWaits);
-        }
+        let operations = command.operations();
+        let memory = CALL_BYTES + command.bytes() + operations * size_of::<Op>();
         let timeout = self.clock.sleep(Duration::from_millis(self.handle.limits.request_timeout_ms));
-        let Either::Left((permit, _)) = select(pin!(turns.acquire_many_owned(permits as u32)), timeout).await else {
-            return Err(RequestError::TooManyRequests);
+        let permit = self.write_turns.wait(turn, memory, timeout).await?;
+        let command = if operations > STEP_WORK_MAX {
+            // This takes as long as to apply it, and the writes of other clients wait only for that.
+            background::read(&*self.threads, || command.encode()).await.ok_or(RequestError::Stopped)?
+        } else {
+            background::run(|| command.encode()).await
         };
         // A task of its own keeps the turn if the client leaves.
-        let (handle, clock) = (self.handle.clone(), self.clock.clone());
+        let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
         tasks::spawn(async move {
-            let begun = clock.now();
-            let _ = reply.send(handle.propose_as(admitted.caller, admitted.command, trace).await);
-            if turn == Turn::Long {
-                clock.sleep(clock.now().saturating_sub(begun).min(PAUSE_MAX)).await;
-            }
+            let _ = reply.send(handle.propose_as(caller, command, trace).await);
             drop(permit);
         });
         answer.await.unwrap_or(Err(RequestError::Stopped))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_writes_go_together_up_to_their_limit() {
+        let turns = WriteTurns::default();
+        let large = |bytes| turns.wait(Turn::Large { bytes }, bytes, pending());
+        let first = large(LARGE_WRITES_BYTES_MAX / 2).await.unwrap();
+        let second = large(LARGE_WRITES_BYTES_MAX / 2).await.unwrap();
+        let mut largest = pin!(large(2 * LARGE_WRITES_BYTES_MAX));
+        assert!(poll!(&mut largest).is_pending());
+        assert!(turns.wait(Turn::Long, 1, pending()).await.is_ok(), "long writes have their own turns");
+        drop(first);
+        assert!(poll!(&mut largest).is_pending());
+        drop(second);
+        assert!(largest.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn writes_wait_within_a_limit_of_memory_and_of_time() {
+        let turns = WriteTurns::default();
+        let half = || Box::pin(turns.wait(Turn::Long, WAITING_WRITES_BYTES_MAX / 2, pending()));
+        let _present = half().await.unwrap();
+        assert_eq!(turns.wait(Turn::Long, 1, ready(())).await.unwrap_err(), RequestError::TooManyRequests);
+        let [mut first, mut second] = [half(), half()];
+        assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+        assert_eq!(turns.wait(Turn::Long, 1, pending()).await.unwrap_err(), RequestError::TooManyRequests);
+        drop(first);
+        assert!(poll!(half()).is_pending(), "a client that leaves makes room");
     }
 }

@@ -27,6 +27,7 @@ use super::{
     etcd_leader::EtcdLeader,
 };
 use crate::{
+    background,
     config::parse_url,
     host::Host,
     inbox::{Handle, LeaseCall, LeaseState},
@@ -44,6 +45,8 @@ const TIME: &str = "/leases/internal";
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The largest answer, in bytes. It may have all keys of a lease.
 const ANSWER_BYTES_MAX: usize = 100 << 20;
+/// Another thread decodes a longer answer.
+const DECODED_BYTES_MAX: usize = 16 << 10;
 /// If requests wait on a connection and nothing arrives for so long, the leader is asked for a sign of life.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// A connection that was idle for longer is not used again. The leader may have closed it during a partition, and then nothing says so.
@@ -97,6 +100,9 @@ impl LeaseClient {
         let exchange = self.exchange(host, leader, path, body.into());
         let answer = in_time(host, within, exchange).await.map_err(|_| None)?;
         match answer.status() {
+            StatusCode::OK if answer.body().len() > DECODED_BYTES_MAX => {
+                background::read(&*host.threads, move || decode(call, answer.into_body())).await.flatten().ok_or(None)
+            }
             StatusCode::OK => decode(call, answer.into_body()).ok_or(None),
             StatusCode::NOT_FOUND if answer.body().starts_with(NOT_FOUND.as_bytes()) => {
                 Err(Some(RequestError::LeaseNotFound))
@@ -229,10 +235,8 @@ where
     } else {
         let header = Some(ResponseHeader::default());
         let answer = LeaseTimeToLiveResponse { header, id, ttl: ttl_left, granted_ttl, keys };
-        crate::background::run(move || {
-            LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec()
-        })
-        .await
+        background::run(move || LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec())
+            .await
     })
 }
 

@@ -31,6 +31,8 @@ struct Queue {
     parts: VecDeque<Bytes>,
     /// The bytes in `parts`.
     parts_bytes: usize,
+    /// Whether `parts` may begin within a message.
+    is_within_parts: bool,
     /// The newer part. Small messages are appended here.
     bytes: Vec<u8>,
     /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
@@ -48,7 +50,12 @@ impl Queue {
     }
 
     fn clear(&mut self) {
-        (self.parts, self.parts_bytes, self.bytes) = Default::default();
+        self.clear_parts();
+        self.bytes = Vec::new();
+    }
+
+    fn clear_parts(&mut self) {
+        (self.parts, self.parts_bytes, self.is_within_parts) = Default::default();
     }
 
     fn push(&mut self, message: &Message) {
@@ -72,6 +79,7 @@ impl Queue {
     fn pop(&mut self) -> Option<Bytes> {
         if let Some(part) = self.parts.pop_front() {
             self.parts_bytes -= part.len();
+            self.is_within_parts = !self.parts.is_empty();
             return Some(part);
         }
         (!self.bytes.is_empty()).then(|| std::mem::take(&mut self.bytes).into())
@@ -96,14 +104,16 @@ impl Outgoing {
         true
     }
 
-    /// Starts a new connection to this peer. The one before ends.
+    /// Starts a new connection to this peer. The one before ends, and the new one sends the whole messages that it has left.
     pub fn attach(peer: &Arc<Peer>) -> Body {
         let outgoing = &peer.outgoing;
         let connection = {
             let mut queue = outgoing.queue.lock();
             queue.connections += 1;
             queue.connection = queue.connections;
-            queue.clear(); // it may begin within a message
+            if queue.is_within_parts {
+                queue.clear_parts();
+            }
             queue.quiet_ticks = 0;
             queue.connection
         };

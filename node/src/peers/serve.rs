@@ -280,7 +280,7 @@ async fn copy(context: &Context, request: &Request<Incoming>) -> Result<Response
 
 /// Another member asks on behalf of its client, because only the leader knows whether the learner has caught up.
 async fn promote(context: &Context, headers: &HeaderMap, learner: MemberId) -> Result<Answer, Rejection> {
-    let gate = Gate::new(context.handle.clone(), context.host.clock.clone());
+    let gate = Gate::new(context.handle.clone(), &context.host);
     // The name needs no proof: a caller that may use the peer port and knows the cluster id can also send entries of the log.
     let trusts_name = context.handle.issuer.config.trusts_certificates && check_cluster_id(context, headers).is_ok();
     let who = promote::credentials(headers, trusts_name);

@@ -203,3 +203,31 @@ fn of_two_processes_of_one_member_only_the_one_at_its_url_gets_a_stream() {
     assert!(!incoming.accepts_run("copy", 10 * second));
     assert!(incoming.accepts_run("b", 11 * second));
 }
+
+/// A lost proposal would cost its client the whole timeout.
+#[test]
+fn a_new_connection_sends_the_whole_messages_that_the_one_before_has_left() {
+    let proposal = |bytes| {
+        let entries = vec![raftpb::Entry { data: Some(vec![7; bytes].into()), ..Default::default() }];
+        let message = raftpb::Message { r#type: Some(MessageType::MsgProp as i32), entries, ..Default::default() };
+        Message::decode(&message.encode_to_vec()).unwrap()
+    };
+    let next_bytes =
+        |body: &mut outgoing::Body| match Pin::new(body).poll_frame(&mut TaskContext::from_waker(Waker::noop())) {
+            Poll::Ready(Some(Ok(frame))) => Some(frame.into_data().unwrap().len()),
+            _ => None,
+        };
+    let [large, small] = [100_000, 10].map(proposal);
+    for (has_begun, expected) in [(false, &[&large, &small][..]), (true, &[&small])] {
+        let peer = Arc::new(Peer::new(MemberId(2), urls(1)));
+        let mut old = Outgoing::attach(&peer);
+        assert!(peer.outgoing.push(&large, usize::MAX) && peer.outgoing.push(&small, usize::MAX));
+        if has_begun {
+            next_bytes(&mut old).unwrap();
+        }
+        let mut new = Outgoing::attach(&peer);
+        drop(old);
+        let sent: usize = std::iter::from_fn(|| next_bytes(&mut new)).sum();
+        assert_eq!(sent, expected.iter().map(|message| 8 + message.encoded_len()).sum::<usize>());
+    }
+}

@@ -59,6 +59,8 @@ struct Member {
     voters: usize,
     /// When it last heard from the leader that it follows.
     heard_at: Option<Nanos>,
+    /// A message may have ended its term. It reports that only after all messages that came at the same time.
+    may_have_left_term: bool,
     /// Requests for its vote, by candidate and term: whether it heard from a leader whenever one arrived, so that it must
     /// reject them. Its answer may be sent much later, because it waits for the disk.
     must_reject: BTreeMap<(u64, u64), bool>,
@@ -85,6 +87,13 @@ struct Batch {
 }
 
 impl Member {
+    fn hear_of_term(&mut self, term: u64) {
+        if term > self.written.term {
+            self.heard_at = None;
+            self.may_have_left_term = true;
+        }
+    }
+
     /// Its log now ends before `index`.
     fn cut_log(&mut self, index: u64) {
         self.terms.truncate(index as usize - 1);
@@ -124,6 +133,7 @@ impl RaftRules {
 
     fn node_event(&mut self, at: Nanos, node: NodeNumber, event: &NodeEvent) -> Finding {
         let member = &mut self.members[node];
+        member.may_have_left_term &= !matches!(event, NodeEvent::PersistStarted { .. } | NodeEvent::Sent { .. });
         match event {
             NodeEvent::Recovered { term, vote, commit, before, entries, members, .. } => {
                 let terms = std::iter::repeat_n(0, before.0 as usize).chain(entries.iter().map(|(term, _)| term.0));
@@ -166,11 +176,17 @@ impl RaftRules {
             NodeEvent::ConfChangeApplied { voters, .. } => member.voters = voters.len(),
             NodeEvent::SnapshotInstalled { members, .. } => member.voters = members.voters.len(),
             NodeEvent::Received { kind: "heartbeat" | "append", term, .. } if term.0 == member.written.term => {
-                member.heard_at = Some(at);
+                member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
             }
-            NodeEvent::Received { kind: "vote" | "pre_vote", term, from, .. } => self.asked(node, from.0, term.0, at),
+            NodeEvent::Received { kind: kind @ ("vote" | "pre_vote"), term, from, .. } => {
+                self.asked(node, kind, from.0, term.0, at);
+            }
             NodeEvent::Received { kind: "timeout_now", term, .. } => {
                 self.successors.insert((self.members.id(node), term.0 + 1));
+            }
+            // A granted pre-vote names a term that has not begun.
+            NodeEvent::Received { kind, term, rejects, .. } if *kind != "pre_vote_response" || *rejects => {
+                member.hear_of_term(term.0);
             }
             NodeEvent::Committed { index } => return self.committed(node, index.0),
             NodeEvent::Sent { kind, term, to, rejects, .. } => {
@@ -188,15 +204,14 @@ impl RaftRules {
     }
 
     /// The member gets a request for a vote or a pre-vote.
-    fn asked(&mut self, node: NodeNumber, from: u64, term: u64, at: Nanos) {
+    fn asked(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, at: Nanos) {
         let is_successor = self.successors.contains(&(from, term));
         let member = &mut self.members[node];
-        // A successor's request ends the term. Further requests may be handled before the member reports that.
-        if is_successor && term > member.written.term {
-            member.heard_at = None;
-        }
         let hears = member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
         *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor;
+        if is_successor || kind == "vote" && !hears {
+            member.hear_of_term(term);
+        }
     }
 
     /// The member grants a vote or a pre-vote.

@@ -147,7 +147,7 @@ fn limits(draw: &mut Draw, Election(ms): Election, is_quick: bool) -> Vec<String
 }
 
 /// Limits with small values. Left out are those at which requests are rejected.
-const SMALL_LIMITS: [(&str, [u64; 3]); 13] = [
+const SMALL_LIMITS: [(&str, [u64; 3]); 14] = [
     ("step_work_max", [1, 8, 64]),
     // With less, a new member would need longer to catch up than faults give it.
     ("append_bytes_max", [300, 1_000, 10_000]),
@@ -163,6 +163,8 @@ const SMALL_LIMITS: [(&str, [u64; 3]); 13] = [
     ("watch_updates_per_step_max", [1, 2, 8]),
     ("inline_range_keys_max", [1, 3, 5]),
     ("checkpoint_backlog_max", [1, 10, 100]),
+    // With less, most writes would take turns, and the load would be too much.
+    ("parallel_write_work_max", [8, 16, 32]),
 ];
 
 fn workload(
@@ -179,7 +181,8 @@ fn workload(
     let rests = draw.chance(20);
     // A run with a focus, as one with users, has the most calls, so that enough are left for the other checkers.
     let has_focus = draw.chance(15);
-    let calls = if has_focus || users.count > 0 { 1_000 } else { draw.between(400, 600) };
+    // So does a small cluster whose clients rest, because it is down for half of the other time.
+    let calls = if has_focus || users.count > 0 || rests && nodes < 3 { 1_000 } else { draw.between(400, 600) };
     vec![
         // So many that some of them use another member than one that a fault affects to the end.
         format!("clients = {}", draw.between(5, 10)),

@@ -68,13 +68,9 @@ impl Message {
         self.snapshot_position() == Some((index, term)) && !is_joint && members::configuration(state) == *configuration
     }
 
-    /// Drops entries from a forwarded proposal unless `keep` returns true. Does nothing to other messages.
-    pub fn retain_proposals(&mut self, keep: impl Fn(&eraftpb::Entry) -> bool) {
-        if self.0.msg_type == MessageType::MsgPropose {
-            let mut entries = self.0.take_entries().into_vec();
-            entries.retain(keep);
-            self.0.set_entries(entries.into());
-        }
+    /// Whether it forwards proposals.
+    pub fn is_proposal(&self) -> bool {
+        self.0.msg_type == MessageType::MsgPropose
     }
 
     /// The message's type as events spell it.

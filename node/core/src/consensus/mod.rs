@@ -362,9 +362,8 @@ impl Consensus {
 
     /// Handles a message from a peer. Invalid messages are ignored.
     pub fn step(&mut self, message: Message) -> Result<(), LogConflict> {
-        let mut message = message.0;
-        // A message for another id was meant for the previous owner of this address.
-        if message.to != self.raft.raft.id || !self.is_valid(&message) {
+        let message = message.0;
+        if !self.accepts(&message) {
             return Ok(());
         }
         match message.msg_type {
@@ -394,10 +393,7 @@ impl Consensus {
                 return Ok(());
             }
             MessageType::MsgRequestPreVoteResponse if !message.reject && self.is_late_answer(&message) => return Ok(()),
-            MessageType::MsgPropose => {
-                self.propose(message.take_entries().into_vec());
-                return Ok(());
-            }
+            MessageType::MsgPropose => unreachable!("the replica takes `forwarded_entries`"),
             _ => {}
         }
         self.confirm_removal(&message);
@@ -415,6 +411,11 @@ impl Consensus {
         }
         self.update_soft_state();
         Ok(())
+    }
+
+    /// A message for another id was meant for the previous owner of this address.
+    fn accepts(&self, message: &eraftpb::Message) -> bool {
+        message.to == self.raft.raft.id && self.is_valid(message)
     }
 
     /// Looks for an entry that is committed here but has another term in the leader's append. Raft excludes that,
@@ -440,8 +441,7 @@ impl Consensus {
     pub fn step_snapshot(&mut self, message: Message) -> bool {
         let message = message.0;
         let index = message.get_snapshot().get_metadata().index;
-        let is_snapshot = message.to == self.raft.raft.id && message.msg_type == MessageType::MsgSnapshot;
-        if !is_snapshot || !self.is_valid(&message) {
+        if message.msg_type != MessageType::MsgSnapshot || !self.accepts(&message) {
             return false;
         }
         let _ = self.raft.step(message); // an error means that raft-rs ignores the message

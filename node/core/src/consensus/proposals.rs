@@ -15,7 +15,7 @@
 //! A command may overtake a deferred conf change.
 use raft::eraftpb::{self, Entry, EntryType, MessageType};
 
-use super::{Consensus, log::entry_bytes};
+use super::{Consensus, Message, log::entry_bytes};
 use crate::{
     event::Role,
     limits,
@@ -51,6 +51,11 @@ impl Consensus {
     /// still reports the size from its last term as leader.
     fn has_room_for_proposals(&self) -> bool {
         self.role() != Role::Leader || (self.raft.raft.uncommitted_size() as u64) < self.limits.uncommitted_bytes_max
+    }
+
+    /// The entries that a peer forwards with this proposal. None if the message is not valid.
+    pub fn forwarded_entries(&self, Message(mut proposal): Message) -> Vec<Entry> {
+        if self.accepts(&proposal) { proposal.take_entries().into_vec() } else { Vec::new() }
     }
 
     /// Appends entries to the log, forwards them to the leader, or defers them. Forwarded entries may get lost on the

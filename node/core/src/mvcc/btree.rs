@@ -106,13 +106,20 @@ enum Node<B> {
     Branch(Arc<Branch<B>>),
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct Leaf {
     records: Vec<Record>,
     /// The tag of each record's key.
     tags: [u8; NODE_LEN_MAX],
     /// A bit for each record that is a tombstone.
     tombstones: u32,
+}
+
+impl Clone for Leaf {
+    fn clone(&self) -> Leaf {
+        Record::prefetch(&self.records);
+        Leaf { records: self.records.clone(), ..*self }
+    }
 }
 
 const _: () = assert!(NODE_LEN_MAX <= u32::BITS as usize);

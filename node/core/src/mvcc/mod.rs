@@ -37,7 +37,7 @@ pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};
 pub use row::{RowKey, RowValue};
-pub use write::Writer;
+pub use write::{NewValue, Writer};
 
 use crate::{error::RequestError, types::Revision};
 

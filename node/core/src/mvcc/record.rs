@@ -65,6 +65,11 @@ impl Record {
         Fields { key, value: rest, position, created, version, lease: LeaseId(lease), previous }
     }
 
+    /// Brings records into the processor's cache. It waits for all of them at once, and not for one after another.
+    pub(super) fn prefetch<'a>(records: impl IntoIterator<Item = &'a Record>) {
+        std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.head().key_bytes));
+    }
+
     fn head(&self) -> &Head {
         &self.0.header.header
     }

@@ -325,3 +325,38 @@ fn a_range_has_its_start_and_not_its_end() {
         assert_eq!((&*contained, range.is_empty()), (keys, keys.is_empty()), "{range:?}");
     }
 }
+
+/// These have one common byte. Many differ only after eight more, or by zeros at their end.
+fn long_key(number: u16) -> Vec<u8> {
+    let [high, low] = number.to_be_bytes();
+    [&[b'k', low][..], &vec![0; 3 * usize::from(high)]].concat()
+}
+
+proptest! {
+    /// There are enough keys for several levels of the tree, and some come twice in one batch.
+    #[test]
+    fn many_puts_at_once_do_the_same_as_one_after_another(
+        batches in vec((vec((0u16..1_500, 0i64..3), 0..400), any::<[u8; 2]>()), 1..5),
+    ) {
+        let [mut together, mut singly] = [Store::default(), Store::default()];
+        for (batch, [from, to]) in batches {
+            let keys: Vec<_> = batch.iter().map(|(key, _)| long_key(*key)).collect();
+            let put = |(key, (_, lease)): (_, &(u16, i64))| NewValue { key, value: key, lease: LeaseId(*lease) };
+            let puts: Vec<_> = keys.iter().map(|key| &key[..]).zip(&batch).map(put).collect();
+            let [mut first, mut second] = [together.write(), singly.write()];
+            let deleted = KeyRange::new(vec![b'k', from].into(), vec![b'k', to].into());
+            prop_assert_eq!(first.delete(&deleted), second.delete(&deleted));
+            let mut leases = Vec::new();
+            first.put_all(&puts, |put, before| leases.push((put.key.to_vec(), before)));
+            let mut expected = Vec::new();
+            for NewValue { key, value, lease } in puts {
+                expected.push((key.to_vec(), second.put(key, value, lease).map_or(LeaseId(0), |old| old.lease())));
+            }
+            expected.sort_by_key(|(key, _)| key.clone());
+            prop_assert_eq!(leases, expected);
+            prop_assert_eq!(first.finish(), second.finish());
+            together.check();
+            prop_assert!(together.history(Revision(0)).eq(singly.history(Revision(0))));
+        }
+    }
+}

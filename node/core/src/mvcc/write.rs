@@ -2,15 +2,73 @@
 use super::{Fields, KeyRange, Position, Record, Store};
 use crate::types::{LeaseId, Revision};
 
+/// Records that are brought into the processor's cache together.
+const FETCHED_TOGETHER: usize = 32;
+
 /// A transaction that is being written. If it changes nothing, the store's revision stays the same.
 ///
 /// Reads through [`Writer::store`] see the changes made so far. Dropping the writer without [`Writer::finish`] would
 /// leave records beyond the store's revision. So the caller checks everything that can fail before the first change.
-///
 #[must_use]
 pub struct Writer<'a> {
     store: &'a mut Store,
     changes: Vec<Record>,
+}
+
+/// What a put writes.
+#[derive(Debug, Clone, Copy)]
+pub struct NewValue<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    pub lease: LeaseId,
+}
+
+impl<'a> NewValue<'a> {
+    fn after(self, newest: Newest, position: Position) -> Fields<'a> {
+        let NewValue { key, value, lease } = self;
+        assert!(!key.is_empty(), "an empty key must be rejected before");
+        let created = if newest.version == 0 { Revision(position.main) } else { newest.created };
+        Fields { key, value, position, created, version: newest.version + 1, lease, previous: newest.position }
+    }
+}
+
+/// What a put needs of the newest record of its key. All is 0 if there is none.
+#[derive(Clone, Copy, Default)]
+struct Newest {
+    position: Position,
+    created: Revision,
+    version: i64,
+    lease: LeaseId,
+}
+
+impl Newest {
+    fn of(record: Option<&Record>) -> Newest {
+        record.map(|record| record.fields().into()).unwrap_or_default()
+    }
+}
+
+impl From<Fields<'_>> for Newest {
+    fn from(Fields { position, created, version, lease, .. }: Fields<'_>) -> Newest {
+        Newest { position, created, version, lease }
+    }
+}
+
+/// The places of the puts, by key and then by place. Mostly the first bytes in which the keys differ decide, as one number.
+fn order_of_keys(puts: &[NewValue<'_>]) -> Vec<usize> {
+    let first = puts.first().map_or(&[][..], |put| put.key);
+    let common =
+        |most: usize, put: &NewValue<'_>| first[..most].iter().zip(put.key).take_while(|(a, b)| a == b).count();
+    let common = puts.iter().fold(first.len(), common);
+    let number = |put: &NewValue<'_>| {
+        let bytes = put.key[common..].iter().chain(&[0; 8]).take(8);
+        bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
+    };
+    let mut order: Vec<_> = puts.iter().map(number).zip(0..).collect();
+    order.sort_unstable_by_key(|(number, _)| *number);
+    for equal in order.chunk_by_mut(|a, b| a.0 == b.0) {
+        equal.sort_unstable_by_key(|&(_, at): &(u64, usize)| (puts[at].key, at));
+    }
+    order.into_iter().map(|(_, at)| at).collect()
 }
 
 impl Store {
@@ -31,17 +89,46 @@ impl Writer<'_> {
 
     /// Writes a new version of `key` and returns the record that it replaces. `key` must not be empty.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> Option<Record> {
-        assert!(!key.is_empty(), "an empty key must be rejected before");
-        let position = self.next();
-        let newest = self.store.keys.get(key);
-        let previous = newest.map_or(Position::default(), |record| *record.position());
-        let replaced = newest.filter(|record| !record.is_tombstone()).cloned();
-        let (created, version) = match &replaced {
-            Some(record) => (record.created(), record.version() + 1),
-            None => (Revision(position.main), 1),
-        };
-        self.push(&Fields { key, value, position, created, version, lease, previous });
-        replaced
+        let newest = Newest::of(self.store.keys.get(key));
+        let record = Record::new(&NewValue { key, value, lease }.after(newest, self.next()));
+        self.store.bytes += record.stored_bytes();
+        let replaced = self.store.keys.insert(record.clone());
+        self.store.log.insert(record.clone());
+        self.changes.push(record);
+        replaced.filter(|record| !record.is_tombstone())
+    }
+
+    /// The same as a [`Writer::put`] for each, but several times faster, because it goes through the keys in their order. `replaces` gets
+    /// each put with the lease that the key had.
+    pub fn put_all(&mut self, puts: &[NewValue<'_>], mut replaces: impl FnMut(&NewValue<'_>, LeaseId)) {
+        let order = order_of_keys(puts);
+        let first = self.next();
+        let position = |at: usize| Position { sub: first.sub + at as u32, ..first };
+        let mut before = vec![Newest::default(); puts.len()];
+        let mut stored = self.store.keys.get_ascending();
+        let mut last: Option<usize> = None;
+        for chunk in order.chunks(FETCHED_TOGETHER) {
+            // As in `Record::prefetch`.
+            std::hint::black_box(chunk.iter().fold(0, |all, at| all | puts[*at].key.first().unwrap_or(&0)));
+            for &at in chunk {
+                let newest = match last.replace(at).filter(|last| puts[*last].key == puts[at].key) {
+                    Some(last) => Newest::from(puts[last].after(before[last], position(last))),
+                    None => Newest::of(stored(puts[at].key)),
+                };
+                before[at] = newest;
+                replaces(&puts[at], newest.lease);
+            }
+        }
+        drop(stored);
+        // In this order they lie in memory as later passes read them.
+        let records = (0..puts.len()).map(|at| Record::new(&puts[at].after(before[at], position(at))));
+        self.changes.extend(records.inspect(|record| self.store.bytes += record.stored_bytes()));
+        let records = &self.changes[first.sub as usize..];
+        self.store.log.insert_ascending(records.iter().cloned());
+        self.store.keys.insert_ascending(order.chunks(FETCHED_TOGETHER).flat_map(|chunk| {
+            Record::prefetch(chunk.iter().map(|at| &records[*at]));
+            chunk.iter().map(|at| records[*at].clone())
+        }));
     }
 
     /// Deletes every key in `range` by writing tombstones. Returns their number.
@@ -73,13 +160,5 @@ impl Writer<'_> {
 
     fn next(&self) -> Position {
         Position { main: self.store.revision.0 + 1, sub: self.changes.len() as u32 }
-    }
-
-    fn push(&mut self, version: &Fields<'_>) {
-        let record = Record::new(version);
-        self.store.bytes += record.stored_bytes();
-        self.store.keys.insert(record.clone());
-        self.store.log.insert(record.clone());
-        self.changes.push(record);
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     error::RequestError,
     event::NodeEvent,
     rare::{self, Rare},
-    state_machine::{AppliedEntry, Response, command::LoggedCommand, membership::Configuration},
+    state_machine::{AppliedEntry, Response, membership::Configuration},
     types::{Index, LeaseId, Term},
 };
 
@@ -140,15 +140,5 @@ impl Replica {
         out.push(Output::Note(NodeEvent::SnapshotInstalled { index, term, revision, digest, members }));
         out.push(Output::Discard(Snapshot(Box::new(old))));
         self.proposals.expect_losses(term, self.ticks);
-    }
-}
-
-/// Whether members can apply this entry. An entry that they cannot apply must not be replicated, because it would halt
-/// every member for good.
-pub(super) fn is_applicable(entry: &Entry) -> bool {
-    match entry.entry_type {
-        EntryType::EntryNormal => LoggedCommand::decode(entry.data.clone()).is_ok_and(|logged| logged.command.is_ok()),
-        EntryType::EntryConfChange => conf_change_entry::decode(&entry.data).is_ok(),
-        EntryType::EntryConfChangeV2 => false,
     }
 }

@@ -14,6 +14,7 @@ mod conf_changes;
 mod io;
 mod leases;
 mod long_command;
+mod long_turns;
 mod members_at_start;
 mod proposals;
 mod reads;
@@ -26,8 +27,8 @@ use std::collections::VecDeque;
 use raft::eraftpb::Entry;
 
 use self::{
-    conf_changes::AppliedConfChange, leases::LeaseLeader, proposals::Proposals, reads::Reads, shutdown::Shutdown,
-    transfers::PendingTransfer,
+    conf_changes::AppliedConfChange, leases::LeaseLeader, long_turns::LongTurns, proposals::Proposals, reads::Reads,
+    shutdown::Shutdown, transfers::PendingTransfer,
 };
 pub use self::{
     io::{Answer, Halt, Input, Output, Peers, Proposal, Snapshot, Status, Work},
@@ -66,6 +67,7 @@ pub struct Replica {
     applied_conf_changes: Vec<AppliedConfChange>,
     /// The index of the last command that another thread is applying.
     long_command: Option<Index>,
+    long_turns: LongTurns,
     shutdown: Shutdown,
     /// What was applied since the start.
     written: WriteCounts,
@@ -115,6 +117,7 @@ impl Replica {
             transfers: Vec::new(),
             applied_conf_changes: Vec::new(),
             long_command: None,
+            long_turns: LongTurns::default(),
             shutdown: Shutdown::new(removed),
             written: WriteCounts::default(),
             received_snapshots: VecDeque::new(),
@@ -191,7 +194,7 @@ impl Replica {
     pub fn unfinished(&self) -> Option<Work> {
         if self.has_ended {
             None
-        } else if self.has_readies || self.can_apply() || self.can_propose() {
+        } else if self.has_readies || self.can_apply() || self.can_propose() || self.can_begin_long_turn() {
             Some(Work::Entries)
         } else {
             let store = &self.state_machine.store;
@@ -223,13 +226,14 @@ impl Replica {
         }
     }
 
-    fn message(&mut self, mut message: Message, out: &mut Vec<Output>) {
+    fn message(&mut self, message: Message, out: &mut Vec<Output>) {
         // A removed member may not know of its removal yet.
         if self.state_machine.membership.is_removed(message.from()) {
             return;
         }
-        message.retain_proposals(apply::is_applicable);
-        if let Err(lost) = self.consensus.step(message) {
+        if message.is_proposal() {
+            self.pass_forwarded(self.consensus.forwarded_entries(message));
+        } else if let Err(lost) = self.consensus.step(message) {
             self.halt(lost.into(), out);
         }
     }
@@ -285,6 +289,7 @@ impl Replica {
         if self.has_ended {
             return;
         }
+        self.end_long_turn();
         // A conf change may have given raft something to do.
         self.process_readies(out);
         self.note_leader(out);
@@ -315,8 +320,10 @@ impl Replica {
         self.lead_leases(out);
         if self.can_propose() {
             let bytes_max = self.config.limits.append_bytes_max as usize;
-            self.consensus.propose(self.proposals.take_queued(self.consensus.term(), bytes_max));
+            let entries = self.proposals.take_queued(self.consensus.term(), bytes_max);
+            self.pass_own(entries);
         }
+        self.begin_long_turn();
     }
 
     /// Processes the readies of consensus, up to a limit. The first one is always processed, so everything that raft had to

@@ -16,6 +16,7 @@ use crate::{
 mod congestion;
 mod leases;
 mod long_commands;
+mod long_turns;
 mod read_index;
 mod untrusted;
 

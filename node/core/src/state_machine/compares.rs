@@ -33,22 +33,22 @@ enum Field {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Operand<'a> {
+enum Compared<'a> {
     Number(i64),
     Bytes(&'a [u8]),
 }
 
 /// The least and the greatest operand. `None` if there is no key.
-type Extremes<'a> = Option<(Operand<'a>, Operand<'a>)>;
+type Extremes<'a> = Option<(Compared<'a>, Compared<'a>)>;
 
 /// What the segments contain in one field.
 struct Column<'a> {
     /// A binary tree: place `i` covers the places `2 i` and `2 i + 1`. The second half are the segments.
     extremes: Vec<Extremes<'a>>,
     /// The operands from which a compare wants all keys to differ, in ascending order.
-    unwanted: Vec<Operand<'a>>,
+    unwanted: Vec<Compared<'a>>,
     /// Those of them that were found, and where.
-    found: BTreeSet<(Operand<'a>, usize)>,
+    found: BTreeSet<(Compared<'a>, usize)>,
 }
 
 impl<'a> Compares<'a> {
@@ -77,7 +77,7 @@ impl<'a> Compares<'a> {
             let Some((field, operand)) = split(&compare.target) else { continue };
             let segments = self.segments(&compare.range);
             ends[segments.start] = ends[segments.start].max(segments.end);
-            if let Operand::Bytes(bytes) = operand {
+            if let Compared::Bytes(bytes) = operand {
                 self.value_bytes = self.value_bytes.max(bytes.len() + 1);
             }
             let column = self.columns.entry(field).or_insert_with(|| Column::new(count));
@@ -104,11 +104,11 @@ impl<'a> Compares<'a> {
             let batch: Vec<_> = records.by_ref().take(BATCH).map(Record::fields).collect();
             for (field, column) in &mut self.columns {
                 match field {
-                    Field::Version => column.add(segment, &batch, |fields| fields.version, Operand::Number),
-                    Field::Created => column.add(segment, &batch, |fields| fields.created.0, Operand::Number),
-                    Field::Modified => column.add(segment, &batch, |fields| fields.position.main, Operand::Number),
-                    Field::Lease => column.add(segment, &batch, |fields| fields.lease.0, Operand::Number),
-                    Field::Value => column.add(segment, &batch, cut_value, Operand::Bytes),
+                    Field::Version => column.add(segment, &batch, |fields| fields.version, Compared::Number),
+                    Field::Created => column.add(segment, &batch, |fields| fields.created.0, Compared::Number),
+                    Field::Modified => column.add(segment, &batch, |fields| fields.position.main, Compared::Number),
+                    Field::Lease => column.add(segment, &batch, |fields| fields.lease.0, Compared::Number),
+                    Field::Value => column.add(segment, &batch, cut_value, Compared::Bytes),
                 }
             }
             if batch.len() < BATCH {
@@ -149,7 +149,7 @@ impl<'a> Column<'a> {
         segment: usize,
         batch: &[Fields<'a>],
         of: impl Fn(&Fields<'a>) -> T + Clone,
-        operand: impl Fn(T) -> Operand<'a>,
+        operand: impl Fn(T) -> Compared<'a>,
     ) {
         let own = batch.iter().map(of);
         let Some(least) = own.clone().min().map(&operand) else { return };
@@ -190,25 +190,25 @@ fn join<'a>(one: Extremes<'a>, other: Extremes<'a>) -> Extremes<'a> {
 }
 
 impl Field {
-    fn of<'a>(self, fields: &Fields<'a>) -> Operand<'a> {
+    fn of<'a>(self, fields: &Fields<'a>) -> Compared<'a> {
         match self {
-            Field::Version => Operand::Number(fields.version),
-            Field::Created => Operand::Number(fields.created.0),
-            Field::Modified => Operand::Number(fields.position.main),
-            Field::Lease => Operand::Number(fields.lease.0),
-            Field::Value => Operand::Bytes(fields.value),
+            Field::Version => Compared::Number(fields.version),
+            Field::Created => Compared::Number(fields.created.0),
+            Field::Modified => Compared::Number(fields.position.main),
+            Field::Lease => Compared::Number(fields.lease.0),
+            Field::Value => Compared::Bytes(fields.value),
         }
     }
 }
 
 /// `None` for a field that this version does not know.
-fn split(target: &Target) -> Option<(Field, Operand<'_>)> {
+fn split(target: &Target) -> Option<(Field, Compared<'_>)> {
     Some(match target {
-        Target::Version(number) => (Field::Version, Operand::Number(*number)),
-        Target::Created(number) => (Field::Created, Operand::Number(*number)),
-        Target::Modified(number) => (Field::Modified, Operand::Number(*number)),
-        Target::Lease(number) => (Field::Lease, Operand::Number(*number)),
-        Target::Value(bytes) => (Field::Value, Operand::Bytes(bytes)),
+        Target::Version(number) => (Field::Version, Compared::Number(*number)),
+        Target::Created(number) => (Field::Created, Compared::Number(*number)),
+        Target::Modified(number) => (Field::Modified, Compared::Number(*number)),
+        Target::Lease(number) => (Field::Lease, Compared::Number(*number)),
+        Target::Value(bytes) => (Field::Value, Compared::Bytes(bytes)),
         Target::Unknown => return None,
     })
 }
@@ -229,7 +229,7 @@ fn satisfies(record: Option<&Record>, compare: &Compare) -> bool {
     let order = match (split(&compare.target), record) {
         (None, _) => Ordering::Equal,
         (Some((Field::Value, _)), None) => return false,
-        (Some((_, operand)), None) => Operand::Number(0).cmp(&operand),
+        (Some((_, operand)), None) => Compared::Number(0).cmp(&operand),
         (Some((field, operand)), Some(record)) => field.of(&record.fields()).cmp(&operand),
     };
     accepts(compare.relation, order)

@@ -27,12 +27,12 @@ fn delete(key: &'static str, end: RangeEnd) -> Delete {
 }
 
 fn read(key: &'static str, revision: Revision) -> Op {
-    Op::Range(command::Range {
+    Op::Range(Box::new(command::Range {
         range: KeyRange { start: key.into(), end: RangeEnd::Single },
         options: RangeOptions { revision, ..RangeOptions::default() },
         keys_only: false,
         serializable: false,
-    })
+    }))
 }
 
 /// Applies commands in order to a new state machine. Returns it and the result of the last command.
@@ -134,12 +134,12 @@ fn operations_see_earlier_writes_of_their_transaction_and_share_a_revision() {
 fn a_long_range_in_a_transaction_is_read_later_as_it_was_at_its_place() {
     let keys = ["a", "b", "c", "d", "e", "f"];
     let range = KeyRange::new("a".into(), "z".into());
-    let read = Op::Range(command::Range {
+    let read = Op::Range(Box::new(command::Range {
         range: range.clone(),
         options: Default::default(),
         keys_only: false,
         serializable: false,
-    });
+    }));
     let delete = Op::Delete(command::Delete { range, previous: false });
     let success = keys.iter().map(|key| Op::Put(put(key, "1"))).chain([read, delete]).collect();
     let (state_machine, outcome) = run(vec![Command::Txn(Txn { success, ..Txn::default() })]);

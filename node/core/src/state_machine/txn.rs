@@ -13,7 +13,7 @@ use crate::{
     error::RequestError,
     lease::Leases,
     limits::APPLIED_RANGE_WORK_MAX,
-    mvcc::{RangeResult, Record, Store, Writer},
+    mvcc::{NewValue, RangeResult, Record, Store, Writer},
     types::{LeaseId, Revision},
 };
 
@@ -65,19 +65,16 @@ pub struct OpResponse {
 pub(super) struct Executor<'a> {
     pub writer: Writer<'a>,
     pub leases: &'a mut Leases,
-    /// Whether this member answers the client. The others do not collect the results of reads.
+    /// Whether this member answers the client. The others do not collect the results of reads and transactions.
     pub serving: bool,
 }
 
-/// A transaction after its compares, with the operations of the chosen branches.
+/// A transaction after its compares, with the operations of the chosen branch.
 struct ChosenTxn<'a> {
     succeeded: bool,
-    ops: Vec<ChosenOp<'a>>,
-}
-
-enum ChosenOp<'a> {
-    Op(&'a Op),
-    Txn(ChosenTxn<'a>),
+    ops: &'a [Op],
+    /// One for each transaction among `ops`.
+    nested: Vec<ChosenTxn<'a>>,
 }
 
 /// Evaluates the compares of the transaction and of the nested transactions in the chosen branches. All of them see the
@@ -85,25 +82,22 @@ enum ChosenOp<'a> {
 fn choose<'a>(compares: &Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
     let succeeded = txn.compare.iter().all(|compare| compares.holds(compare));
     let ops = if succeeded { &txn.success } else { &txn.failure };
-    let ops = ops.iter().map(|op| match op {
-        Op::Txn(txn) => ChosenOp::Txn(choose(compares, txn)),
-        op => ChosenOp::Op(op),
-    });
-    ChosenTxn { succeeded, ops: ops.collect() }
+    let nested = ops.iter().filter_map(|op| if let Op::Txn(txn) = op { Some(choose(compares, txn)) } else { None });
+    ChosenTxn { succeeded, ops, nested: nested.collect() }
 }
 
 /// Checks each operation against the store as it was before the transaction, as etcd does.
 fn check(store: &Store, leases: &Leases, chosen: &ChosenTxn<'_>) -> Result<(), RequestError> {
-    for op in &chosen.ops {
+    let mut nested = chosen.nested.iter();
+    for op in chosen.ops {
         match op {
-            ChosenOp::Txn(chosen) => check(store, leases, chosen)?,
-            ChosenOp::Op(Op::Range(range)) => check_range(store, range)?,
-            ChosenOp::Op(Op::Put(put)) if put.keeps_something() && store.get(&put.key).is_none() => {
+            Op::Txn(_) => check(store, leases, nested.next().expect("each was chosen"))?,
+            Op::Range(range) => check_range(store, range)?,
+            Op::Put(put) if put.keeps_something() && store.get(&put.key).is_none() => {
                 return Err(RequestError::KeyNotFound);
             }
-            ChosenOp::Op(Op::Put(put)) => leases.check(put.lease)?,
-            ChosenOp::Op(Op::Delete(_)) => {}
-            ChosenOp::Op(Op::Txn(_)) => unreachable!("nested transactions are chosen before"),
+            Op::Put(put) => leases.check(put.lease)?,
+            Op::Delete(_) => {}
         }
     }
     Ok(())
@@ -128,22 +122,51 @@ impl Executor<'_> {
         let store = self.writer.store();
         let chosen = choose(&Compares::of(store, txn), txn);
         check(store, self.leases, &chosen)?;
-        self.run(&chosen)
+        let mut queued = Vec::new();
+        let response = self.run(&chosen, &mut queued)?;
+        self.write_queued(&mut queued);
+        Ok(response)
     }
 
-    fn run(&mut self, chosen: &ChosenTxn<'_>) -> Result<Response, RequestError> {
-        let responses = chosen.ops.iter().map(|op| {
+    /// Puts that need nothing of the store are `queued` until another operation comes, and written together.
+    fn run<'t>(&mut self, chosen: &ChosenTxn<'t>, queued: &mut Vec<NewValue<'t>>) -> Result<Response, RequestError> {
+        let mut nested = chosen.nested.iter();
+        let mut responses = Vec::with_capacity(if self.serving { chosen.ops.len() } else { 0 });
+        for op in chosen.ops {
             let response = match op {
-                ChosenOp::Txn(chosen) => self.run(chosen)?,
-                ChosenOp::Op(Op::Range(range)) => self.range(range).expect("`check` accepted the range"),
-                ChosenOp::Op(Op::Put(put)) => self.write(put)?,
-                ChosenOp::Op(Op::Delete(delete)) => self.delete(delete),
-                ChosenOp::Op(Op::Txn(_)) => unreachable!("nested transactions are chosen before"),
+                Op::Txn(_) => self.run(nested.next().expect("each was chosen"), queued)?,
+                Op::Put(put) if !put.previous && !put.keeps_something() => {
+                    queued.push(NewValue { key: &put.key, value: &put.value, lease: put.lease });
+                    Response::Put { previous: None }
+                }
+                Op::Put(put) => self.write_queued(queued).write(put)?,
+                Op::Range(range) => self.write_queued(queued).range(range).expect("`check` accepted the range"),
+                Op::Delete(delete) => self.write_queued(queued).delete(delete),
             };
-            Ok(OpResponse { revision: self.writer.revision(), response })
-        });
-        let responses = responses.collect::<Result<_, RequestError>>()?;
+            if self.serving {
+                let next = Revision(self.writer.store().revision().0 + 1);
+                let revision = if queued.is_empty() { self.writer.revision() } else { next };
+                responses.push(OpResponse { revision, response });
+            }
+        }
         Ok(Response::Txn { succeeded: chosen.succeeded, responses })
+    }
+
+    fn write_queued(&mut self, queued: &mut Vec<NewValue<'_>>) -> &mut Self {
+        match queued[..] {
+            [] => {}
+            [put] => drop(self.write_value(put)),
+            _ => self.writer.put_all(queued, |put, before| self.leases.move_key(put.key, before, put.lease)),
+        }
+        queued.clear();
+        self
+    }
+
+    /// Returns the record that it replaces.
+    fn write_value(&mut self, NewValue { key, value, lease }: NewValue<'_>) -> Option<Record> {
+        let previous = self.writer.put(key, value, lease);
+        self.leases.move_key(key, previous.as_ref().map_or(LeaseId(0), Record::lease), lease);
+        previous
     }
 
     pub fn put(&mut self, put: &Put) -> Result<Response, RequestError> {
@@ -152,16 +175,11 @@ impl Executor<'_> {
     }
 
     fn write(&mut self, put: &Put) -> Result<Response, RequestError> {
-        let old = match self.writer.store().get(&put.key) {
-            _ if !put.keeps_something() => None,
-            None => return Err(RequestError::KeyNotFound),
-            old => old.cloned(),
-        };
+        let find = || self.writer.store().get(&put.key).cloned().ok_or(RequestError::KeyNotFound);
+        let old = put.keeps_something().then(find).transpose()?;
         let value = old.as_ref().filter(|_| put.ignore_value).map_or(&put.value[..], Record::value);
         let lease = old.as_ref().filter(|_| put.ignore_lease).map_or(put.lease, Record::lease);
-        let previous = self.writer.put(&put.key, value, lease);
-        let before = previous.as_ref().map_or(LeaseId(0), Record::lease);
-        self.leases.move_key(&put.key, before, lease);
+        let previous = self.write_value(NewValue { key: &put.key, value, lease });
         Ok(Response::Put { previous: previous.filter(|_| put.previous) })
     }
 

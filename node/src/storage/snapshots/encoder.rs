@@ -8,6 +8,8 @@ use crate::{background, tasks};
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The same for a client's snapshot. After each chunk the threads wake each other, which takes long on a busy machine.
+const CLIENT_CHUNK_BYTES: usize = 2 << 20;
 
 pub struct SnapshotEncoder {
     /// `None` while a chunk is being encoded.
@@ -68,7 +70,8 @@ impl SnapshotEncoder {
     fn begin_chunk(&mut self) -> Receiver<Encoded> {
         let mut encoding = self.encoding.take().expect("only one chunk is encoded at a time");
         tasks::spawn_blocking(move || {
-            let chunk = encoding.writer.next_chunk(CHUNK_BYTES);
+            let bytes = if encoding.sha256.is_some() { CLIENT_CHUNK_BYTES } else { CHUNK_BYTES };
+            let chunk = encoding.writer.next_chunk(bytes);
             if let (Some(sha256), Some(chunk)) = (&mut encoding.sha256, &chunk) {
                 sha256.update(chunk);
             }

@@ -14,7 +14,7 @@ use detcd_core::{
     },
     types::Revision,
 };
-use futures::future::join3;
+use futures::future::{join_all, join3};
 
 use super::Checksum;
 use crate::{
@@ -28,6 +28,8 @@ use crate::{
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Chunks to keep in memory. More than one is needed, because the pages of etcd's files are in no order.
 const CHUNKS_KEPT: usize = 64;
+/// Chunks that are read at the same time, while the parser goes through the file in order.
+const CHUNKS_AHEAD: usize = 8;
 
 #[derive(Default)]
 pub struct Loaded {
@@ -132,29 +134,28 @@ struct Parsed {
     transaction: u64,
 }
 
-/// Three things happen at the same time: rows are parsed, the checksum of earlier chunks is computed, and the next chunk is
+/// Three things happen at the same time: rows are parsed, the checksum of earlier chunks is computed, and the next chunks are
 /// read if the parser has read the file in order so far.
 async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChecksum) -> Result<Parsed, Failure> {
     let failure = |error: ParseError| Failure::DamagedFile { path: path.to_owned(), reason: error.to_string() };
     let mut parser = Box::new(Parser::new(file_bytes));
-    let (mut last, mut next) = (None, None);
+    let mut last = None;
+    let mut next: Vec<u64> = Vec::new();
     loop {
         let parsing = background::run(move || {
             let status = parser.run();
             (parser, status)
         });
-        let reading = async {
-            // An error is reported only if the chunk is needed, because it is then read again.
-            let offset = next?;
-            Some((offset, read_chunk(file, offset, file_bytes).await.ok()?))
-        };
+        // An error is reported only if the chunk is needed, because it is then read again.
+        let read_ahead = |offset| async move { Some((offset, read_chunk(file, offset, file_bytes).await.ok()?)) };
+        let reading = join_all(next.drain(..).map(read_ahead));
         let summing = async { sum.update() };
         let (status, read);
         ((parser, status), read, ()) = join3(parsing, reading, summing).await;
         let ParserStatus::Read(offset) = status.map_err(failure)? else { break };
         let chunks = &mut parser.chunks;
-        let is_in_order = chunks.next_missing(last) == Some(offset);
-        if let Some((offset, chunk)) = read {
+        let is_in_order = last.is_some_and(|last| chunks.missing_after(last).next() == Some(offset));
+        for (offset, chunk) in read.into_iter().flatten() {
             chunks.keep(offset, chunk);
         }
         if !chunks.kept.contains_key(&offset) {
@@ -162,7 +163,9 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
             chunks.keep(offset, chunk.map_err(|error| failed("read", path, error))?);
         }
         last = Some(offset);
-        next = chunks.next_missing(last).filter(|_| is_in_order);
+        if is_in_order {
+            next.extend(chunks.missing_after(offset).take(CHUNKS_AHEAD));
+        }
         sum.add_chunks(&chunks.kept, parser.reader.used_bytes());
     }
     let Parser { reader, builder, transaction, chunks } = *parser;
@@ -292,16 +295,15 @@ impl Chunks {
         Ok(bytes.into())
     }
 
-    /// The first missing chunk after the given one, if there is one.
-    fn next_missing(&self, after: Option<u64>) -> Option<u64> {
-        let mut following = (after? + CHUNK_BYTES..self.file_bytes).step_by(CHUNK_BYTES as usize);
-        following.find(|offset| !self.kept.contains_key(offset))
+    fn missing_after(&self, offset: u64) -> impl Iterator<Item = u64> {
+        let following = (offset + CHUNK_BYTES..self.file_bytes).step_by(CHUNK_BYTES as usize);
+        following.filter(|offset| !self.kept.contains_key(offset))
     }
 
-    /// Adds a chunk and drops the oldest if there are too many. Between two chunks that a slice needs, another one may
-    /// be added by reading ahead. Twice the needed number is kept, so that all of them fit.
+    /// Adds a chunk and drops the oldest if there are too many. Those that a slice needs must fit beside those that are read
+    /// ahead.
     fn keep(&mut self, offset: u64, chunk: Bytes) {
-        while self.order.len() >= CHUNKS_KEPT.max(2 * self.needed) {
+        while self.order.len() >= CHUNKS_KEPT.max(2 * (self.needed + CHUNKS_AHEAD)) {
             let oldest = self.order.pop_front().expect("the queue is not empty");
             self.kept.remove(&oldest);
         }

@@ -165,6 +165,21 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     after_start(&[&hears[..3], &asked_again].concat(), "no vote");
 }
 
+/// After a pause, the messages of several terms arrive together.
+#[test]
+fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
+    let asked = [received("heartbeat", 13, 1), received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
+    let after_these = |events: &[NodeEvent], message| after_start(&[events, &asked].concat(), message);
+    for kind in ["vote", "append", "append_response"] {
+        after_these(&[received(kind, 14, 2)], "");
+    }
+    for kind in ["pre_vote", "pre_vote_response"] {
+        after_these(&[received(kind, 14, 2)], "no vote");
+    }
+    // It has ignored the request, and still answers in its term.
+    after_these(&[received("vote", 14, 2), sent("heartbeat_response", 1, 0, 0)], "no vote");
+}
+
 #[test]
 fn a_candidate_has_pre_votes_of_a_majority() {
     let voters = [OWN, OTHER, 13].map(MemberId).to_vec();

@@ -59,7 +59,39 @@ impl<O: SortKey> Builder<O> {
 }
 
 impl<O: SortKey> BTree<O> {
-    /// Inserts records whose keys ascend. It looks for each leaf only once.
+    /// Returns a function like [`BTree::get`] for keys that never descend. It looks for each leaf only once.
+    pub fn get_ascending<'a>(&'a self) -> impl FnMut(&O::Key) -> Option<&'a Record> {
+        let mut last: Option<(&Leaf, Option<&O::Key>)> = None;
+        let mut keys_in_leaf = 0;
+        move |key| {
+            let same = last.filter(|(_, end)| end.is_none_or(|end| key < end));
+            keys_in_leaf = if same.is_some() { keys_in_leaf + 1 } else { 1 };
+            // Probably many more follow.
+            if let (Some((leaf, _)), 3) = (same, keys_in_leaf) {
+                Record::prefetch(&leaf.records);
+            }
+            let (leaf, _) = *last.insert(same.unwrap_or_else(|| self.leaf_of(key)));
+            leaf.find::<O>(key, O::tag(key)).map(|at| &leaf.records[at])
+        }
+    }
+
+    /// The leaf that may have the key, and the separator after it.
+    fn leaf_of(&self, key: &O::Key) -> (&Leaf, Option<&O::Key>) {
+        let mut node = &self.root;
+        let mut end = None;
+        loop {
+            match node {
+                Node::Leaf(leaf) => return (leaf, end),
+                Node::Branch(branch) => {
+                    let at = branch.child::<O>(key);
+                    end = branch.separators.get(at).map(O::key_of).or(end);
+                    node = &branch.children[at];
+                }
+            }
+        }
+    }
+
+    /// Inserts records whose keys never descend. It looks for each leaf only once.
     pub fn insert_ascending(&mut self, records: impl Iterator<Item = Record>) {
         let mut records = records.peekable();
         while records.peek().is_some() {

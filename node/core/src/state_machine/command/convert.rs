@@ -143,7 +143,7 @@ impl TryFrom<pb::RequestOp> for Op {
     fn try_from(op: pb::RequestOp) -> Result<Op, RequestError> {
         use pb::request_op::Request;
         Ok(match op.request {
-            Some(Request::RequestRange(range)) => Op::Range(range.try_into()?),
+            Some(Request::RequestRange(range)) => Op::Range(Box::new(range.try_into()?)),
             Some(Request::RequestPut(put)) => Op::Put(put.into()),
             Some(Request::RequestDeleteRange(delete)) => Op::Delete(delete.into()),
             Some(Request::RequestTxn(txn)) => Op::Txn(txn.try_into()?),

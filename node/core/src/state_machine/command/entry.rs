@@ -5,7 +5,11 @@
 use bytes::Bytes;
 use prost::{DecodeError, Message, encoding::message};
 
-use super::{Command, Put, Range, Txn, auth, convert::alarm_request};
+use super::{
+    Command, Put, Range, Txn, auth,
+    convert::alarm_request,
+    plain_txn::{self, HEADER},
+};
 use crate::{
     error::RequestError,
     proto::{
@@ -16,8 +20,6 @@ use crate::{
     types::{LeaseId, MemberId, RequestId, Revision},
 };
 
-/// The field of `InternalRaftRequest` that has the header.
-const HEADER: u32 = 100;
 /// A header takes about so many bytes, unless it names a user.
 const HEADER_BYTES: usize = 24;
 
@@ -43,6 +45,12 @@ impl From<RequestId> for Header {
     }
 }
 
+impl From<pb::RequestHeader> for Header {
+    fn from(pb::RequestHeader { id, username, auth_revision }: pb::RequestHeader) -> Header {
+        Header { request: RequestId(id), caller: Caller { user: username, auth_revision } }
+    }
+}
+
 /// What an entry of the log contains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedCommand {
@@ -50,10 +58,6 @@ pub struct LoggedCommand {
     /// An error if every member rejects the command. It then has no effect.
     pub command: Result<Command, RequestError>,
 }
-
-/// A command that is to be encoded.
-#[derive(Debug)]
-pub struct CommandMessage(pb::InternalRaftRequest);
 
 /// The data of an entry without its header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,6 +84,11 @@ impl LoggedCommand {
         self.command.as_ref().map_or_else(|_| Vec::new(), Command::leases)
     }
 
+    /// [`count_operations`](super::count_operations) of the transaction in the data of an entry. If there is a result, the data can be decoded.
+    pub fn count_operations(data: &Bytes) -> Option<usize> {
+        plain_txn::count_operations(&plain_txn::split_entry(data)?.0, usize::MAX)
+    }
+
     /// Decodes the data of a normal entry. An error means that this version cannot apply the entry, so the member must
     /// stop.
     pub fn decode(data: Bytes) -> Result<LoggedCommand, CommandError> {
@@ -87,12 +96,18 @@ impl LoggedCommand {
             // The first entry of a new leader.
             return Ok(LoggedCommand { header: Header::default(), command: Ok(Command::Nothing) });
         }
+        if let Some((txn, header)) = plain_txn::split_entry(&data)
+            && let Some(txn) = plain_txn::decode(&txn)
+        {
+            return Ok(LoggedCommand { header: header.into(), command: Ok(Command::Txn(txn)) });
+        }
         match pb::InternalRaftRequest::decode(data.clone()) {
             Ok(mut request) => {
-                let header = request.header.take().unwrap_or_default();
-                let id = RequestId(if request.id != 0 { request.id } else { header.id });
-                let caller = Caller { user: header.username, auth_revision: header.auth_revision };
-                Ok(LoggedCommand { header: Header { request: id, caller }, command: command_of(request)? })
+                let mut header = Header::from(request.header.take().unwrap_or_default());
+                if request.id != 0 {
+                    header.request = RequestId(request.id);
+                }
+                Ok(LoggedCommand { header, command: command_of(request)? })
             }
             Err(error) => match pb::Request::decode(data) {
                 Ok(request) => {
@@ -108,14 +123,15 @@ impl LoggedCommand {
 impl Command {
     /// Encodes the command for replication.
     pub fn encode(self) -> EncodedCommand {
-        CommandMessage::from(self).encode()
+        let request = self.into_request();
+        let mut bytes = Vec::with_capacity(request.encoded_len() + HEADER_BYTES);
+        request.encode_raw(&mut bytes);
+        EncodedCommand(bytes)
     }
-}
 
-impl From<Command> for CommandMessage {
-    fn from(command: Command) -> CommandMessage {
+    fn into_request(self) -> pb::InternalRaftRequest {
         let mut request = pb::InternalRaftRequest::default();
-        match command {
+        match self {
             Command::Put(put) => request.put = Some(put.into_proto()),
             Command::Range(range) => request.range = Some(range.into_proto()),
             Command::Delete(delete) => request.delete_range = Some(delete.into_proto()),
@@ -160,20 +176,7 @@ impl From<Command> for CommandMessage {
             }
             Command::Nothing => unreachable!("no member proposes a command without effect"),
         }
-        CommandMessage(request)
-    }
-}
-
-impl CommandMessage {
-    /// Bytes that [`CommandMessage::encode`] writes.
-    pub fn encoded_len(&self) -> usize {
-        self.0.encoded_len()
-    }
-
-    pub fn encode(self) -> EncodedCommand {
-        let mut bytes = Vec::with_capacity(self.encoded_len() + HEADER_BYTES);
-        self.0.encode(&mut bytes).expect("a Vec grows");
-        EncodedCommand(bytes)
+        request
     }
 }
 

@@ -2,11 +2,13 @@
 mod auth;
 mod convert;
 mod entry;
+mod plain_txn;
 
 use bytes::Bytes;
 
 pub use self::auth::AuthChange;
-pub use self::entry::{Caller, CommandError, CommandMessage, EncodedCommand, Header, LoggedCommand};
+pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LoggedCommand};
+pub use self::plain_txn::count_operations;
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
     state_machine::{Downgrade, alarms::Alarm},
@@ -52,7 +54,8 @@ pub struct Delete {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    Range(Range),
+    /// Boxed, because it would make every operation nearly twice as large.
+    Range(Box<Range>),
     Put(Put),
     Delete(Delete),
     Txn(Txn),
@@ -121,7 +124,8 @@ impl Txn {
         let ops = self.success.iter().chain(&self.failure).map(|op| match op {
             Op::Put(put) => put.bytes(),
             Op::Txn(txn) => txn.bytes(),
-            Op::Range(Range { range, .. }) | Op::Delete(Delete { range, .. }) => range.bytes(),
+            Op::Range(range) => range.range.bytes(),
+            Op::Delete(delete) => delete.range.bytes(),
         });
         compares.chain(ops).sum()
     }

@@ -1,4 +1,4 @@
-//! Limits how many long reads, and how many large answers, are computed at the same time.
+//! Limits how many other threads work for requests at the same time.
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -6,11 +6,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::{background, host::Threads};
 
 #[derive(Clone)]
-pub struct LongReads(Arc<Semaphore>);
+pub struct ThreadLimit(Arc<Semaphore>);
 
-impl LongReads {
-    pub fn new(at_once: usize) -> LongReads {
-        LongReads(Arc::new(Semaphore::new(at_once)))
+impl ThreadLimit {
+    pub fn new(at_once: usize) -> ThreadLimit {
+        ThreadLimit(Arc::new(Semaphore::new(at_once)))
     }
 
     /// Waits for a permit. Permits are granted in the order of the calls.
@@ -19,7 +19,7 @@ impl LongReads {
     }
 }
 
-/// The right to run one long read.
+/// The right to use one thread.
 pub struct Permit(OwnedSemaphorePermit);
 
 impl Permit {
@@ -57,7 +57,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_keeps_its_permit_until_it_has_ended() {
-        let reads = LongReads::new(1);
+        let reads = ThreadLimit::new(1);
         let (done, wait) = mpsc::channel();
         let mut cx = Context::from_waker(Waker::noop());
         {

@@ -1,0 +1,118 @@
+//! The leader appends one long write at a time, so that a write of another client waits for one at most.
+//!
+//! Each member proposes only one long write at a time, so few wait here. If the leader needed more than a tick to apply one, it pauses
+//! for as long. Otherwise a slower member would apply the log later and later.
+//!
+//! Writes that wait here are like deferred ones: they are dropped if they are too many, and they go on to the next leader.
+use std::collections::VecDeque;
+
+use raft::eraftpb::{Entry, EntryType};
+
+use super::{Replica, conf_change_entry};
+use crate::{
+    event::Role,
+    limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, STEP_WORK_MAX},
+    rare::{self, Rare},
+    state_machine::command::LoggedCommand,
+    types::{Index, Term},
+};
+
+#[derive(Default)]
+pub(super) struct LongTurns {
+    waiting: VecDeque<Entry>,
+    /// The long write that is in the log and not applied.
+    turn: Option<Turn>,
+    /// The tick at which the next turn may begin.
+    pause_until: u64,
+}
+
+struct Turn {
+    index: Index,
+    term: Term,
+    /// The tick at which it was committed.
+    committed_at: Option<u64>,
+}
+
+impl Replica {
+    /// Passes on what a peer forwards, except for entries that members cannot apply. These would halt every member for good.
+    pub(super) fn pass_forwarded(&mut self, mut entries: Vec<Entry>) {
+        entries.retain(|entry| self.entry_work(entry).is_some_and(|work| !self.waits_for_turn(entry, work)));
+        self.consensus.propose(entries);
+    }
+
+    /// Passes on what this member proposes.
+    pub(super) fn pass_own(&mut self, mut entries: Vec<Entry>) {
+        if self.consensus.role() == Role::Leader {
+            entries.retain(|entry| !self.waits_for_turn(entry, self.entry_work(entry).unwrap_or(0)));
+        }
+        self.consensus.propose(entries);
+    }
+
+    /// The work of an entry if it were applied now, or `None` if members cannot apply it.
+    fn entry_work(&self, entry: &Entry) -> Option<usize> {
+        match entry.entry_type {
+            EntryType::EntryNormal => {}
+            EntryType::EntryConfChange => return conf_change_entry::decode(&entry.data).ok().map(|_| 0),
+            EntryType::EntryConfChangeV2 => return None,
+        }
+        if entry.data.len() > STEP_WORK_MAX
+            && let Some(operations) = LoggedCommand::count_operations(&entry.data)
+            && operations > STEP_WORK_MAX
+        {
+            return Some(2 * operations);
+        }
+        let command = LoggedCommand::decode(entry.data.clone()).ok()?.command.ok()?;
+        Some(self.state_machine.work(&command, false))
+    }
+
+    /// Keeps the entry for its turn, if it needs one.
+    fn waits_for_turn(&mut self, entry: &Entry, work: usize) -> bool {
+        let limits = &self.config.limits;
+        if work <= limits.parallel_write_work_max || self.consensus.role() != Role::Leader {
+            return false;
+        }
+        let waiting = &mut self.long_turns.waiting;
+        let bytes: usize = waiting.iter().map(|entry| entry.data.len()).sum();
+        if waiting.len() < limits.deferred_proposals_max && (bytes as u64) < DEFERRED_PROPOSALS_BYTES_MAX {
+            waiting.push_back(entry.clone());
+        } else {
+            rare::reached(Rare::ProposalDropped);
+        }
+        true
+    }
+
+    pub(super) fn can_begin_long_turn(&self) -> bool {
+        let LongTurns { waiting, turn, pause_until } = &self.long_turns;
+        !waiting.is_empty() && turn.is_none() && self.ticks >= *pause_until && self.consensus.can_propose()
+    }
+
+    pub(super) fn begin_long_turn(&mut self) {
+        if self.consensus.role() != Role::Leader {
+            let waiting = std::mem::take(&mut self.long_turns).waiting;
+            if !waiting.is_empty() {
+                self.consensus.propose(waiting.into());
+            }
+        } else if self.can_begin_long_turn() {
+            self.consensus.append_own(self.long_turns.waiting.pop_front().into_iter().collect());
+            let index = self.consensus.last_index();
+            self.long_turns.turn = Some(Turn { index, term: self.consensus.term(), committed_at: None });
+        }
+    }
+
+    /// To be called after entries were applied.
+    pub(super) fn end_long_turn(&mut self) {
+        // A later leader may have replaced the entry.
+        self.long_turns.turn.take_if(|turn| turn.term != self.consensus.term());
+        let Some(turn) = &mut self.long_turns.turn else { return };
+        if self.consensus.committed() < turn.index {
+            return;
+        }
+        let took = self.ticks - *turn.committed_at.get_or_insert(self.ticks);
+        if self.state_machine.applied() >= turn.index {
+            // The present tick has begun already, so it does not count.
+            let pause = if took == 0 { 0 } else { (took + 1).min(LONG_WRITE_PAUSE_TICKS_MAX) };
+            self.long_turns.pause_until = self.ticks + pause;
+            self.long_turns.turn = None;
+        }
+    }
+}

@@ -1,0 +1,85 @@
+use super::*;
+use crate::state_machine::command::{Op, Txn};
+
+/// The work of this many puts is too much for one step, and for going into the log without a turn.
+const LONG: u16 = 2_001;
+
+fn long_write(ticket: u64) -> Input {
+    let put = |number: u16| {
+        let key = number.to_be_bytes().to_vec().into();
+        let (value, lease, previous, ignore_value, ignore_lease) = Default::default();
+        Op::Put(Put { key, value, lease, previous, ignore_value, ignore_lease })
+    };
+    proposal_of(ticket, Command::Txn(Txn { success: (0..LONG).map(put).collect(), ..Txn::default() }))
+}
+
+/// Each of three members proposes a long write. The leader, at position 0, has begun to apply one.
+fn with_three_long_writes() -> Vec<TestMember> {
+    let mut members = cluster(3);
+    elect(&mut members, 0);
+    members[0].keeps_long_commands = true;
+    members.iter_mut().for_each(|member| member.step_all([long_write(1)]));
+    exchange(&mut members);
+    members
+}
+
+fn finish_applying(members: &mut [TestMember]) {
+    let command = members[0].long_commands.pop().expect("a long write is being applied");
+    members[0].step_all([Input::Applied(command.apply())]);
+    exchange(members);
+}
+
+fn tick_leader(members: &mut [TestMember], ticks: u64) {
+    for _ in 0..ticks {
+        members[0].tick();
+        exchange(members);
+    }
+}
+
+#[test]
+fn an_ordinary_write_waits_for_one_long_write_only() {
+    let mut members = with_three_long_writes();
+    members[2].propose(2, 10);
+    exchange(&mut members);
+    assert_eq!([&members[1], &members[2]].map(TestMember::answers), [vec![], vec![(2, Ok(()))]]);
+    finish_applying(&mut members);
+    finish_applying(&mut members);
+    finish_applying(&mut members);
+    assert!(members.iter().all(|member| member.answers().contains(&(1, Ok(())))));
+}
+
+#[test]
+fn the_leader_pauses_after_a_write_that_took_long() {
+    for (took, pause) in [(1, 2), (3, 4), (20, limits::LONG_WRITE_PAUSE_TICKS_MAX)] {
+        let mut members = with_three_long_writes();
+        tick_leader(&mut members, took);
+        finish_applying(&mut members);
+        tick_leader(&mut members, pause - 1);
+        assert!(members[0].long_commands.is_empty(), "after {took} ticks");
+        tick_leader(&mut members, 1);
+        assert_eq!(members[0].long_commands.len(), 1, "after {took} ticks");
+    }
+}
+
+#[test]
+fn writes_that_wait_for_their_turn_go_on_to_the_next_leader() {
+    let mut members = with_three_long_writes();
+    members[0].step_all([Input::Transfer { ticket: Ticket(9), to: MemberId(2) }]);
+    exchange(&mut members);
+    assert_eq!(members[1].role(), Role::Leader);
+    members[1].tick();
+    exchange(&mut members);
+    assert_eq!([&members[1], &members[2]].map(TestMember::answers), [[(1, Ok(()))]; 2]);
+}
+
+#[test]
+fn only_so_many_writes_wait_at_the_leader() {
+    let mut members = cluster(1);
+    elect(&mut members, 0);
+    members[0].replica.config.limits.deferred_proposals_max = 2;
+    members[0].step_all((1..=3).map(long_write));
+    for _ in 0..4 {
+        tick_leader(&mut members, 1);
+    }
+    assert_eq!(members[0].answers(), [(1, Ok(())), (2, Ok(()))]);
+}
