@@ -13,13 +13,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
     CompactionRequest, PutRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, watch_request::RequestUnion,
 };
 use futures::{future::join_all, stream};
-use http_body_util::{BodyExt, Full};
-use prost::Message;
 use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -27,7 +24,7 @@ use tokio::{
     time::{sleep, sleep_until, timeout},
 };
 use tokio_rustls::TlsConnector;
-use tonic::{Status, body::Body};
+use tonic::Status;
 
 pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, large_put};
 use self::calls::{Call, large_key, range_of};
@@ -359,12 +356,8 @@ impl Attacker {
 
     async fn read_unread(&self) -> Result<(), Failure> {
         let connection = Connection::open(self.endpoint(0)).await?;
-        let message = range_of(BULK).encode_to_vec();
-        let frame = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
-        let responses = (0..20).map(|_| {
-            let body = Body::new(Full::new(Bytes::from(frame.clone())).map_err(|never| match never {}));
-            connection.raw("/etcdserverpb.KV/Range", body)
-        });
+        let frame = calls::framed(&range_of(BULK));
+        let responses = (0..20).map(|_| connection.raw("/etcdserverpb.KV/Range", calls::body_of(frame.clone())));
         // The responses are kept, and nothing reads them.
         let _responses = timeout(Duration::from_secs(30), join_all(responses)).await;
         self.wait_for_end().await;

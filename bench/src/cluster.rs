@@ -110,8 +110,8 @@ impl Cluster {
     }
 
     /// Adds a learner, and returns the time until it had applied what the others had applied when it started. Its
-    /// process is killed at the end, but it stays in the membership.
-    pub async fn add_learner(&mut self) -> Result<Duration, Failure> {
+    /// process is killed when it is dropped, which blocks the thread for some time. It stays in the membership.
+    pub async fn add_learner(&mut self) -> Result<(Duration, Member), Failure> {
         let mut first = Connection::open(&self.members[0].address.client()).await?;
         let address = Address::new(self.members.len(), &free_ports(PORTS_OF_MEMBER)?);
         let failed = |status: tonic::Status| Failure::Run(format!("cannot add a member: {}", status.message()));
@@ -127,7 +127,7 @@ impl Cluster {
             member.check_running()?;
             let applied = tokio::time::timeout(PROBE, applied(&address.client())).await;
             if matches!(applied, Ok(Ok(index)) if index >= reached) {
-                return Ok(begun.elapsed());
+                return Ok((begun.elapsed(), member));
             }
             if begun.elapsed() > RESTARTED_WITHIN {
                 let within = RESTARTED_WITHIN.as_secs();
@@ -226,7 +226,7 @@ impl Address {
     }
 }
 
-struct Member {
+pub struct Member {
     address: Address,
     process: Child,
     log: PathBuf,

@@ -223,7 +223,7 @@ impl Round<'_> {
 
     async fn add_learner(&mut self) -> Result<Vec<Reading>, Failure> {
         let plan = self.scattered();
-        let (figures, time) = load::run_during(&plan, self.cluster.add_learner()).await?;
+        let (figures, (time, _learner)) = load::run_during(&plan, self.cluster.add_learner()).await?;
         self.readings(&figures, [(CAUGHT_UP, time.as_secs_f64())])
     }
 

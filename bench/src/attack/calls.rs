@@ -1,4 +1,7 @@
 //! The expensive calls of the attacks.
+use std::sync::LazyLock;
+
+use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
     Compare, DeleteRangeRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest,
@@ -6,7 +9,9 @@ use detcd_node::proto::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
     request_op::Request as Op,
 };
-use tonic::Status;
+use http_body_util::{BodyExt, Full};
+use prost::Message;
+use tonic::{Code, Status, body::Body};
 
 use crate::{client::Connection, fill::TXN_OPS, watches::prefix};
 
@@ -27,6 +32,8 @@ pub enum Call {
     Range(RangeRequest),
     Put(PutRequest),
     Txn(TxnRequest),
+    /// A transaction as [`framed`] makes it. Its answer is not decoded, so that the attacker leaves the processors to the servers.
+    FramedTxn(Bytes),
     Delete(DeleteRangeRequest),
     Revoke(i64),
     LeaseKeys(i64),
@@ -38,6 +45,13 @@ impl Call {
             Call::Range(range) => connection.kv.range(range).await.map(drop),
             Call::Put(put) => connection.kv.put(put).await.map(drop),
             Call::Txn(txn) => connection.kv.txn(txn).await.map(drop),
+            Call::FramedTxn(frame) => {
+                let failed = |error: hyper::Error| Status::unavailable(error.to_string());
+                let response = connection.raw("/etcdserverpb.KV/Txn", body_of(frame)).await.map_err(failed)?;
+                let answer = response.into_body().collect().await.map_err(failed)?;
+                let status = answer.trailers().and_then(Status::from_header_map);
+                status.filter(|status| status.code() == Code::Ok).map(drop).ok_or_else(|| Status::unknown("rejected"))
+            }
             Call::Delete(delete) => connection.kv.delete_range(delete).await.map(drop),
             Call::LeaseKeys(id) => {
                 connection.lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await.map(drop)
@@ -45,6 +59,16 @@ impl Call {
             Call::Revoke(id) => connection.lease.lease_revoke(LeaseRevokeRequest { id }).await.map(drop),
         }
     }
+}
+
+/// A message with gRPC's prefix.
+pub fn framed(message: &impl Message) -> Bytes {
+    let message = message.encode_to_vec();
+    [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat().into()
+}
+
+pub fn body_of(frame: Bytes) -> Body {
+    Body::new(Full::new(frame).map_err(|never| match never {}))
 }
 
 fn op(request: Op) -> RequestOp {
@@ -96,8 +120,11 @@ pub fn largest_txn(_: u64) -> Call {
         let success = (0..20).map(|at| op(level(depth - 1, number * 20 + at))).collect();
         Op::RequestTxn(TxnRequest { success, ..Default::default() })
     }
-    let Op::RequestTxn(txn) = level(4, 0) else { unreachable!("only the lowest level has puts") };
-    Call::Txn(txn)
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| match level(4, 0) {
+        Op::RequestTxn(txn) => framed(&txn),
+        _ => unreachable!("only the lowest level has puts"),
+    });
+    Call::FramedTxn(FRAME.clone())
 }
 
 /// The puts of so many keys. They differ for each `number`.

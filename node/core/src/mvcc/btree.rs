@@ -17,6 +17,7 @@ mod bulk;
 
 use std::{
     borrow::Borrow,
+    cmp::Ordering,
     collections::VecDeque,
     fmt::Debug,
     ops::{Bound, Range},
@@ -35,6 +36,8 @@ const NODE_LEN_MAX: usize = 32;
 const NODE_LEN_MIN: usize = 8;
 /// The number of records by which the capacity of a leaf grows.
 const LEAF_GROWTH: usize = 8;
+/// Keys up to this length are compared without the C library.
+const SHORT_KEY_BYTES: usize = 16;
 
 /// The part of a record that a tree is ordered by.
 pub trait SortKey {
@@ -46,6 +49,11 @@ pub trait SortKey {
     fn separator(record: &Record) -> Self::Separator;
     /// A byte that differs between most keys.
     fn tag(key: &Self::Key) -> u8;
+
+    /// The same as [`Ord::cmp`].
+    fn compare(a: &Self::Key, b: &Self::Key) -> Ordering {
+        a.cmp(b)
+    }
 
     fn key_of(separator: &Self::Separator) -> &Self::Key {
         separator.borrow()
@@ -70,6 +78,18 @@ impl SortKey for ByKey {
 
     fn tag(key: &[u8]) -> u8 {
         xxh3_64(key) as u8
+    }
+
+    /// The C library reads 32 bytes at once. With a short key that often needs another line of the cache.
+    #[inline]
+    fn compare(a: &[u8], b: &[u8]) -> Ordering {
+        if a.len().min(b.len()) > SHORT_KEY_BYTES {
+            return a.cmp(b);
+        }
+        if let (Some((a_first, a)), Some((b_first, b))) = (a.split_first_chunk(), b.split_first_chunk()) {
+            return u64::from_be_bytes(*a_first).cmp(&u64::from_be_bytes(*b_first)).then_with(|| a.iter().cmp(b));
+        }
+        a.iter().cmp(b)
     }
 }
 
@@ -292,7 +312,7 @@ impl<B: Clone> Branch<B> {
 
     /// The index of the child that may have this key.
     fn child<O: SortKey<Separator = B>>(&self, key: &O::Key) -> usize {
-        self.separators.partition_point(|separator| O::key_of(separator) <= key)
+        self.separators.partition_point(|separator| O::compare(O::key_of(separator), key).is_le())
     }
 
     /// The indexes of the first and the last child that may have records within the bounds.
@@ -365,7 +385,7 @@ impl<B: Clone> Branch<B> {
 impl Leaf {
     /// The index of the record with this key.
     fn find<O: SortKey>(&self, key: &O::Key, tag: u8) -> Option<usize> {
-        (0..self.records.len()).find(|at| self.tags[*at] == tag && O::key(&self.records[*at]) == key)
+        (0..self.records.len()).find(|at| self.tags[*at] == tag && O::compare(O::key(&self.records[*at]), key).is_eq())
     }
 
     /// The number of live records at these places.
@@ -382,7 +402,9 @@ impl Leaf {
         }
         let at = match self.records.last() {
             // Appending needs no comparison with other records.
-            Some(last) if O::key(last) > key => self.records.partition_point(|other| O::key(other) < key),
+            Some(last) if O::compare(O::key(last), key).is_gt() => {
+                self.records.partition_point(|other| O::compare(O::key(other), key).is_lt())
+            }
             _ => self.records.len(),
         };
         if self.records.len() < NODE_LEN_MAX {

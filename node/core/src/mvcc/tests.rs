@@ -352,7 +352,6 @@ proptest! {
             for NewValue { key, value, lease } in puts {
                 expected.push((key.to_vec(), second.put(key, value, lease).map_or(LeaseId(0), |old| old.lease())));
             }
-            expected.sort_by_key(|(key, _)| key.clone());
             prop_assert_eq!(leases, expected);
             prop_assert_eq!(first.finish(), second.finish());
             together.check();

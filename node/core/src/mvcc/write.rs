@@ -53,22 +53,27 @@ impl From<Fields<'_>> for Newest {
     }
 }
 
-/// The places of the puts, by key and then by place. Mostly the first bytes in which the keys differ decide, as one number.
-fn order_of_keys(puts: &[NewValue<'_>]) -> Vec<usize> {
+/// A put in the order of keys. `at` is its place in the order of the transaction.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Sorted<'a> {
+    /// The first eight bytes in which the keys differ. Mostly they decide.
+    number: u64,
+    key: &'a [u8],
+    at: usize,
+}
+
+fn order_of_keys<'a>(puts: &[NewValue<'a>]) -> Vec<Sorted<'a>> {
     let first = puts.first().map_or(&[][..], |put| put.key);
     let common =
         |most: usize, put: &NewValue<'_>| first[..most].iter().zip(put.key).take_while(|(a, b)| a == b).count();
     let common = puts.iter().fold(first.len(), common);
-    let number = |put: &NewValue<'_>| {
-        let bytes = put.key[common..].iter().chain(&[0; 8]).take(8);
-        bytes.fold(0, |number, byte| number << 8 | u64::from(*byte))
+    let sorted = |(at, &NewValue { key, .. }): (usize, &NewValue<'a>)| {
+        let bytes = key[common..].iter().chain(&[0; 8]).take(8);
+        Sorted { number: bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)), key, at }
     };
-    let mut order: Vec<_> = puts.iter().map(number).zip(0..).collect();
-    order.sort_unstable_by_key(|(number, _)| *number);
-    for equal in order.chunk_by_mut(|a, b| a.0 == b.0) {
-        equal.sort_unstable_by_key(|&(_, at): &(u64, usize)| (puts[at].key, at));
-    }
-    order.into_iter().map(|(_, at)| at).collect()
+    let mut order: Vec<_> = puts.iter().enumerate().map(sorted).collect();
+    order.sort_unstable();
+    order
 }
 
 impl Store {
@@ -106,28 +111,28 @@ impl Writer<'_> {
         let position = |at: usize| Position { sub: first.sub + at as u32, ..first };
         let mut before = vec![Newest::default(); puts.len()];
         let mut stored = self.store.keys.get_ascending();
-        let mut last: Option<usize> = None;
-        for chunk in order.chunks(FETCHED_TOGETHER) {
-            // As in `Record::prefetch`.
-            std::hint::black_box(chunk.iter().fold(0, |all, at| all | puts[*at].key.first().unwrap_or(&0)));
-            for &at in chunk {
-                let newest = match last.replace(at).filter(|last| puts[*last].key == puts[at].key) {
-                    Some(last) => Newest::from(puts[last].after(before[last], position(last))),
-                    None => Newest::of(stored(puts[at].key)),
-                };
-                before[at] = newest;
-                replaces(&puts[at], newest.lease);
+        for same_key in order.chunk_by(|a, b| a.number == b.number && a.key == b.key) {
+            let mut last = same_key[0].at;
+            before[last] = Newest::of(stored(same_key[0].key));
+            for &Sorted { at, .. } in &same_key[1..] {
+                before[at] = puts[last].after(before[last], position(last)).into();
+                last = at;
             }
         }
         drop(stored);
-        // In this order they lie in memory as later passes read them.
-        let records = (0..puts.len()).map(|at| Record::new(&puts[at].after(before[at], position(at))));
-        self.changes.extend(records.inspect(|record| self.store.bytes += record.stored_bytes()));
+        // In this order the records lie in memory as later passes read them.
+        for (at, (put, newest)) in puts.iter().zip(before).enumerate() {
+            let record = Record::new(&put.after(newest, position(at)));
+            self.store.bytes += record.stored_bytes();
+            self.changes.push(record);
+            replaces(put, newest.lease);
+        }
         let records = &self.changes[first.sub as usize..];
         self.store.log.insert_ascending(records.iter().cloned());
         self.store.keys.insert_ascending(order.chunks(FETCHED_TOGETHER).flat_map(|chunk| {
-            Record::prefetch(chunk.iter().map(|at| &records[*at]));
-            chunk.iter().map(|at| records[*at].clone())
+            let chunk = chunk.iter().map(|put| &records[put.at]);
+            Record::prefetch(chunk.clone());
+            chunk.cloned()
         }));
     }
 

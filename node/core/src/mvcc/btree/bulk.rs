@@ -64,7 +64,7 @@ impl<O: SortKey> BTree<O> {
         let mut last: Option<(&Leaf, Option<&O::Key>)> = None;
         let mut keys_in_leaf = 0;
         move |key| {
-            let same = last.filter(|(_, end)| end.is_none_or(|end| key < end));
+            let same = last.filter(|(_, end)| end.is_none_or(|end| O::compare(key, end).is_lt()));
             keys_in_leaf = if same.is_some() { keys_in_leaf + 1 } else { 1 };
             // Probably many more follow.
             if let (Some((leaf, _)), 3) = (same, keys_in_leaf) {
@@ -112,7 +112,9 @@ impl<B: Clone> Node<B> {
         match self {
             Node::Leaf(leaf) => {
                 let leaf = Arc::make_mut(leaf);
-                while let Some(record) = records.next_if(|record| end.is_none_or(|end| O::key(record) < end)) {
+                while let Some(record) =
+                    records.next_if(|record| end.is_none_or(|end| O::compare(O::key(record), end).is_lt()))
+                {
                     let (replaced, split) = leaf.insert::<O>(record);
                     *len += usize::from(replaced.is_none());
                     if split.is_some() {

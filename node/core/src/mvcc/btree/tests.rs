@@ -225,3 +225,11 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    #[test]
+    fn keys_are_compared_as_bytes(common in vec(any::<u8>(), 0..20), [a, b] in [vec(0u8..3, 0..10), vec(0u8..3, 0..10)]) {
+        let [a, b] = [a, b].map(|end| [&common[..], &end].concat());
+        prop_assert_eq!(ByKey::compare(&a, &b), a.cmp(&b));
+    }
+}
