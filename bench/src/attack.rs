@@ -101,7 +101,7 @@ pub enum Attack {
 }
 
 impl Attack {
-    /// In this order, because the last ones delete the versions and keys that others read.
+    /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
     pub const ALL: [Attack; 26] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
@@ -168,7 +168,9 @@ pub async fn command(options: &AttackOptions) -> Result<(), Failure> {
         times: Arc::default(),
         failed: Arc::default(),
     };
-    let _ = timeout(Duration::from_secs(options.seconds) + PATIENCE, attacker.run(options.attack)).await;
+    if timeout(Duration::from_secs(options.seconds) + PATIENCE, attacker.run(options.attack)).await.is_err() {
+        attacker.count_failures(1);
+    }
     let mut times = std::mem::take(&mut *attacker.times.lock().expect("no panic happens while the lock is held"));
     times.sort();
     let ms = |time: Option<&Duration>| time.map_or(0.0, |time| time.as_secs_f64() * 1e3);
@@ -222,8 +224,12 @@ impl Attacker {
         };
         if let Err(failure) = result {
             eprintln!("detcd-bench: {failure}");
-            self.failed.fetch_add(1, Relaxed);
+            self.count_failures(1);
         }
+    }
+
+    fn count_failures(&self, count: usize) {
+        self.failed.fetch_add(count as u64, Relaxed);
     }
 
     fn endpoint(&self, number: u64) -> &Endpoint {
@@ -241,7 +247,7 @@ impl Attacker {
     fn note<T, E>(&self, begun: Instant, result: &Result<T, E>) {
         match result {
             Ok(_) => self.times.lock().expect("no panic happens while the lock is held").push(begun.elapsed()),
-            Err(_) => drop(self.failed.fetch_add(1, Relaxed)),
+            Err(_) => self.count_failures(1),
         }
     }
 
@@ -283,8 +289,7 @@ impl Attacker {
         let mut writer = Connection::open(self.endpoint(0)).await?;
         while !self.is_over() {
             let begun = Instant::now();
-            let value = begun.elapsed().as_nanos().to_string().into();
-            let put = PutRequest { key: "watched/x".into(), value, ..Default::default() };
+            let put = PutRequest { key: "watched/x".into(), value: "a value".into(), ..Default::default() };
             let received = timeout(Duration::from_secs(30), audience.put(&mut writer, put)).await;
             self.note(begun, &received.unwrap_or_else(|_| Err(Status::deadline_exceeded("a watcher has no event"))));
             sleep_until((begun + Duration::from_millis(100)).into()).await;
@@ -293,8 +298,9 @@ impl Attacker {
     }
 
     async fn watch_many_prefixes(&self) -> Result<(), Failure> {
-        let _streams =
+        let streams =
             watches::open(&self.endpoints, WATCHES, |number| watches::create(&format!("nobody/{number}/"))).await?;
+        self.count_failures(WATCHES as usize - streams.len());
         self.wait_for_end().await;
         Ok(())
     }
@@ -330,6 +336,7 @@ impl Attacker {
         for number in 0..100 {
             streams.push(watches::watch(&connections[number % 10], watches::create("large/")).await);
         }
+        self.count_failures(streams.iter().filter(|stream| stream.is_err()).count());
         self.repeat(2, |number| Call::Put(PutRequest { value: vec![7; 100_000].into(), ..large_key(number) })).await
     }
 
@@ -340,6 +347,7 @@ impl Attacker {
         let requests = (0..1_000).map(move |_| create.clone()).chain(std::iter::repeat(progress));
         let requests = requests.map(|request| WatchRequest { request_union: Some(request) });
         let stream = connection.watch.clone().watch(stream::iter(requests)).await;
+        self.count_failures(usize::from(stream.is_err()));
         if let Ok(stream) = stream {
             let mut stream = stream.into_inner();
             while !self.is_over() {
@@ -369,6 +377,7 @@ impl Attacker {
         for number in 0..5_000 {
             open.push(TcpStream::connect(self.endpoint(number).to_string()).await);
         }
+        self.count_failures(open.iter().filter(|stream| stream.is_err()).count());
         self.wait_for_end().await;
         Ok(())
     }
@@ -378,7 +387,7 @@ impl Attacker {
             while !self.is_over() {
                 let begun = Instant::now();
                 let Ok(mut connection) = Connection::open(self.endpoint(client)).await else {
-                    self.failed.fetch_add(1, Relaxed);
+                    self.count_failures(1);
                     continue;
                 };
                 self.note(begun, &connection.kv.range(range_of("none")).await);

@@ -145,7 +145,9 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
 async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: i64) -> Result<(), Failure> {
     let put = |number| {
         let key = format!("{start}{:08}", number % keys).into();
-        PutRequest { key, value: "a value".into(), lease, ..Default::default() }
+        // In no order, so that sorting them is work.
+        let value = format!("v{:06}", number * 7_919 % 1_000_000).into();
+        PutRequest { key, value, lease, ..Default::default() }
     };
     fill::write(&cluster.endpoints(), 0..versions, put).await
 }

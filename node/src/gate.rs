@@ -1,7 +1,8 @@
 //! The only way from a client's request to the driver.
 //!
-//! The services have a [`Gate`] and no [`Handle`]. Each method takes the client's [`Credentials`] and what it wants to do, or a value that
-//! only such a method makes. [`Auth::permit`] decides.
+//! The services have a [`Gate`] and no [`Handle`]; only the pages of plain HTTP and the comparison of data have their own. Each method
+//! that reads or changes data takes the client's [`Credentials`] and what it wants to do, or a value that only such a method makes.
+//! [`Auth::permit`] decides.
 //!
 //! | request | decided by |
 //! |---|---|
@@ -206,15 +207,13 @@ impl Gate {
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }
 
-    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already.
+    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or could not be.
     pub async fn raise_no_space(&self, _: &Admitted) -> Result<bool, RequestError> {
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: self.handle.member };
         let is_new = !self.handle.view().await?.alarms.iter().any(|raised| raised == alarm);
-        if is_new {
-            // Without the alarm the next request finds out again.
-            let _ = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0)).await;
-        }
-        Ok(is_new)
+        // Without the alarm the next request finds out again.
+        let raise = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0));
+        Ok(is_new && raise.await.is_ok_and(|answer| answer.result.is_ok()))
     }
 
     /// Changes the membership and returns the new one.

@@ -182,6 +182,8 @@ pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
 /// Records that a range in a replicated command reads while the command is applied. A longer range is read afterwards.
 pub const APPLIED_RANGE_WORK_MAX: usize = 4;
+/// Records that are read in the time in which one is written.
+pub const WRITE_WORK: usize = 2;
 /// Bytes of an entry that count as much as one record.
 pub const WORK_BYTES: usize = 512;
 /// Batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next step takes the rest.

@@ -130,7 +130,7 @@ fn merge<'a>(all: &mut BTreeSet<&'a [u8]>, mut more: BTreeSet<&'a [u8]>) {
     all.extend(more);
 }
 
-/// Finds keys that are written twice. A client may nest transactions deeply, so each operation is visited only once.
+/// Finds keys that are written twice. A client may nest transactions deeply, so each branch is visited only once.
 #[derive(Default)]
 struct Duplicates {
     /// Number of operations visited, for the test.
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn every_nested_operation_is_visited_once() {
+    fn every_nested_branch_is_visited_once() {
         let mut tree = Txn::default();
         for _ in 1..TXN_DEPTH_MAX {
             tree = Txn { success: vec![Op::Txn(tree.clone())], failure: vec![Op::Txn(tree)], ..Txn::default() };
@@ -262,6 +262,16 @@ mod tests {
         let mut duplicates = Duplicates::default();
         duplicates.branch(&tree.success).map(drop).unwrap();
         assert_eq!(duplicates.visited, (1 << (TXN_DEPTH_MAX - 1)) - 1);
+    }
+
+    #[test]
+    fn transactions_may_be_nested_only_so_deep() {
+        let nest = |txn, _| TxnRequest {
+            success: vec![RequestOp { request: Some(Request::RequestTxn(txn)) }],
+            ..TxnRequest::default()
+        };
+        let check = |depth| operations(&(1..depth).fold(TxnRequest::default(), nest), 128);
+        assert_eq!([TXN_DEPTH_MAX, TXN_DEPTH_MAX + 1].map(check), [Ok(()), Err(RequestError::TooManyOps)]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use super::{
     deferred::read_all,
     query::{Query, reads_only},
     status::status,
-    thread_limit::Permit,
+    thread_limit::{Permit, ThreadLimit},
     trace,
     unary::{self, Long, Sending},
     unsent::{Room, Unsent},
@@ -106,7 +106,8 @@ impl Api {
         let ops_max = self.txn_ops_max;
         let is_short = message.len() <= DECODED_BYTES_MAX || count_operations(&message, STEP_WORK_MAX).is_some();
         let decode = move || decode_txn(message, ops_max);
-        let checked = if is_short { decode()? } else { Box::pin(self.run_aside(decode)).await?? };
+        let checked =
+            if is_short { decode()? } else { Box::pin(self.run_aside(&self.long_requests, decode)).await?? };
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
@@ -160,12 +161,16 @@ impl Api {
         if range.work() <= self.overview.limits.inline_range_keys_max {
             return Ok(range.read());
         }
-        self.run_aside(move || range.read()).await
+        self.run_aside(&self.long_reads, move || range.read()).await
     }
 
-    /// Runs work like a long read.
-    async fn run_aside<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        let result = self.long_reads.begin().await.run(&*self.host.threads, work).await;
+    /// Runs work on another thread, with a low priority.
+    async fn run_aside<T: Send + 'static>(
+        &self,
+        limit: &ThreadLimit,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let result = limit.begin().await.run(&*self.host.threads, work).await;
         result.ok_or_else(|| status(RequestError::Stopped))
     }
 

@@ -90,7 +90,7 @@ pub struct Api {
     /// For deadlines, and for requests to other members.
     pub host: Host,
     pub long_reads: ThreadLimit,
-    /// For long requests in JSON, which must not wait for long reads.
+    /// For decoding long requests, which must not wait for long reads.
     pub long_requests: ThreadLimit,
     pub unsent: Unsent,
     /// For long answers as JSON.

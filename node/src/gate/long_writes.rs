@@ -3,7 +3,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
-    limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX, STEP_WORK_MAX, WAITING_WRITES_BYTES_MAX},
+    limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX, STEP_WORK_MAX, WAITING_WRITES_BYTES_MAX, WRITE_WORK},
     rare::{self, Rare},
     replica::Answer,
     state_machine::command::{Command, Op},
@@ -69,7 +69,7 @@ impl Gate {
     /// `None` for an ordinary write.
     pub(super) async fn turn_of(&self, command: &Command) -> Result<Option<Turn>, RequestError> {
         let work_max = self.handle.limits.parallel_write_work_max;
-        let mut work = 2 * command.operations();
+        let mut work = WRITE_WORK * command.operations();
         if work <= work_max && command.depends_on_data() {
             work = self.handle.view().await?.work(command, false);
         }
@@ -91,7 +91,7 @@ impl Gate {
         let timeout = self.clock.sleep(Duration::from_millis(self.handle.limits.request_timeout_ms));
         let permit = self.write_turns.wait(turn, memory, timeout).await?;
         let command = if operations > STEP_WORK_MAX {
-            // This takes as long as to apply it, and the writes of other clients wait only for that.
+            // With the low priority of a read, because this is slow and only other long writes wait for it.
             background::read(&*self.threads, || command.encode()).await.ok_or(RequestError::Stopped)?
         } else {
             background::run(|| command.encode()).await

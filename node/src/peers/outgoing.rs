@@ -104,7 +104,8 @@ impl Outgoing {
         true
     }
 
-    /// Starts a new connection to this peer. The one before ends, and the new one sends the whole messages that it has left.
+    /// Starts a new connection to this peer. The one before ends, and the new one sends what it has left, except for large messages of which
+    /// it has begun one.
     pub fn attach(peer: &Arc<Peer>) -> Body {
         let outgoing = &peer.outgoing;
         let connection = {

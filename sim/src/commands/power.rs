@@ -203,7 +203,7 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
         "# What the simulator finds\n\nEach row is a bug that `cargo sim power --seeds {seeds} --jobs {jobs}` injects. The swarm \
          runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
          those until then, with {at_a_time}.\n\n\
-         The authors of the checkers thought of these bugs. [planted.md](planted.md) has, by file, how many are found of those \
+         Bugs that only `cargo sim determinism` finds are left out. The authors of the checkers thought of these bugs. [planted.md](planted.md) has, by file, how many are found of those \
          that a tool plants.\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );

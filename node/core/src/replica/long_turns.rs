@@ -3,15 +3,16 @@
 //! Each member proposes only one long write at a time, so few wait here. If the leader needed more than a tick to apply one, it pauses
 //! for as long. Otherwise a slower member would apply the log later and later.
 //!
-//! Writes that wait here are like deferred ones: they are dropped if they are too many, and they go on to the next leader.
+//! Writes that wait here are like deferred ones: they are dropped if they are too many or too old, and they go on to the next leader.
+//! That appends them without turns, because their members soon take them for lost.
 use std::collections::VecDeque;
 
 use raft::eraftpb::{Entry, EntryType};
 
-use super::{Replica, conf_change_entry};
+use super::{Replica, conf_change_entry, proposals::FORWARDING_TICKS};
 use crate::{
     event::Role,
-    limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, STEP_WORK_MAX},
+    limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, STEP_WORK_MAX, WRITE_WORK},
     rare::{self, Rare},
     state_machine::command::LoggedCommand,
     types::{Index, Term},
@@ -19,7 +20,8 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct LongTurns {
-    waiting: VecDeque<Entry>,
+    /// Each with the tick at which its client has given up.
+    waiting: VecDeque<(Entry, u64)>,
     /// The long write that is in the log and not applied.
     turn: Option<Turn>,
     /// The tick at which the next turn may begin.
@@ -59,7 +61,7 @@ impl Replica {
             && let Some(operations) = LoggedCommand::count_operations(&entry.data)
             && operations > STEP_WORK_MAX
         {
-            return Some(2 * operations);
+            return Some(WRITE_WORK * operations);
         }
         let command = LoggedCommand::decode(entry.data.clone()).ok()?.command.ok()?;
         Some(self.state_machine.work(&command, false))
@@ -68,13 +70,14 @@ impl Replica {
     /// Keeps the entry for its turn, if it needs one.
     fn waits_for_turn(&mut self, entry: &Entry, work: usize) -> bool {
         let limits = &self.config.limits;
-        if work <= limits.parallel_write_work_max || self.consensus.role() != Role::Leader {
+        let has_led_long = self.consensus.role() == Role::Leader && self.ticks > self.leader_since + FORWARDING_TICKS;
+        if work <= limits.parallel_write_work_max || !has_led_long {
             return false;
         }
         let waiting = &mut self.long_turns.waiting;
-        let bytes: usize = waiting.iter().map(|entry| entry.data.len()).sum();
+        let bytes: usize = waiting.iter().map(|(entry, _)| entry.data.len()).sum();
         if waiting.len() < limits.deferred_proposals_max && (bytes as u64) < DEFERRED_PROPOSALS_BYTES_MAX {
-            waiting.push_back(entry.clone());
+            waiting.push_back((entry.clone(), self.ticks + self.config.request_ticks()));
         } else {
             rare::reached(Rare::ProposalDropped);
         }
@@ -87,13 +90,17 @@ impl Replica {
     }
 
     pub(super) fn begin_long_turn(&mut self) {
+        while self.long_turns.waiting.pop_front_if(|(_, deadline)| *deadline <= self.ticks).is_some() {
+            rare::reached(Rare::ProposalDropped);
+        }
         if self.consensus.role() != Role::Leader {
             let waiting = std::mem::take(&mut self.long_turns).waiting;
             if !waiting.is_empty() {
-                self.consensus.propose(waiting.into());
+                self.consensus.propose(waiting.into_iter().map(|(entry, _)| entry).collect());
             }
         } else if self.can_begin_long_turn() {
-            self.consensus.append_own(self.long_turns.waiting.pop_front().into_iter().collect());
+            self.consensus
+                .append_own(self.long_turns.waiting.pop_front().into_iter().map(|(entry, _)| entry).collect());
             let index = self.consensus.last_index();
             self.long_turns.turn = Some(Turn { index, term: self.consensus.term(), committed_at: None });
         }

@@ -318,12 +318,12 @@ impl Replica {
         self.publish_attributes();
         // Before the clients' requests, which could leave no room.
         self.lead_leases(out);
+        self.begin_long_turn();
         if self.can_propose() {
             let bytes_max = self.config.limits.append_bytes_max as usize;
             let entries = self.proposals.take_queued(self.consensus.term(), bytes_max);
             self.pass_own(entries);
         }
-        self.begin_long_turn();
     }
 
     /// Processes the readies of consensus, up to a limit. The first one is always processed, so everything that raft had to

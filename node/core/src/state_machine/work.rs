@@ -7,7 +7,7 @@ use super::{
     command::{Command, Delete, Op, Put, Range, Target, Txn},
 };
 use crate::{
-    limits::{APPLIED_RANGE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES},
+    limits::{APPLIED_RANGE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
     mvcc::{KeyRange, RangeEnd},
 };
 
@@ -18,10 +18,12 @@ impl StateMachine {
         match command {
             Command::Range(range) => self.range_work(range, read_max),
             Command::Delete(delete) => self.delete_work(delete),
-            // So many searches would take too long themselves.
-            Command::Txn(txn) if txn.operations() > STEP_WORK_MAX => 2 * txn.operations(),
-            Command::Txn(txn) => self.compare_work(txn) + self.branch_work(txn, read_max),
-            Command::LeaseRevoke { id } => 2 * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
+            Command::Txn(txn) => match txn.operations() {
+                ..=STEP_WORK_MAX => self.compare_work(txn) + self.branch_work(txn, read_max),
+                // So many searches would take too long themselves.
+                operations => WRITE_WORK * operations,
+            },
+            Command::LeaseRevoke { id } => WRITE_WORK * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
             Command::Put(put) => self.put_work(put),
             Command::LeaseCheckpoint { remaining } => remaining.len(),
             Command::Auth(_) => self.auth.work(),
@@ -77,11 +79,11 @@ impl StateMachine {
     /// A value that is kept is copied, although the request does not have it.
     fn put_work(&self, put: &Put) -> usize {
         let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
-        2 + kept.map_or(0, |record| record.value().len() / WORK_BYTES)
+        WRITE_WORK + kept.map_or(0, |record| record.value().len() / WORK_BYTES)
     }
 
     fn delete_work(&self, delete: &Delete) -> usize {
-        2 * self.keys_in(&delete.range)
+        WRITE_WORK * self.keys_in(&delete.range)
     }
 
     fn keys_in(&self, range: &KeyRange) -> usize {

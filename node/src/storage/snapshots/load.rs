@@ -2,6 +2,7 @@
 //! memory.
 use std::{
     collections::{BTreeMap, VecDeque},
+    ops::RangeInclusive,
     path::Path,
 };
 
@@ -69,9 +70,9 @@ struct Chunks {
     kept: BTreeMap<u64, Bytes>,
     /// Their offsets, the oldest chunk first.
     order: VecDeque<u64>,
-    /// The number of chunks that the requested slice spans. A value may be larger than all chunks that are usually
+    /// The offsets of the chunks that the requested slice spans. A value may be larger than all chunks that are usually
     /// kept.
-    needed: usize,
+    needed: RangeInclusive<u64>,
 }
 
 /// Loads a file and checks the checksum that it carries.
@@ -247,7 +248,7 @@ impl Parser {
         Parser {
             reader: Reader::new(file_bytes),
             builder: Builder::default(),
-            chunks: Chunks { file_bytes, kept: BTreeMap::new(), order: VecDeque::new(), needed: 0 },
+            chunks: Chunks { file_bytes, kept: BTreeMap::new(), order: VecDeque::new(), needed: 0..=0 },
             transaction: 0,
         }
     }
@@ -277,7 +278,7 @@ impl Chunks {
         let chunk_of = |at: u64| at / CHUNK_BYTES * CHUNK_BYTES;
         assert!(len > 0 && offset + len as u64 <= self.file_bytes, "the reader stays within the file");
         let (first, last) = (chunk_of(offset), chunk_of(offset + len as u64 - 1));
-        self.needed = ((last - first) / CHUNK_BYTES) as usize + 1;
+        self.needed = first..=last;
         let chunk = |at: u64| self.kept.get(&at).ok_or(at);
         if first == last {
             let start = (offset - first) as usize;
@@ -300,12 +301,12 @@ impl Chunks {
         following.filter(|offset| !self.kept.contains_key(offset))
     }
 
-    /// Adds a chunk and drops the oldest if there are too many. Those that a slice needs must fit beside those that are read
-    /// ahead.
+    /// Adds a chunk. If there are too many, drops the oldest that the requested slice does not need.
     fn keep(&mut self, offset: u64, chunk: Bytes) {
-        while self.order.len() >= CHUNKS_KEPT.max(2 * (self.needed + CHUNKS_AHEAD)) {
-            let oldest = self.order.pop_front().expect("the queue is not empty");
-            self.kept.remove(&oldest);
+        while self.order.len() >= CHUNKS_KEPT
+            && let Some(at) = self.order.iter().position(|kept| !self.needed.contains(kept))
+        {
+            self.kept.remove(&self.order.remove(at).expect("it was just found"));
         }
         self.order.push_back(offset);
         self.kept.insert(offset, chunk);
@@ -358,6 +359,17 @@ mod tests {
         assert_eq!(loaded.state_machine.store.get(b"key 5001").expect("the key exists").value(), value);
         let reads = memory.reads.lock().len();
         assert!(reads <= chunks + 3, "{reads} reads of {chunks} chunks");
+    }
+
+    #[test]
+    fn chunks_that_are_read_ahead_never_replace_needed_ones() {
+        let mut chunks = Parser::new(300 * CHUNK_BYTES).chunks;
+        chunks.keep(0, vec![1; CHUNK_BYTES as usize].into());
+        assert_eq!(chunks.slice(CHUNK_BYTES - 1, 2), Err(CHUNK_BYTES));
+        (100..300).for_each(|number| chunks.keep(number * CHUNK_BYTES, Bytes::new()));
+        chunks.keep(CHUNK_BYTES, vec![2; CHUNK_BYTES as usize].into());
+        assert_eq!(chunks.slice(CHUNK_BYTES - 1, 2).unwrap(), [1, 2][..]);
+        assert_eq!(chunks.kept.len(), CHUNKS_KEPT);
     }
 
     #[tokio::test]

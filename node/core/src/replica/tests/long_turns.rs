@@ -17,6 +17,7 @@ fn long_write(ticket: u64) -> Input {
 fn with_three_long_writes() -> Vec<TestMember> {
     let mut members = cluster(3);
     elect(&mut members, 0);
+    tick_leader(&mut members, proposals::FORWARDING_TICKS);
     members[0].keeps_long_commands = true;
     members.iter_mut().for_each(|member| member.step_all([long_write(1)]));
     exchange(&mut members);
@@ -65,17 +66,29 @@ fn the_leader_pauses_after_a_write_that_took_long() {
 fn writes_that_wait_for_their_turn_go_on_to_the_next_leader() {
     let mut members = with_three_long_writes();
     members[0].step_all([Input::Transfer { ticket: Ticket(9), to: MemberId(2) }]);
+    // The new leader has not applied the first of them when it gets the second.
+    members[1].keeps_long_commands = true;
     exchange(&mut members);
     assert_eq!(members[1].role(), Role::Leader);
-    members[1].tick();
-    exchange(&mut members);
-    assert_eq!([&members[1], &members[2]].map(TestMember::answers), [[(1, Ok(()))]; 2]);
+    assert_eq!(members[2].answers(), [(1, Ok(()))]);
+}
+
+#[test]
+fn a_write_whose_client_has_given_up_gets_no_turn() {
+    let mut members = with_three_long_writes();
+    let last = members[0].replica.consensus.last_index();
+    let timeout = members[0].replica.config.request_ticks();
+    tick_leader(&mut members, timeout);
+    finish_applying(&mut members);
+    tick_leader(&mut members, 2 * limits::LONG_WRITE_PAUSE_TICKS_MAX);
+    assert_eq!(members[0].replica.consensus.last_index(), last);
 }
 
 #[test]
 fn only_so_many_writes_wait_at_the_leader() {
     let mut members = cluster(1);
     elect(&mut members, 0);
+    tick_leader(&mut members, proposals::FORWARDING_TICKS);
     members[0].replica.config.limits.deferred_proposals_max = 2;
     members[0].step_all((1..=3).map(long_write));
     for _ in 0..4 {
