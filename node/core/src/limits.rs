@@ -167,7 +167,7 @@ pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// When a step reaches the limit, the next one goes on, so that heartbeats never wait for long. A command that takes more is
 /// applied on another thread.
 pub const STEP_WORK_MAX: usize = 1_500;
-/// A member proposes one write at a time that has more work than this. Further ones wait as long as a request may take, and then fail with
+/// A member proposes one write at a time that has more work than this. Further ones wait half as long as a request may take, and then fail with
 /// "too many requests". The leader, too, appends one at a time. So only one stands in the log before the write of another client.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest pause of the leader between two such writes, in ticks.

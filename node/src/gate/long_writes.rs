@@ -88,8 +88,10 @@ impl Gate {
     ) -> Result<Answer, RequestError> {
         let operations = command.operations();
         let memory = CALL_BYTES + command.bytes() + operations * size_of::<Op>();
-        let timeout = self.clock.sleep(Duration::from_millis(self.handle.limits.request_timeout_ms));
-        let permit = self.write_turns.wait(turn, memory, timeout).await?;
+        let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
+        let timeout = self.clock.sleep(time);
+        // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its turn too late.
+        let permit = self.write_turns.wait(turn, memory, self.clock.sleep(time / 2)).await?;
         let command = if operations > STEP_WORK_MAX {
             // With the low priority of a read, because this is slow and only other long writes wait for it.
             background::read(&*self.threads, || command.encode()).await.ok_or(RequestError::Stopped)?
@@ -103,7 +105,10 @@ impl Gate {
             let _ = reply.send(handle.propose_as(caller, command, trace).await);
             drop(permit);
         });
-        answer.await.unwrap_or(Err(RequestError::Stopped))
+        match select(answer, timeout).await {
+            Either::Left((answer, _)) => answer.unwrap_or(Err(RequestError::Stopped)),
+            Either::Right(_) => Err(RequestError::Timeout),
+        }
     }
 }
 

@@ -175,18 +175,8 @@ impl RaftRules {
             }
             NodeEvent::ConfChangeApplied { voters, .. } => member.voters = voters.len(),
             NodeEvent::SnapshotInstalled { members, .. } => member.voters = members.voters.len(),
-            NodeEvent::Received { kind: "heartbeat" | "append", term, .. } if term.0 == member.written.term => {
-                member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
-            }
-            NodeEvent::Received { kind: kind @ ("vote" | "pre_vote"), term, from, .. } => {
-                self.asked(node, kind, from.0, term.0, at);
-            }
-            NodeEvent::Received { kind: "timeout_now", term, .. } => {
-                self.successors.insert((self.members.id(node), term.0 + 1));
-            }
-            // A granted pre-vote names a term that has not begun.
-            NodeEvent::Received { kind, term, rejects, .. } if *kind != "pre_vote_response" || *rejects => {
-                member.hear_of_term(term.0);
+            NodeEvent::Received { kind, term, from, rejects, .. } => {
+                self.received(node, kind, from.0, term.0, *rejects, at)
             }
             NodeEvent::Committed { index } => return self.committed(node, index.0),
             NodeEvent::Sent { kind, term, to, rejects, .. } => {
@@ -201,6 +191,20 @@ impl RaftRules {
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    fn received(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, rejects: bool, at: Nanos) {
+        let member = &mut self.members[node];
+        match kind {
+            "heartbeat" | "append" if term == member.written.term => {
+                member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
+            }
+            "vote" | "pre_vote" => self.asked(node, kind, from, term, at),
+            "timeout_now" => drop(self.successors.insert((self.members.id(node), term + 1))),
+            // A granted pre-vote names a term that has not begun.
+            "pre_vote_response" if !rejects => {}
+            _ => member.hear_of_term(term),
+        }
     }
 
     /// The member gets a request for a vote or a pre-vote.

@@ -27,6 +27,9 @@ fn with_three_long_writes() -> Vec<TestMember> {
 fn finish_applying(members: &mut [TestMember]) {
     let command = members[0].long_commands.pop().expect("a long write is being applied");
     members[0].step_all([Input::Applied(command.apply())]);
+    if members[0].replica.unfinished() == Some(Work::Entries) {
+        members[0].step_all([]);
+    }
     exchange(members);
 }
 
