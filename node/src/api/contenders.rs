@@ -131,15 +131,11 @@ impl Api {
     ) -> Result<(ResponseHeader, bool, Option<Record>), Status> {
         let (header, outcome) = self.apply(who, Command::Txn(txn), trace).await.map_err(status)?;
         let Outcome::Txn { succeeded, responses } = outcome else { unreachable!("not the outcome of a transaction") };
-        let mut record = None;
-        for response in responses {
-            let result = match response.response {
-                Outcome::Range { result, .. } => result,
-                Outcome::DeferredRange(range) => self.read_deferred(range).await?,
-                _ => continue,
-            };
-            record = record.or(result.records.into_iter().next());
-        }
+        // A range of one key is never deferred.
+        let record = responses.into_iter().find_map(|response| match response.response {
+            Outcome::Range { result, .. } => result.records.into_iter().next(),
+            _ => None,
+        });
         Ok((header, succeeded, record))
     }
 

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
     limits::{REQUEST_BYTES_MAX, STEP_WORK_MAX},
-    mvcc::RangeResult,
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
@@ -26,7 +25,7 @@ use super::{
     deferred::read_all,
     query::{Query, reads_only},
     status::status,
-    thread_limit::{Permit, ThreadLimit},
+    thread_limit::Permit,
     trace,
     unary::{self, Long, Sending},
     unsent::{Room, Unsent},
@@ -103,11 +102,12 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
-        let ops_max = self.txn_ops_max;
         let is_short = message.len() <= DECODED_BYTES_MAX || count_operations(&message, STEP_WORK_MAX).is_some();
-        let decode = move || decode_txn(message, ops_max);
-        let checked =
-            if is_short { decode()? } else { Box::pin(self.run_aside(&self.long_requests, decode)).await?? };
+        let checked = if is_short {
+            decode_txn(message, self.txn_ops_max)?
+        } else {
+            Box::pin(self.decode_long_txn(message)).await?
+        };
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
@@ -156,22 +156,11 @@ impl Api {
         .await
     }
 
-    /// For a range that returns few records.
-    pub(super) async fn read_deferred(&self, range: Box<DeferredRange>) -> Result<RangeResult, Status> {
-        if range.work() <= self.overview.limits.inline_range_keys_max {
-            return Ok(range.read());
-        }
-        self.run_aside(&self.long_reads, move || range.read()).await
-    }
-
-    /// Runs work on another thread, with a low priority.
-    async fn run_aside<T: Send + 'static>(
-        &self,
-        limit: &ThreadLimit,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Status> {
-        let result = limit.begin().await.run(&*self.host.threads, work).await;
-        result.ok_or_else(|| status(RequestError::Stopped))
+    async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
+        let ops_max = self.txn_ops_max;
+        let decoded =
+            self.long_requests.begin().await.run(&*self.host.threads, move || decode_txn(message, ops_max)).await;
+        decoded.ok_or(status(RequestError::Stopped))?
     }
 
     /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.

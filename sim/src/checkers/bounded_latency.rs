@@ -19,7 +19,7 @@
 //! What it does not see: delays during elections and shortly after faults (see `availability` and `recovery`), those of
 //! watches (see `watch`), writes at a member that receives a snapshot meanwhile, and changes of users and roles
 //! while authentication is off.
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_core::event::NodeEvent;
 
@@ -61,6 +61,8 @@ pub struct BoundedLatency {
     started_at: PerNode<Nanos>,
     /// When each client last got an answer.
     answered_at: BTreeMap<u64, Nanos>,
+    /// The open calls of `Observe`. Each returns at a time of its own, and its answer may be much older.
+    observers: BTreeSet<OpId>,
     /// Calls at healthy members that have not returned, in the order in which they began.
     calls: VecDeque<Call>,
     /// The node and the time of each open call at an unaffected member.
@@ -96,6 +98,7 @@ impl BoundedLatency {
             replay: LogReplay::default(),
             started_at: PerNode::default(),
             answered_at: BTreeMap::new(),
+            observers: BTreeSet::new(),
             calls: VecDeque::new(),
             unaffected_calls: BTreeMap::new(),
         }
@@ -111,6 +114,10 @@ impl Checker for BoundedLatency {
         self.latest_config.observe(event);
         self.delays.observe(event);
         let _ = self.replay.observe(event); // `strict_serializability` reports what is wrong with the log
+        if let Event::Node { event: NodeEvent::Applied { .. }, .. } = event.event {
+            // Authentication may have been turned off before the member looked at the call.
+            self.calls.retain(|call| !asks_all_members(&self.replay.model, &call.request));
+        }
         finding
     }
 }
@@ -120,6 +127,9 @@ impl BoundedLatency {
         match &event.event {
             Event::Started { node, .. } => self.started_at[*node] = event.at,
             Event::Call { op, client, node, request, token } => {
+                if observes(request) {
+                    self.observers.insert(*op);
+                }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
                 // A fault that has ended since then may have reset the connection, too.
                 let unaffected_since = self.healthy.unaffected_since(*node);
@@ -149,7 +159,7 @@ impl BoundedLatency {
                 }
             }
             Event::Return { op, outcome } => {
-                if let Outcome::Ok(_) = outcome {
+                if !self.observers.remove(op) && matches!(outcome, Outcome::Ok(_)) {
                     self.answered_at.insert(op.client(), event.at);
                 }
                 self.check_hung_call(event.at, *op, outcome)?;
@@ -205,8 +215,7 @@ impl BoundedLatency {
         }
         self.measure(now);
         // An observer returns at a time of its own. It was served too late only if it has heard nothing by then.
-        let observes = |call: &Call| matches!(call.request, Request::Contest(Contest::Observe { .. }));
-        match self.calls.iter().find(|call| call.latency_ns > self.bound_ns && !observes(call)) {
+        match self.calls.iter().find(|call| call.latency_ns > self.bound_ns && !observes(&call.request)) {
             Some(call) => self
                 .violation(call, format!("none within {} ms, until {now}", (now.0 - call.called_at.0) / 1_000_000))
                 .report(),
@@ -260,6 +269,10 @@ impl BoundedLatency {
         let got = format!("{got}, after {} ms without the network's own delays", latency_ns / 1_000_000);
         Violation::new(subject, expected, got).about_call(*op)
     }
+}
+
+fn observes(request: &Request) -> bool {
+    matches!(request, Request::Contest(Contest::Observe { .. }))
 }
 
 /// Its member asks all others for their versions first, also those that do not answer.

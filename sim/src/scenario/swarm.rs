@@ -147,7 +147,7 @@ fn limits(draw: &mut Draw, Election(ms): Election, is_quick: bool) -> Vec<String
 }
 
 /// Limits with small values. Left out are those at which requests are rejected.
-const SMALL_LIMITS: [(&str, [u64; 3]); 14] = [
+const SMALL_LIMITS: [(&str, [u64; 3]); 13] = [
     ("step_work_max", [1, 8, 64]),
     // With less, a new member would need longer to catch up than faults give it.
     ("append_bytes_max", [300, 1_000, 10_000]),
@@ -163,8 +163,6 @@ const SMALL_LIMITS: [(&str, [u64; 3]); 14] = [
     ("watch_updates_per_step_max", [1, 2, 8]),
     ("inline_range_keys_max", [1, 3, 5]),
     ("checkpoint_backlog_max", [1, 10, 100]),
-    // With less, most writes would take turns, and the load would be too much.
-    ("parallel_write_work_max", [8, 16, 32]),
 ];
 
 fn workload(
@@ -298,8 +296,9 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'misdirected_write'",
 ];
 /// A fault whose text contains one of these may find nothing to do in a whole run, such as a snapshot to damage.
-const MAY_MISS: [&str; 11] = [
+const MAY_MISS: [&str; 12] = [
     "'repair'",
+    "'foreign_directory'",
     "'one_io_error'",
     "'disk_full'",
     "'clock_jump'",

@@ -14,7 +14,7 @@ use crate::{
 };
 
 const LAGGING: NodeNumber = NodeNumber(1);
-const OTHER: NodeNumber = NodeNumber(2);
+pub(super) const OTHER: NodeNumber = NodeNumber(2);
 
 #[test]
 fn a_restarted_member_gives_no_events_by_rights_that_had_ended() {
@@ -69,7 +69,7 @@ fn a_call_has_failed_if_its_client_must_log_in_again_and_again() {
 }
 
 /// The other member enables access control with the first three entries.
-fn enabling() -> Vec<Event> {
+pub(super) fn enabling() -> Vec<Event> {
     let requests = [Auth::AddUser(ROOT.into(), "a".into()), Auth::GrantRole(ROOT.into(), ROOT.into()), Auth::Enable];
     let write = |(index, request)| {
         let proposed = NodeEvent::Proposed { trace: TraceId(index), request: RequestId(index) };
@@ -83,7 +83,7 @@ fn enabling() -> Vec<Event> {
     [has_a_past].into_iter().chain((1..).zip(requests).flat_map(write)).collect()
 }
 
-fn applied(node: NodeNumber, index: u64) -> Event {
+pub(super) fn applied(node: NodeNumber, index: u64) -> Event {
     let (request, revision) = (RequestId(index), Revision(1));
     let event = NodeEvent::Applied { index: Index(index), term: Term(2), request, revision, digest: Digest(0) };
     Event::Node { node, event }

@@ -8,6 +8,7 @@ mod answers;
 mod availability;
 mod cluster;
 mod expected_outage;
+mod latency;
 mod leases;
 mod members;
 mod nodes;

@@ -35,6 +35,9 @@ pub struct Exchange {
     pub hex: String,
     pub body: String,
     pub spaces: usize,
+    /// `$NAME` in `body` stands for so many of this text, with commas between them. The text may have later names. After that, each `####`
+    /// stands for the next number, from 0000 on.
+    pub lists: BTreeMap<String, (usize, String)>,
     /// Whether the body is to be sent as one compressed message of gRPC.
     pub gzip: bool,
     /// How many lines of an endless answer are read.
@@ -147,9 +150,19 @@ impl Exchange {
         self.headers.iter().fold(request, |request, (name, value)| request.header(name, value))
     }
 
+    fn body_with_lists(&self) -> String {
+        let mut body = self.body.clone();
+        for (name, (count, text)) in &self.lists {
+            body = body.replace(&format!("${name}"), &vec![text.as_str(); *count].join(","));
+        }
+        let mut parts = body.split("####");
+        let first = parts.next().unwrap_or_default().to_owned();
+        parts.enumerate().fold(first, |text, (number, part)| text + &format!("{number:04}") + part)
+    }
+
     fn bytes(&self) -> Bytes {
         let mut bytes = unhex(&self.hex);
-        bytes.extend(self.body.bytes());
+        bytes.extend(self.body_with_lists().bytes());
         bytes.resize(bytes.len() + self.spaces, b' ');
         if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

@@ -1,0 +1,85 @@
+//! What excuses a call of a healthy member that is late or fails.
+use detcd_core::{
+    event::{NodeEvent, Role},
+    types::{Index, MemberId, RequestId, Term, TraceId},
+};
+
+use super::{
+    CONFIG, Checkers, Verdict,
+    access::{OTHER, applied, enabling},
+    all,
+};
+use crate::history::{Answer, Auth, Body, Contest, Event, Identity, Nanos, OpId, Outcome, ROOT, Request, Stamped};
+
+const SECOND: u64 = 1_000_000_000;
+
+/// The only member starts, and leads.
+fn start() -> Vec<Event> {
+    let voters = vec![MemberId(2)];
+    let added = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: Vec::new(), valid: true };
+    let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(2) };
+    let [added, leads] = [added, leads].map(|event| Event::Node { node: OTHER, event });
+    vec![Event::Started { node: OTHER, member: 2 }, added, leads, healthy()]
+}
+
+fn healthy() -> Event {
+    Event::Healthy { nodes: vec![OTHER].into(), unaffected: vec![OTHER].into(), is_changing: false }
+}
+
+fn call(op: OpId, request: Request) -> Event {
+    Event::Call { op, client: op.client(), node: OTHER, request, token: None }
+}
+
+/// The moments are ten seconds apart.
+fn is_violated(moments: Vec<Vec<Event>>) -> bool {
+    let mut chosen = all(&CONFIG);
+    chosen.retain(|(name, _)| *name == "bounded_latency");
+    let mut checkers = Checkers::new(chosen);
+    let timed = (0..).zip(moments).flat_map(|(moment, events)| events.into_iter().map(move |event| (moment, event)));
+    for (sequence, (moment, event)) in (0..).zip(timed) {
+        checkers.observe(&Stamped { at: Nanos(10 * SECOND * moment), sequence, event });
+    }
+    matches!(checkers.finish()[..], [(_, Verdict::Violated(_))])
+}
+
+#[test]
+fn the_return_of_an_observer_does_not_show_that_its_connection_works() {
+    let [first, second] = [1, 2].map(|number| OpId::new(1, number));
+    let after = |request| {
+        let broken = Outcome::Failed("no connection: channel closed".into());
+        is_violated(vec![
+            [start(), vec![call(first, request)]].concat(),
+            [
+                start(),
+                vec![Event::Return {
+                    op: first,
+                    outcome: Outcome::Ok(Answer {
+                        member: 30,
+                        revision: 2,
+                        term: 2,
+                        body: Body::Put { previous: None },
+                    }),
+                }],
+            ]
+            .concat(),
+            vec![call(second, Request::Leases), Event::Return { op: second, outcome: broken }],
+        ])
+    };
+    assert!(after(Request::Leases));
+    assert!(!after(Request::Contest(Contest::Observe { name: "boss".into(), wait_ms: 500 })));
+}
+
+#[test]
+fn a_change_of_roles_may_be_late_if_authentication_is_turned_off_meanwhile() {
+    let beside = |request| {
+        let proposed =
+            Event::Node { node: OTHER, event: NodeEvent::Proposed { trace: TraceId(4), request: RequestId(4) } };
+        let as_root =
+            Event::OnBehalf { node: OTHER, request: 4, identity: Identity { user: ROOT.into(), revision: 3 } };
+        let other = vec![call(OpId(4), Request::Auth(request)), proposed, as_root];
+        let late = call(OpId::new(1, 1), Request::Auth(Auth::AddRole("r".into())));
+        is_violated(vec![[start(), enabling(), other].concat(), vec![late, applied(OTHER, 4)], vec![healthy()]])
+    };
+    assert!(beside(Auth::AddRole("other".into())));
+    assert!(!beside(Auth::Disable));
+}
