@@ -17,8 +17,8 @@ pub struct LatestConfig {
     index: u64,
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// When members that were learners ceased to be learners.
-    promoted: BTreeMap<u64, Nanos>,
+    /// Until when former learners were learners. One that was removed stays one for as long as it runs.
+    learner_until: BTreeMap<u64, Nanos>,
     /// When members were removed.
     removed: BTreeMap<u64, Nanos>,
 }
@@ -37,8 +37,9 @@ impl LatestConfig {
                 let removed = before.filter(|id| !voters.contains(id) && !learners.contains(id));
                 self.removed.extend(removed.map(|id| (*id, event.at)));
                 self.voters = voters;
-                let promoted = self.learners.iter().filter(|id| !learners.contains(id));
-                self.promoted.extend(promoted.map(|id| (*id, event.at)));
+                for id in self.learners.iter().filter(|id| !learners.contains(id)) {
+                    self.learner_until.insert(*id, if self.voters.contains(id) { event.at } else { Nanos(u64::MAX) });
+                }
                 self.learners = learners;
             }
             _ => {}
@@ -60,7 +61,7 @@ impl LatestConfig {
     /// `since`.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, error: &str) -> bool {
         let id = self.members[node];
-        let was_learner = self.learners.contains(&id) || self.promoted.get(&id).is_some_and(|at| *at >= since);
+        let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);
         error.contains(NOT_FOR_LEARNERS) && was_learner
     }
 }

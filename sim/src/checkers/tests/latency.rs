@@ -1,4 +1,4 @@
-//! What excuses a call of a healthy member that is late or fails.
+//! What excuses a call that is late or fails.
 use detcd_core::{
     event::{NodeEvent, Role},
     types::{Index, MemberId, RequestId, Term, TraceId},
@@ -9,6 +9,7 @@ use super::{
     access::{OTHER, applied, enabling},
     all,
 };
+use crate::checkers::shared::latest_config::LatestConfig;
 use crate::history::{Answer, Auth, Body, Contest, Event, Identity, Nanos, OpId, Outcome, ROOT, Request, Stamped};
 
 const SECOND: u64 = 1_000_000_000;
@@ -82,4 +83,22 @@ fn a_change_of_roles_may_be_late_if_authentication_is_turned_off_meanwhile() {
     };
     assert!(beside(Auth::AddRole("other".into())));
     assert!(!beside(Auth::Disable));
+}
+
+#[test]
+fn a_removed_learner_may_go_on_to_answer_as_one() {
+    let may_later = |voters_after: &[u64]| {
+        let change = |index, voters: &[u64], learners: &[u64]| {
+            let [voters, learners] = [voters, learners].map(|ids| ids.iter().copied().map(MemberId).collect());
+            let event = NodeEvent::ConfChangeApplied { index: Index(index), voters, learners, valid: true };
+            Event::Node { node: OTHER, event }
+        };
+        let mut config = LatestConfig::default();
+        for event in [Event::Started { node: OTHER, member: 2 }, change(1, &[1], &[2]), change(2, voters_after, &[])] {
+            config.observe(&Stamped { at: Nanos(0), sequence: 0, event });
+        }
+        config.is_learners_error(OTHER, Nanos(SECOND), "etcdserver: rpc not supported for learner")
+    };
+    assert!(may_later(&[1]));
+    assert!(!may_later(&[1, 2]));
 }
