@@ -119,7 +119,13 @@ impl Answers {
         if call.request.writes() || call.request.waits() || validity::check(&call.request) == Err(refusal) {
             return Ok(());
         }
-        self.find_moment(call, |state, member| self.replay.model.read(&call.request, state, member) == Err(refusal))
+        let refuses =
+            |state: &State, member: &Member| self.replay.model.read(&call.request, state, member) == Err(refusal);
+        // A process that has started a cluster of its own reports no events, and an error has no header that would name that cluster.
+        if self.pasts.since(call.node, call.since).is_empty() && refuses(&self.states[0].1, &Member::default()) {
+            return Ok(());
+        }
+        self.find_moment(call, refuses)
     }
 
     fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), Expected> {

@@ -7,7 +7,10 @@ use detcd_core::{
 use super::{Done, History, breaks, breaks_both, check, cluster, is_single, reads_now};
 use crate::{
     checkers::Verdict,
-    history::{Answer, Body, Event, KeyValue, Keys, NodeNumber, OpId, Outcome, Put, Range, Request, Stamped},
+    history::{
+        Answer, Body, Event, KeyValue, Keys, Maintenance, Nanos, NodeNumber, OpId, Outcome, Put, Range, Request,
+        Stamped,
+    },
 };
 
 const STRICT: &str = "strict_serializability";
@@ -411,4 +414,24 @@ fn key_linearizability_needs_no_index_and_no_revision() {
         assert!(applicable > 0, "{what} fits no history");
         assert_eq!(violations, if what == "nothing" { 0 } else { applicable }, "{what}");
     }
+}
+
+/// It has started a cluster of its own, whose store is empty.
+#[test]
+fn a_process_that_reports_no_events_may_refuse_a_revision_as_future() {
+    let is_violated = |why: &str| {
+        let (op, node) = (OpId::new(1, 1), NodeNumber(2));
+        let request = Request::Maintenance(Maintenance::HashKv { revision: 9 });
+        let outcome = Outcome::Failed(format!("OutOfRange: etcdserver: mvcc: required revision {why}"));
+        let events = [
+            Event::Started { node, member: 2 },
+            Event::Call { op, client: 1, node, request, token: None },
+            Event::Return { op, outcome },
+        ];
+        let history: Vec<_> =
+            (0..).zip(events).map(|(sequence, event)| Stamped { at: Nanos(0), sequence, event }).collect();
+        matches!(check("answers", &history), Verdict::Violated(_))
+    };
+    assert!(!is_violated("is a future revision"));
+    assert!(is_violated("has been compacted"));
 }
