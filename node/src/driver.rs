@@ -215,9 +215,7 @@ impl Driver {
                 self.begin_checkpoint(now);
             }
             DriverInput::Message(message) => {
-                let (from, kind) = (message.from(), message.kind());
-                let (term, index, rejects) = (message.term(), message.index(), message.rejects());
-                self.note(NodeEvent::Received { from, kind, term, index, rejects });
+                self.note(message.received());
                 self.step(Input::Message(message));
             }
             DriverInput::Unreachable(member) => self.step(Input::Unreachable(member)),
@@ -330,11 +328,9 @@ impl Driver {
             match output {
                 Output::Note(event) => self.note(event),
                 Output::Send(message) => {
-                    let (to, kind, term, index) = (message.to(), message.kind(), message.term(), message.index());
-                    let (commit, rejects) = (message.commit(), message.rejects());
-                    self.note(NodeEvent::Sent { to, kind, term, index, commit, rejects });
-                    if kind == "heartbeat" {
-                        self.metrics.heartbeat_sent(to, term, self.host.clock.now());
+                    self.note(message.sent());
+                    if message.kind() == "heartbeat" {
+                        self.metrics.heartbeat_sent(message.to(), message.term(), self.host.clock.now());
                     }
                     self.peers.send(&message, || self.replica.status().term);
                 }

@@ -15,6 +15,7 @@ mod corruption;
 pub mod driver;
 pub mod error;
 mod first_answer;
+pub mod flight;
 mod gate;
 pub mod host;
 mod http;

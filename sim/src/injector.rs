@@ -31,7 +31,7 @@ use crate::{
 };
 
 /// How long a fault that cannot be injected waits before it is tried again.
-const RETRY: Duration = Duration::from_millis(50);
+pub const RETRY: Duration = Duration::from_millis(50);
 /// How long a fault that was added during the run is tried.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
@@ -102,7 +102,7 @@ impl Injector {
         };
         let changes_membership = |planned: &&PlannedFault| planned.fault.properties().changes_membership;
         let injector = Injector {
-            fault_stats: count_planned(schedule),
+            fault_stats: Arc::new(Mutex::new(count_planned(schedule))),
             context: Arc::new(context),
             expected_outcome,
             lasting: schedule.lasting.clone(),
@@ -456,18 +456,18 @@ impl Injector {
     }
 }
 
-fn count_planned(schedule: &Schedule) -> FaultStatsMap {
+pub fn count_planned(schedule: &Schedule) -> BTreeMap<String, FaultStats> {
     let mut all = BTreeMap::new();
     for planned in schedule.faults.iter().chain(&schedule.lasting) {
         let (name, kind) = (planned.id.name.clone(), planned.fault.kind().to_owned());
         let none = FaultStats { name: name.clone(), kind, ..FaultStats::default() };
         all.entry(name).or_insert(none).planned += 1;
     }
-    Arc::new(Mutex::new(all))
+    all
 }
 
 /// `power_loss/3 on n2 (torn = true)`, or `f2/3 power_loss on n2 (torn = true)` if its entry has another name than its kind.
-fn name(planned: &PlannedFault, targets: &[NodeNumber]) -> String {
+pub fn name(planned: &PlannedFault, targets: &[NodeNumber]) -> String {
     let targets: Vec<_> = targets.iter().map(NodeNumber::to_string).collect();
     let details = planned.fault.details();
     let details = if details.is_empty() { details } else { format!(" ({details})") };

@@ -7,11 +7,15 @@
 //! - `recording` keeps the `history` of a run and its hash. `checkers` check the history while the run goes on,
 //!   against the `model` of the API. `report` shows the result, and `sweeps` adds up those of many runs.
 //! - `linearizability` checks any history of a register or a key-value store, also from a file.
+//! - `fast` is a second world, which has the core alone.
+//! - `replay` steps the core through recordings of real members.
+//! - `spaces` visits every state of the core within small bounds.
 //! - `fuzz` gives damaged input to the readers of files and messages.
 //! - `serve` runs a cluster for programs outside of the simulator, at real ports.
 //! - `runner` combines all this into one run. `commands` has the commands, and `cli` parses the command line.
 // Some of what only the commands need is in other modules.
 #![cfg_attr(not(feature = "commands"), allow(dead_code))]
+mod batch_disk;
 pub mod checkers;
 #[cfg(feature = "commands")]
 pub mod cli;
@@ -21,6 +25,7 @@ pub mod coverage;
 mod describe;
 pub mod executor;
 pub mod failure;
+mod fast;
 pub mod faults;
 pub mod fields;
 mod forged_log;
@@ -39,8 +44,10 @@ mod names;
 pub mod outcome;
 mod own_write;
 pub mod program;
+mod proven_recorder;
 pub mod recording;
 pub mod release;
+pub mod replay;
 pub mod report;
 pub mod repro;
 pub mod runner;
@@ -49,6 +56,8 @@ pub mod schedule;
 pub mod seed;
 #[cfg(feature = "commands")]
 pub mod serve;
+#[cfg(feature = "commands")]
+mod spaces;
 mod store_content;
 mod store_observer;
 #[cfg(feature = "commands")]

@@ -10,13 +10,15 @@ use crate::{
     checkers::{self, CheckerConfig, Checkers, Verdict},
     coverage::Coverage,
     executor::{self, SimTime},
+    fast,
     history::{Event, NodeNumber, Outcome, Phase, Request, Stamped, WATCH_CLIENTS_FROM},
     injected_bugs::InjectedBug,
     injector::{self, FaultStats, FaultStatsMap, Injector, InjectorOptions},
     model::is_refusal,
+    proven_recorder::ProvenRecorder,
     recording::Recorder,
     release,
-    scenario::{Link, Network, Recovers, Scenario},
+    scenario::{Link, Network, Recovers, Scenario, World},
     schedule::Schedule,
     seed::Seed,
     store_observer,
@@ -25,7 +27,7 @@ use crate::{
     world::{
         addresses::client_ip,
         clock::Delay,
-        cluster::{Cluster, ClusterOptions},
+        cluster::{Cluster, ClusterOptions, Wrap},
         disk::DiskTiming,
         net::{LinkParams, NetParams},
     },
@@ -106,6 +108,23 @@ impl Plan {
         }
     }
 
+    /// What is around each node's replica: the flight recorder, and the bug.
+    pub fn wrap(&self) -> Wrap {
+        let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
+        Arc::new(move |node, replica| match recorded_bytes {
+            0 => InjectedBug::wrap(bug, replica, node, seed),
+            bytes => InjectedBug::wrap(bug, ProvenRecorder::new(replica, bytes, node), node, seed),
+        })
+    }
+
+    fn schedule(&self) -> Schedule {
+        let mut schedule = Schedule::new(&self.scenario, Seed(self.seed));
+        if let Some(fork) = &self.fork {
+            schedule.drop_faults(&fork.without, fork.at);
+        }
+        schedule
+    }
+
     fn executor_seed(&self) -> u64 {
         match self.interleaving {
             0 => self.seed,
@@ -184,7 +203,10 @@ pub(crate) struct Shared {
 
 /// Executes a run. `progress` gets the simulated time now and then.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
-    execute(plan, progress, simulate)
+    match plan.scenario.world {
+        World::Full => execute(plan, progress, simulate),
+        World::Fast => execute(plan, progress, simulate_fast),
+    }
 }
 
 /// As [`run`], with a simulation that does something else with the plan.
@@ -261,10 +283,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     if plan.program.is_none() {
         start_clients(&cluster, &common, scenario.calls.as_deref(), &end);
     }
-    let mut schedule = Schedule::new(&scenario, seed);
-    if let Some(fork) = &plan.fork {
-        schedule.drop_faults(&fork.without, fork.at);
-    }
+    let schedule = plan.schedule();
     let election = Duration::from_millis(scenario.cluster.election_ms);
     let operator = Operator::new(cluster.net.host(operator), &recorder, election);
     let initial_members = scenario.cluster.nodes;
@@ -297,9 +316,23 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     end_run(&cluster, &recorder, &shared, seed).await;
 }
 
+async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
+    let (recorder, fault_stats) = (recorder(&plan, &SimTime::current()), shared.lock().faults.clone());
+    shared.lock().recorder = Some(recorder.clone());
+    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, true, false), plan.wrap());
+    let (scenario, seed, timing) = (plan.scenario.clone(), Seed(plan.seed), Seed(plan.executor_seed()));
+    let (schedule, fork) = (plan.schedule(), plan.fork.filter(|fork| fork.latencies > 0));
+    let fork = fork.map(|fork| (fork.at, Seed(fork.latencies)));
+    let setup = fast::Setup { scenario, schedule, seed, timing, fork, recorder: recorder.clone(), wrap, fault_stats };
+    let fast::Troubles { exits, incomplete } = fast::simulate(setup);
+    recorder.flush();
+    let mut shared = shared.lock();
+    (shared.exits, shared.incomplete) = (exits, incomplete);
+}
+
 fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
     let witnesses = store_observer::witnesses(recorder, plan.program.is_none(), has_users(&plan.scenario));
-    let wrap = store_observer::wrap(witnesses.clone(), InjectedBug::wrap(plan.bug, Seed(plan.seed)));
+    let wrap = store_observer::wrap(witnesses.clone(), plan.wrap());
     let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
     if let Some(run) = release::LINKED.get() {
         cluster.alternate_with(Arc::new(move |node, config, host, stop| run(config, host, stop, witnesses(node))));

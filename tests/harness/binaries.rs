@@ -123,7 +123,11 @@ impl ReferenceEtcd {
             found
         });
         match &*FOUND {
-            Ok(found) => Some(found.clone()),
+            Ok(found) => {
+                // The build may take minutes, in which an etcd that runs already would close idle connections.
+                detcd();
+                Some(found.clone())
+            }
             Err(missing) => {
                 assert!(env::var("CI").as_deref() != Ok("true"), "{missing}");
                 None

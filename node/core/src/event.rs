@@ -2,7 +2,10 @@
 //!
 //! Checkers, triggers, metrics and logs read them. A node reports each event when it happens, so their order is the
 //! order in which things happened.
-use crate::types::{Digest, Index, LeaseId, MemberId, PersistId, RequestId, Revision, Term, TraceId};
+use crate::{
+    image,
+    types::{Digest, Index, LeaseId, MemberId, PersistId, RequestId, Revision, Term, TraceId},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Role {
@@ -11,6 +14,8 @@ pub enum Role {
     Candidate,
     Leader,
 }
+
+image!(enum Role { 0 => Follower, 1 => PreCandidate, 2 => Candidate, 3 => Leader });
 
 /// The members of a cluster as of one applied index, and the ids of all members ever removed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]

@@ -6,12 +6,14 @@
 //! Invariants:
 //! - The same inputs in the same order give the same outputs, byte for byte.
 //! - There is no async code, no I/O, no clock and no randomness here. `Cargo.toml` and `clippy.toml` enforce it.
-//! - Modules form layers: `types`, `limits`, `error`, `event`, then `format`, `mvcc`, `lease`, then `state_machine`.
+//! - Modules form layers: `image`, `types`, `limits`, `error`, `event`, then `format`, `mvcc`, `lease`, then `state_machine`.
 //!   None of these imports from a layer after it.
 pub mod consensus;
 pub mod error;
 pub mod event;
+pub mod flight;
 pub mod format;
+pub mod image;
 pub mod lease;
 pub mod limits;
 pub mod mvcc;

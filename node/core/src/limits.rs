@@ -2,6 +2,7 @@
 //!
 //! [`Limits`] has those that a test sets lower, so that it reaches them with little data. The constants are their
 //! defaults.
+use crate::image;
 
 /// The limits of one member. Each field is described at the constant of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +43,44 @@ pub struct Limits {
     pub snapshot_answer_timeout_ms: u64,
     pub checkpoint_retry_ms: u64,
 }
+
+image!(Limits {
+    step_work_max,
+    parallel_write_work_max,
+    log_tail_bytes,
+    log_bytes_max,
+    append_bytes_max,
+    appends_in_flight_max,
+    uncommitted_bytes_max,
+    pending_writes_bytes_max,
+    deferred_proposals_max,
+    pending_proposals_max,
+    pending_reads_max,
+    pending_read_index_max,
+    watch_stream_bytes_max,
+    watch_slice_records_max,
+    watch_slice_bytes_max,
+    watch_updates_max,
+    watch_updates_per_step_max,
+    inbox_max,
+    inline_range_keys_max,
+    checkpoint_backlog_max,
+    peer_queue_bytes_max,
+    read_retry_ms,
+    peer_redial_ms,
+    peer_connect_timeout_ms,
+    peer_without_stream_ms,
+    peer_read_timeout_ms,
+    peer_healthy_after_ms,
+    directory_conflict_ms,
+    request_timeout_ms,
+    conf_change_timeout_ms,
+    removed_member_linger_ms,
+    join_timeout_ms,
+    snapshot_stall_timeout_ms,
+    snapshot_answer_timeout_ms,
+    checkpoint_retry_ms,
+});
 
 impl Limits {
     pub const DEFAULT: Limits = Limits {

@@ -1,11 +1,15 @@
 //! Number types with a name, so that the compiler finds integers that are swapped.
 use std::fmt;
 
+use crate::{image, image::image_by};
+
 macro_rules! number {
     ($(#[$doc:meta] $name:ident($inner:ty);)*) => {$(
         #[$doc]
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         pub struct $name(pub $inner);
+
+        image!($name(number));
 
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -57,6 +61,12 @@ pub struct ClusterId(pub u64);
 /// A rolling hash of what all applied entries did. Members with the same applied index have the same digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Digest(pub u64);
+
+image!(MemberId(id));
+// A guess of a value could be confirmed by a digest.
+image_by!(for Digest, |digest, out| out.number(if out.mask().is_some() { 0 } else { digest.0 }), |bytes| {
+    bytes.number().map(Digest)
+});
 
 macro_rules! format_as_hex {
     ($($name:ident)*) => {$(

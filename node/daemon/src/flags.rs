@@ -22,6 +22,7 @@ pub use self::{
     values::{parse_duration, parse_switch},
 };
 use crate::{
+    flight::FlightOptions,
     log::LogOptions,
     tls::TlsFlags,
     usage::{Flag, Kind},
@@ -34,6 +35,8 @@ pub struct Flags {
     pub log: LogOptions,
     /// Threads that serve clients' connections; 0 if the node's own thread does.
     pub connection_threads: usize,
+    /// `None` if nothing is recorded.
+    pub flight: Option<FlightOptions>,
     /// To be logged once the log is set up.
     pub warnings: Vec<String>,
 }

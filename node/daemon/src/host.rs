@@ -27,7 +27,7 @@ pub fn real(tls: Tls, files_max: u64, threads: SystemThreads, is_stopping: Arc<A
     }
 }
 
-fn secret() -> [u8; 32] {
+pub fn secret() -> [u8; 32] {
     let mut secret = [0; 32];
     aws_lc_rs::rand::fill(&mut secret).expect("the kernel has random numbers");
     secret

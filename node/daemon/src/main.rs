@@ -7,6 +7,7 @@ mod check_move;
 mod event_log;
 mod files;
 mod flags;
+mod flight;
 mod host;
 mod jwt_key;
 mod log;
@@ -38,6 +39,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
     flags::{Flags, Request},
+    flight::Recordings,
     log::LogOptions,
     threads::SystemThreads,
     tls::Tls,
@@ -83,7 +85,10 @@ fn main() -> ExitCode {
             return fail_and_log(&error, &log);
         }
     };
-    let (reason, signal) = runtime.block_on(run(*flags, tls, threads));
+    let (reason, signal) = match runtime.block_on(run(*flags, tls, threads)) {
+        Ok(ended) => ended,
+        Err(error) => return fail_and_log(&error, &log),
+    };
     // Long reads may still run. Their clients are gone, so the process does not wait for them.
     runtime.shutdown_background();
     match reason {
@@ -93,7 +98,7 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> (ExitReason, i32) {
+async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReason, i32), String> {
     flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let files_max = process_stats::raise_files_max().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot raise the limit on open files");
@@ -109,21 +114,29 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> (ExitReason, i32
         is_stopping.store(true, Relaxed);
         let _ = stopping.send(signal); // the node may have ended by itself
     };
-    let reason = detcd_node::run(flags.config, host, Box::pin(stop)).await;
+    let recordings = flags.flight.map(|options| Recordings::start(&options, host.clock.clone())).transpose()?;
+    let wrap = |replica| match &recordings {
+        Some(recordings) => recordings.wrap(replica),
+        None => Box::new(replica),
+    };
+    let reason = detcd_node::run_with(flags.config, host, Box::pin(stop), wrap).await;
+    if let (Some(recordings), ExitReason::Failed(failure)) = (recordings, &reason) {
+        recordings.write_failure(failure.to_string());
+    }
     let signal = match &reason {
         ExitReason::Stopped => stopped.await.unwrap_or(libc::SIGTERM),
         ExitReason::Repair => {
             // The next process would not learn of a signal. So later ones end this process, and earlier ones get time to be noticed.
             [libc::SIGTERM, libc::SIGINT].into_iter().for_each(restore_default);
             match tokio::time::timeout(SIGNAL_TIME, stopped).await {
-                Ok(Ok(signal)) => return (ExitReason::Stopped, signal),
+                Ok(Ok(signal)) => return Ok((ExitReason::Stopped, signal)),
                 _ => libc::SIGTERM,
             }
         }
         // No signal came.
         ExitReason::Failed(_) => libc::SIGTERM,
     };
-    (reason, signal)
+    Ok((reason, signal))
 }
 
 /// Replaces this process by a new one with the same id and arguments. Returns only if that fails.

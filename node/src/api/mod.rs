@@ -4,7 +4,7 @@ mod auth;
 mod authority;
 mod batched_writes;
 mod call;
-mod check;
+pub mod check;
 mod cluster;
 mod connection;
 mod contenders;
@@ -46,7 +46,7 @@ use futures::future::{Either, select};
 use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
-pub use self::{batched_writes::BatchedWrites, serve::serve, web::Served};
+pub use self::{batched_writes::BatchedWrites, serve::serve, status::status, web::Served};
 use self::{
     gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passwords, thread_limit::ThreadLimit,
     unsent::Unsent,

@@ -40,9 +40,9 @@ mod watch;
 
 use detcd_node::config::Retention;
 
-use self::shared::finding::{Counts, Finding, NOTHING, Stop};
+use self::shared::finding::{Counts, Stop};
 pub use self::shared::{
-    finding::{Checker, Verdict, Violation},
+    finding::{CHECKED, Checker, Finding, NOTHING, Verdict, Violation},
     log_replay::{AppliedEntry, AppliedWrite, LogReplay},
 };
 use crate::{history::Stamped, model::Model, outcome::ExpectedOutcome};
@@ -150,6 +150,11 @@ pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>
     const NAMES: [&str; 7] =
         ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
     all(config).into_iter().filter(|(name, _)| NAMES.contains(name)).collect()
+}
+
+/// The one that needs no history from the first entry on.
+pub fn election_safety() -> (&'static str, Box<dyn Checker>) {
+    ("election_safety", Box::<election_safety::ElectionSafety>::default())
 }
 
 /// Passes the events of a run to its checkers and keeps what they find.

@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use crate::{
     executor::{self, Executor, Process, SimTime},
     history::NodeNumber,
-    injected_bugs::InjectedBug,
     injector::{self, Injector, InjectorOptions},
     memory,
     recording::Recorder,
@@ -128,8 +127,12 @@ async fn simulate(days: u64, seed: Seed, samples: Arc<Mutex<Vec<Sample>>>) {
     let time = SimTime::current();
     let scenario = Scenario::parse("churn", SCENARIO).expect("this scenario is valid");
     let recorder = Recorder::without_history(time.clone());
-    let cluster =
-        Cluster::start(&cluster_options(&scenario), seed, Arc::new(recorder.clone()), InjectedBug::wrap(None, seed));
+    let cluster = Cluster::start(
+        &cluster_options(&scenario),
+        seed,
+        Arc::new(recorder.clone()),
+        Arc::new(|_, replica| Box::new(replica)),
+    );
     executor::spawn(write(cluster.clone()));
     let mut removed = 0;
     for day in 1..=days {

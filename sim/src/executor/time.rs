@@ -136,6 +136,11 @@ impl SimTime {
         Duration::from_nanos(self.0.timers.now_ns.load(Relaxed))
     }
 
+    /// For a simulation without tasks, which keeps the time itself.
+    pub fn set(&self, now: Duration) {
+        self.0.timers.now_ns.store(now.as_nanos() as u64, Relaxed);
+    }
+
     /// Wakes at `at`, or at once if that has passed. Costs one timer and no task. [`NEVER`] costs nothing.
     pub fn wake_at(&self, at: Duration, waker: &Waker) {
         if at == NEVER {

@@ -2,7 +2,7 @@
 use tonic::async_trait;
 
 use super::{
-    Fault, FaultFields, Injection,
+    Effect, Fault, FaultFields, Injection,
     fields::{HOUR_MS, REQUIRED},
 };
 use crate::{fields::Span, world::clock::SimClock};
@@ -29,6 +29,10 @@ impl Fault for ClockDrift {
     fn fields(&mut self, fields: &mut FaultFields) {
         let doc = "how many microseconds the clock gains a second";
         fields.span("ppm", doc, -500_000..=500_000, &mut self.ppm);
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Drift { ppm: self.ppm.min })
     }
 
     /// Returns how many of the clocks were read meanwhile.

@@ -1,7 +1,7 @@
 //! Faults of disks that lose nothing that was acknowledged: slow and failing operations, and missing space.
 use tonic::async_trait;
 
-use super::{Fault, FaultFields, Injection, Properties};
+use super::{Effect, Fault, FaultFields, Injection, Properties, effect::millis};
 use crate::{
     fields::Span,
     history::ExitKind,
@@ -74,6 +74,10 @@ impl Fault for SlowFsync {
 
     fn properties(&self) -> Properties {
         if self.stalled { DISABLING } else { Properties::NONE }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(if self.stalled { Effect::Stall } else { Effect::SlowSync(millis(self.extra_ms)) })
     }
 
     /// Returns how many operations were slowed down or stalled.

@@ -5,7 +5,7 @@ use futures::future::join_all;
 use tonic::async_trait;
 
 use super::{
-    Fault, FaultFields, Injection, Properties, Targets,
+    Effect, Fault, FaultFields, Injection, Properties, Targets,
     context::Context,
     quorum::majority,
     reconfigure::{Arrival, REMOVED},
@@ -69,6 +69,11 @@ impl Fault for ReplaceMember {
             reconfigures: true,
             ..Properties::NONE
         }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        let is_learner = matches!(self.arrival, Arrival::Promoted);
+        (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
     }
 
     /// Returns 1 if the member was replaced, and 1 more if the removed one refused to run with the data it had.
@@ -425,6 +430,10 @@ impl Fault for TransferLeadership {
 
     fn properties(&self) -> Properties {
         Properties { targets: Targets::OneNode, reconfigures: true, ..Properties::NONE }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Transfer)
     }
 
     /// Returns 1 if the leader reports that it has transferred its leadership.

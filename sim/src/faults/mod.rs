@@ -7,6 +7,7 @@
 //! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs` and
 //!   `trials/` are the families,
 //! - `fields.rs` reads, draws and lists the fields of a fault from one description,
+//! - `effect.rs` is what a fault does in the fast world,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
 //! - `partition.rs` says which links a partition cuts,
@@ -17,6 +18,7 @@ mod clock;
 pub mod context;
 mod corruption;
 mod disk;
+mod effect;
 mod fields;
 mod membership;
 mod mistakes;
@@ -32,8 +34,8 @@ use std::fmt::Debug;
 
 use tonic::async_trait;
 
-pub use self::fields::FaultFields;
 use self::{context::Injection, partition::Cut};
+pub use self::{effect::Effect, fields::FaultFields};
 use crate::seed::Seed;
 
 /// A template of every kind of fault. Its values are the defaults.
@@ -82,6 +84,11 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
     /// Whether the links stay cut until the end.
     fn is_steady(&self) -> bool {
         true
+    }
+
+    /// `None` if the fast world does not have it.
+    fn effect(&self) -> Option<Effect> {
+        None
     }
 
     /// Injects the fault, and ends it when `injection.end` has come. Returns the number of effects seen, as the kind

@@ -4,8 +4,9 @@ use std::{net::IpAddr, time::Duration};
 use tonic::async_trait;
 
 use super::{
-    Fault, FaultFields, Injection,
+    Effect, Fault, FaultFields, Injection,
     context::{Context, change_count},
+    effect::millis,
     fields::{HOUR_MS, REQUIRED},
     partition::{Cut, Links, Shape},
 };
@@ -55,6 +56,10 @@ impl Fault for Partition {
 
     fn cut(&self) -> Option<Cut> {
         Some(self.cut)
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        (!self.cut.links.clients()).then_some(Effect::Cut)
     }
 
     /// Returns how much was held back: bytes, acknowledgements and connects.
@@ -196,6 +201,10 @@ impl Fault for Latency {
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
     }
 
+    fn effect(&self) -> Option<Effect> {
+        (!self.links.clients()).then_some(Effect::Latency(millis(self.extra_ms)))
+    }
+
     /// Returns how many segments were delayed.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (net, links) = (&injection.context.cluster.net, in_both_directions(injection.pairs(self.links)));
@@ -226,6 +235,10 @@ impl Fault for Loss {
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.percent("percent", "the segments that are lost", 90, &mut self.ppm);
         self.links.fields(fields);
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        (!self.links.clients()).then_some(Effect::Loss { ppm: self.ppm.min as u32 })
     }
 
     /// Returns how many segments were lost.

@@ -3,7 +3,7 @@ use std::convert::Infallible;
 
 use tonic::async_trait;
 
-use super::{Fault, FaultFields, Injection, Properties};
+use super::{Effect, Fault, FaultFields, Injection, Properties};
 use crate::{
     history::{ExitKind, NodeNumber},
     seed::TryRng,
@@ -41,6 +41,10 @@ impl Fault for PowerLoss {
 
     fn properties(&self) -> Properties {
         DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Crash { power_loss: true, is_torn: self.torn })
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
@@ -90,6 +94,10 @@ impl Fault for Kill {
         DISABLING
     }
 
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Crash { power_loss: false, is_torn: true })
+    }
+
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         injection.stop_until_end(|target| injection.context.cluster.kill(target, injection.seed)).await
     }
@@ -112,6 +120,10 @@ impl Fault for Stop {
 
     fn properties(&self) -> Properties {
         DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Stop)
     }
 
     /// Returns how many processes ended in time.
@@ -149,6 +161,10 @@ impl Fault for Pause {
 
     fn properties(&self) -> Properties {
         DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Pause)
     }
 
     /// Returns the number of processes that stood still until the end.

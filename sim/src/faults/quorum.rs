@@ -31,7 +31,7 @@ pub fn quorum_remains(
 }
 
 /// The most nodes of which none is divided from another. Empty if they include no majority of the voters.
-fn healthy(
+pub fn healthy(
     voters: &[NodeNumber],
     unaffected: &[NodeNumber],
     is_divided: impl Fn(NodeNumber, NodeNumber) -> bool,

@@ -11,6 +11,7 @@ use detcd_core::{
     types::{Millis, Revision, WatchId},
     watch::{Canceled, Create, Filter, Payload, Request, WatchUpdate},
 };
+use detcd_node::driver::Step;
 use prost::Message as _;
 
 use super::{InjectedBug as Bug, replica::Broken};
@@ -18,7 +19,7 @@ use super::{InjectedBug as Bug, replica::Broken};
 /// With this context a vote request asks members to ignore that they hear from a leader. Only a leader transfer may.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
-impl Broken {
+impl<R: Step> Broken<R> {
     /// The input that the replica gets instead of this one, if any.
     pub fn alter_input(&mut self, input: Input, out: &mut Vec<Output>) -> Option<Input> {
         match input {

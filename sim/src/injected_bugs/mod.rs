@@ -13,23 +13,17 @@ mod outputs;
 mod replica;
 mod tokens;
 
-use std::{
-    fmt, iter,
-    net::IpAddr,
-    sync::{Arc, LazyLock},
-    time::Duration,
-};
+use std::{fmt, iter, net::IpAddr, sync::LazyLock, time::Duration};
 
 use clap::{ValueEnum, builder::PossibleValue};
+use detcd_node::driver::Step;
 
-use self::replica::Broken;
+pub use self::replica::Broken;
 use crate::{
     executor,
+    history::NodeNumber,
     seed::Seed,
-    world::{
-        cluster::{Cluster, Wrap},
-        disk::Paths,
-    },
+    world::{cluster::Cluster, disk::Paths},
 };
 
 /// The term of a new cluster's first leader.
@@ -118,6 +112,8 @@ pub enum InjectedBug {
     ForgottenTerm,
     /// Members write the commit index to disk only when the term or the vote changes.
     ForgottenCommit,
+    /// Members write two conf changes to disk before the commit index that lies between them.
+    LateCommitIndex,
     /// One in 20 watch updates overtakes the one before it.
     ReorderedWatchUpdates,
     /// Renewals of leases are answered and have no effect.
@@ -383,12 +379,12 @@ impl InjectedBug {
         DETECTIONS.iter().any(|row| row.bug == self && compares(row))
     }
 
-    /// The wrapper around each node's replica.
-    pub fn wrap(bug: Option<InjectedBug>, seed: Seed) -> Wrap {
-        Arc::new(move |node, replica| match bug {
+    /// The replica of a node, with the bug if there is one.
+    pub fn wrap(bug: Option<InjectedBug>, replica: impl Step, node: NodeNumber, seed: Seed) -> Box<dyn Step> {
+        match bug {
             None => Box::new(replica),
             Some(bug) => Box::new(Broken::new(replica, bug, node, seed)),
-        })
+        }
     }
 
     /// Injects those bugs that are in the machines.

@@ -5,21 +5,21 @@ use std::{
 };
 
 use detcd_core::{
-    replica::{Input, Output, Replica, Status, Work},
+    replica::{Input, Output, Status, Work},
     state_machine::StateMachine,
     types::Ticket,
     watch::WatchUpdate,
 };
 use detcd_node::driver::Step;
 
-use super::InjectedBug;
+use super::{InjectedBug, outputs};
 use crate::{history::NodeNumber, seed::Seed};
 
 /// Shared by all runs of the process, so that no simulated node may depend on it.
 static GLOBAL: AtomicU64 = AtomicU64::new(0);
 
-pub struct Broken {
-    pub(super) replica: Replica,
+pub struct Broken<R> {
+    pub replica: R,
     pub(super) bug: InjectedBug,
     pub(super) node: NodeNumber,
     /// The state machine of some time ago.
@@ -36,10 +36,12 @@ pub struct Broken {
     /// Counts the things of which the bug affects one in some.
     count: u64,
     next_ticket: u64,
+    /// Whether it strikes also before the second election.
+    is_at_once: bool,
 }
 
-impl Broken {
-    pub fn new(replica: Replica, bug: InjectedBug, node: NodeNumber, seed: Seed) -> Broken {
+impl<R: Step> Broken<R> {
+    pub fn new(replica: R, bug: InjectedBug, node: NodeNumber, seed: Seed) -> Broken<R> {
         Broken {
             replica,
             bug,
@@ -53,7 +55,12 @@ impl Broken {
             ticks: 0,
             count: seed.child("bug", node.0 as u64).0 % 16,
             next_ticket: 1 << 60,
+            is_at_once: false,
         }
+    }
+
+    pub fn at_once(self) -> Broken<R> {
+        Broken { is_at_once: true, ..self }
     }
 
     /// True for one in `n` calls.
@@ -85,7 +92,7 @@ impl Broken {
     }
 }
 
-impl Broken {
+impl<R: Step> Broken<R> {
     /// Whether the input has to wait. The end of the command brings back all that waited.
     fn is_blocked(&mut self, input: &Input, out: &mut Vec<Output>) -> bool {
         let Some(blocked) = &mut self.blocked else { return false };
@@ -105,7 +112,7 @@ impl Broken {
     }
 }
 
-impl Step for Broken {
+impl<R: Step> Step for Broken<R> {
     fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         if self.is_blocked(&input, out) {
             return;
@@ -118,7 +125,7 @@ impl Step for Broken {
                 self.old = Some(self.replica.state_machine().clone());
             }
         }
-        let strikes = self.bug.strikes_in(self.replica.status().term.0);
+        let strikes = self.is_at_once || self.bug.strikes_in(self.replica.status().term.0);
         let input = if strikes { self.alter_input(input, out) } else { Some(input) };
         let Some(input) = input else { return };
         let mut outputs = std::mem::take(&mut self.outputs);
@@ -128,6 +135,9 @@ impl Step for Broken {
         }
         if self.bug == InjectedBug::BlockingCommand && outputs.iter().any(|output| matches!(output, Output::Apply(_))) {
             self.blocked = Some(Vec::new());
+        }
+        if self.bug == InjectedBug::LateCommitIndex && strikes {
+            outputs::join_split_batches(&mut outputs);
         }
         if self.bug == InjectedBug::AddressOrder {
             by_address(&mut outputs);

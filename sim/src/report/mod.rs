@@ -10,7 +10,7 @@ mod terminal;
 mod touched;
 
 pub use self::{
-    save::{event_lines, folder, save},
+    save::{event_lines, folder, save, save_events},
     summary::{CheckerRow, RunResult, Summary},
     terminal::print,
 };

@@ -23,22 +23,27 @@ use crate::{
 /// Writes the files and returns the path of their folder, which is below `runs` and has the name [`folder`].
 pub fn save(runs: &Path, summary: &Summary, report: &str, plan: &Plan, run: &Run) -> io::Result<PathBuf> {
     let dir = runs.join(folder(summary));
-    fs::create_dir_all(&dir)?;
-    fs::write(dir.join("report.txt"), report)?;
-    fs::write(dir.join("page.html"), page::render(summary, report, plan, run)?)?;
+    save_events(&dir, summary, report, &plan.scenario.claim, run)?;
     if let Some(mut repro) = Repro::of_run(plan, run) {
         repro.found.command.clone_from(&summary.command);
         fs::write(dir.join("repro.toml"), repro.to_string())?;
     }
-    let mut events = BufWriter::new(File::create(dir.join("events.txt"))?);
-    for line in event_lines(&run.history) {
-        writeln!(events, "{line}")?;
-    }
-    events.flush()?;
     let mut history = BufWriter::new(File::create(dir.join("history.jsonl"))?);
     calls::write_json_lines(&mut history, &run.history)?;
     history.flush()?;
     Ok(dir)
+}
+
+/// Writes the report, the page and the events.
+pub fn save_events(dir: &Path, summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Result<()> {
+    fs::create_dir_all(dir)?;
+    fs::write(dir.join("report.txt"), report)?;
+    fs::write(dir.join("page.html"), page::render(summary, report, claim, run)?)?;
+    let mut events = BufWriter::new(File::create(dir.join("events.txt"))?);
+    for line in event_lines(&run.history) {
+        writeln!(events, "{line}")?;
+    }
+    events.flush()
 }
 
 /// `1844 60.008816s n1 role_changed: leads in term 8`, and so on.

@@ -14,6 +14,7 @@ mod swarm;
 #[cfg(test)]
 pub(crate) mod tests;
 mod upkeep;
+mod world;
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -28,6 +29,7 @@ pub use self::{
     fault_entry::{FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
+    world::World,
 };
 use crate::{
     failure::Failure,
@@ -51,6 +53,7 @@ pub struct Scenario {
     pub found: Option<Found>,
     /// Everything but the claim is drawn from the seed: see [`Scenario::of_seed`].
     pub swarm: bool,
+    pub world: World,
     /// How long faults are injected.
     pub run_ms: u64,
     /// How long the cluster has afterwards to recover, without faults.
@@ -119,6 +122,8 @@ pub struct Cluster {
     pub is_monitored: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
+    /// The bound of each member's flight recorder. 0 if it has none.
+    pub recorded_bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -196,6 +201,9 @@ fn syntax_error(error: &toml::de::Error) -> String {
 const MONITORED_DOC: &str = "whether members have a port for metrics and more of these, limit what browsers may do, and write a \
                              checkpoint after 200 entries at the latest";
 
+const RECORDED_DOC: &str =
+    "the memory of each member's flight recorder, whose recordings must replay exactly; 0 for none";
+
 /// The fields that a swarm draws.
 const DRAWN: [&str; 11] = [
     "run_ms",
@@ -249,7 +257,7 @@ impl Scenario {
         if !self.swarm {
             return self;
         }
-        let text = format!("claim = {:?}\n{}", self.claim, swarm::draw(seed));
+        let text = format!("claim = {:?}\n{}", self.claim, swarm::draw_for(self.world, seed));
         let drawn = Scenario::parse("swarm", &text).expect("a drawn scenario is valid");
         Scenario { swarm: true, ..drawn }
     }
@@ -316,6 +324,7 @@ impl Scenario {
         let has_found = fields.is_set("found");
         let found = fields.table("found", found_doc, |fields| Found::read(fields, has_found));
         let swarm = fields.flag("swarm", "whether everything else is drawn from the seed", false);
+        let world = World::read(fields);
         let run_ms = fields.number("run_ms", "how long faults are injected, in milliseconds", 1_000..=DAY_MS, 60_000);
         let recovery_doc = "how long the cluster has to recover afterwards, without faults, in milliseconds";
         let recovery_phase_ms =
@@ -352,11 +361,12 @@ impl Scenario {
         for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {
             fields.wrong(name, "it is drawn from the seed because swarm = true; expected nothing");
         }
-        Scenario {
+        let scenario = Scenario {
             text: String::new(),
             claim: claim.unwrap_or_default(),
             found: Some(found).filter(|_| has_found),
             swarm,
+            world,
             run_ms,
             recovery_phase_ms,
             recovers,
@@ -369,7 +379,9 @@ impl Scenario {
             faults,
             expect,
             bounds,
-        }
+        };
+        world::check(&scenario, fields);
+        scenario
     }
 }
 
@@ -478,6 +490,7 @@ impl Cluster {
             upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
             is_monitored: fields.flag("monitored", MONITORED_DOC, false),
             signs_tokens: fields.flag("jwt", "whether members give out JWTs, and not simple tokens", false),
+            recorded_bytes: fields.number("recorded_bytes", RECORDED_DOC, 0..=1 << 30, 0),
         }
     }
 }

@@ -17,6 +17,8 @@ pub struct Network {
     pub nodes: Link,
     /// Between a client and a node.
     pub clients: Link,
+    /// Messages between nodes that arrive twice, in parts per million.
+    pub doubled_ppm: u32,
 }
 
 /// One way between two machines.
@@ -35,7 +37,9 @@ impl Network {
         let has_own = fields.is_set("clients");
         let clients = fields.table("clients", doc, |fields| Link::read(fields, nodes));
         let (retransmission, connect, probe) = Network::read_times(fields);
-        Network { retransmission, connect, probe, nodes, clients: if has_own { clients } else { nodes } }
+        let doc = "messages between nodes that arrive twice, the second time up to three election timeouts later; only in the fast world";
+        let doubled_ppm = fields.percent("doubled_percent", doc, 50, 0);
+        Network { retransmission, connect, probe, doubled_ppm, nodes, clients: if has_own { clients } else { nodes } }
     }
 
     /// When connections send something again. By default, as Linux and the daemon do.

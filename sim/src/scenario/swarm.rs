@@ -3,8 +3,11 @@
 //! The drawn scenario is text in the format of scenario files, and is read like one. `cargo sim run
 //! scenarios/mixed/swarm.toml --seed N --dry-run` prints it. Faults that destroy data are not drawn together with
 //! faults that stop nodes, because no cluster survives both.
+mod fast;
+
 use std::fmt::Write as _;
 
+use super::World;
 use crate::seed::{Draw, Seed};
 
 /// The election timeout, in milliseconds. Most other times are drawn in proportion to it, so that elections and faults are
@@ -33,7 +36,14 @@ impl Users {
 }
 
 /// The text of the scenario with this seed, without the claim.
-pub fn draw(seed: u64) -> String {
+pub fn draw_for(world: World, seed: u64) -> String {
+    match world {
+        World::Full => draw(seed),
+        World::Fast => fast::draw(seed),
+    }
+}
+
+fn draw(seed: u64) -> String {
     let draws = |what| Seed(seed).child(what, 0).draws();
     let mut draw = draws("cluster");
     let nodes = draw.one_of(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7]);
@@ -79,7 +89,8 @@ pub fn draw(seed: u64) -> String {
     let may_rest = occurrences(&faults, run) >= 10;
     let workload = workload(&mut draws("workload"), election, run, nodes, is_quick, may_rest, users);
     let _ = writeln!(text, "workload = {{ {} }}", workload.join(", "));
-    let faults = [faults, trial(&mut draws("trial"), election, run, is_quick || users.count > 0)].concat();
+    let storm = storm(&mut draws("storm"), election, nodes < 3 || is_quick || destroys(&faults));
+    let faults = [faults, storm, trial(&mut draws("trial"), election, run, is_quick || users.count > 0)].concat();
     let _ = writeln!(text, "faults = [\n{}\n]", faults.join(",\n"));
     // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
     let under_fault_min = u8::from(nodes >= 3);
@@ -114,6 +125,7 @@ fn files(draw: &mut Draw, is_quick: bool) -> Vec<String> {
         format!("turn_us_mean = {}", if is_quick { 20 } else { turn_us }),
         format!("computation_us = {}", if is_quick { 100 } else { computation_us }),
         format!("monitored = {}", draw.chance(15) && !is_quick),
+        format!("recorded_bytes = {}", if draw.chance(8) { draw.one_of(&[100, 2_000, 30_000]) } else { 0 }),
     ]
 }
 
@@ -396,6 +408,27 @@ fn faults(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<S
     }
     let named = faults.into_iter().enumerate();
     named.map(|(number, fault)| format!("  {{ name = 'f{}', {fault} }}", number + 1)).collect()
+}
+
+fn destroys(faults: &[String]) -> bool {
+    faults.iter().any(|fault| DESTRUCTIVE.iter().any(|kind| fault.contains(kind)))
+}
+
+/// Faults that end a leader's term and are soon over, each with the election timeouts in which it comes once.
+const STORMS: [(&str, u64); 4] =
+    [("kind = 'kill'", 3), ("kind = 'power_loss'", 3), ("kind = 'stop'", 2), ("kind = 'transfer_leadership'", 1)];
+
+/// None, or one election after another. The runs without it are calm for long enough that the checkers of time can judge.
+fn storm(draw: &mut Draw, Election(ms): Election, is_left_out: bool) -> Vec<String> {
+    if is_left_out || !draw.chance(70) {
+        return Vec::new();
+    }
+    let (fault, elections) = draw.one_of(&STORMS);
+    let (every_ms, most_ms) = (elections * ms, elections * ms / 2);
+    vec![format!(
+        "  {{ name = 'storm', {fault}, on = 'leader', every_ms = {every_ms}, duration_ms = [{}, {most_ms}] }}",
+        most_ms / 2
+    )]
 }
 
 /// None or one. In a quick scenario, long requests would delay other calls beyond its bound. With users, trials would be

@@ -27,7 +27,6 @@ use crate::{
     checkers::{self, Checkers},
     executor::{self, Pace, Process, SimTime, from_outside},
     history::{Event, ExitKind, NodeNumber, Phase},
-    injected_bugs::InjectedBug,
     injector::{Injector, InjectorOptions},
     recording::Recorder,
     runner::{self, Plan, Run, Shared},
@@ -138,8 +137,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     let recorder = Recorder::new(time.clone(), Checkers::new(checkers), None);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let wrap =
-        store_observer::wrap(store_observer::witnesses(&recorder, false, false), InjectedBug::wrap(plan.bug, seed));
+    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, false, false), plan.wrap());
     let options = runner::cluster_options(&scenario);
     let options = ClusterOptions { advertised: client_urls, ..options };
     let cluster = Cluster::start(&options, seed, Arc::new(recorder.clone()), wrap);

@@ -24,8 +24,8 @@ pub use self::{
     options::{CLIENTS_MAX, Mix, WorkloadOptions},
     planned_call::PlannedCall,
     requests::draw_request,
-    watcher::WatchClient,
-    wire::Wire,
+    watcher::{WatchClient, draw_watched_keys},
+    wire::{Wire, failure, unanswered},
 };
 use crate::{
     history::{NodeNumber, Text},

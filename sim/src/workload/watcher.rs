@@ -16,7 +16,7 @@ use futures::{
 use pb::watch_request::RequestUnion;
 use tonic::Streaming;
 
-use super::{Channel, Common, Endpoints, SharedKnown, accounts, convert, key, keys_end};
+use super::{Channel, Common, Endpoints, SharedKnown, WorkloadOptions, accounts, convert, key, keys_end};
 use crate::{
     executor::{self, SimTime},
     history::{Event, Keys, NO_ANSWER, Text, Token, Watch, Watched, WatcherId},
@@ -110,18 +110,20 @@ struct Stream {
     was_denied: bool,
 }
 
+pub fn draw_watched_keys(seed: Seed, options: &WorkloadOptions) -> Keys {
+    let mut draw = seed.draws();
+    Keys { start: key(draw.below(options.keys)), end: (draw.below(3) != 0).then(keys_end) }
+}
+
 impl WatchClient {
     pub fn new(number: u64, net: Arc<dyn Net>, common: &Common) -> WatchClient {
         let Common { options, nodes, recorder, .. } = common;
         let (nodes, seed) = (*nodes, common.seed.child("watcher", number));
         let watcher = |slot| {
             let seed = seed.child("range", slot);
-            let mut draw = seed.draws();
-            let first = key(draw.below(options.keys));
-            let end = if draw.below(3) == 0 { None } else { Some(keys_end()) };
             Watcher {
                 id: WatcherId(number * WatcherId::PER_STREAM + slot),
-                keys: Keys { start: first, end },
+                keys: draw_watched_keys(seed, options),
                 seed,
                 next: 0,
                 watches: 0,

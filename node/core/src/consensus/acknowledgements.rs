@@ -12,16 +12,16 @@ impl Consensus {
     pub(super) fn step_append(&mut self, append: Message) {
         let has_entries = !append.entries.is_empty();
         let committed = self.committed();
-        let queued = self.raft.raft.msgs.len();
+        let queued = self.raft.msgs.len();
         let _ = self.raft.step(append); // an error means that raft-rs ignores the message
-        let [answer] = &self.raft.raft.msgs[queued..] else { return };
+        let [answer] = &self.raft.msgs[queued..] else { return };
         if answer.msg_type != MessageType::MsgAppendResponse || answer.reject {
             return;
         }
         let position = (answer.term, answer.index);
         let is_repeated = std::mem::replace(&mut self.acknowledged, position) == position;
         if is_repeated && !has_entries && self.committed() > committed {
-            self.raft.raft.msgs.pop();
+            self.raft.msgs.pop();
         }
     }
 }

@@ -5,12 +5,13 @@ use super::Message;
 use crate::{
     event::NodeEvent,
     format::wal::HardState,
+    image,
     state_machine::membership::Configuration,
     types::{Index, PersistId, Term},
 };
 
 /// One thing for the caller to do. The caller starts effects in the order in which they come and waits for none.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum Effect {
     /// Send this message to the member that [`Message::to`] names.
     Send(Message),
@@ -36,6 +37,8 @@ pub struct Persist {
     pub sync: bool,
 }
 
+image!(Persist { id, hard_state, entries, snapshot, sync });
+
 /// The line in the write-ahead log that says which snapshot replaces the log up to `index`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotRecord {
@@ -44,3 +47,5 @@ pub struct SnapshotRecord {
     /// The voters and learners at that index.
     pub configuration: Configuration,
 }
+
+image!(SnapshotRecord { index, term, configuration });

@@ -5,8 +5,9 @@
 use raft::{Raft, StateRole};
 
 use super::{Timing, log::Log};
-use crate::types::MemberId;
+use crate::{image, types::MemberId};
 
+#[derive(Clone)]
 pub struct ElectionTimer {
     id: MemberId,
     seed: u64,
@@ -16,6 +17,8 @@ pub struct ElectionTimer {
     draws: u64,
     last_term_and_role: (u64, StateRole),
 }
+
+image!(ElectionTimer { id, seed, min_timeout, draws, last_term_and_role });
 
 impl ElectionTimer {
     pub fn new(id: MemberId, timing: &Timing) -> ElectionTimer {

@@ -10,9 +10,11 @@ use raft::{
     eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata},
 };
 
+use crate::{image, image::image_by};
+
 /// Invariants: entries are contiguous and the first one follows `before`. Terms never decrease. `bytes` is the size of
 /// all entries that are held.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Log {
     /// Index and term of the entry right before the first one. (0, 0) if nothing was compacted.
     before: (u64, u64),
@@ -24,6 +26,8 @@ pub struct Log {
     pub applied: (u64, u64),
 }
 
+image!(Log { before, entries, bytes, hard_state, conf_state, applied });
+
 impl Log {
     /// An empty log whose first entry will follow this index and term.
     pub fn after(before: (u64, u64)) -> Log {
@@ -33,6 +37,15 @@ impl Log {
     /// Bytes of all entries that are held.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Bytes of data in the entries after index `after` and up to `last`. Compacted entries do not count.
+    pub fn data_bytes(&self, after: u64, last: u64) -> u64 {
+        self.between(after, last).map(|slot| slot.data.len() as u64).sum()
+    }
+
+    pub fn before(&self) -> (u64, u64) {
+        self.before
     }
 
     pub fn last(&self) -> u64 {
@@ -80,9 +93,12 @@ impl Log {
     /// Whether there is a conf change among the entries after index `after` and up to `last`. Compacted entries do not
     /// count.
     pub fn has_conf_change(&self, after: u64, last: u64) -> bool {
+        self.between(after, last).any(|slot| slot.kind == EntryType::EntryConfChange)
+    }
+
+    fn between(&self, after: u64, last: u64) -> impl Iterator<Item = &Slot> {
         let [from, to] = [after, last].map(|index| index.clamp(self.before.0, self.last()) - self.before.0);
-        let mut slots = self.entries.range(from as usize..to.max(from) as usize);
-        slots.any(|slot| slot.kind == EntryType::EntryConfChange)
+        self.entries.range(from as usize..to.max(from) as usize)
     }
 
     /// Drops all entries. The log continues after a snapshot.
@@ -128,12 +144,14 @@ impl Log {
 
 /// An entry without its index, which follows from its position, and without fields that are never set. It takes half
 /// the memory of an `Entry`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Slot {
     term: u64,
     data: Bytes,
     kind: EntryType,
 }
+
+image_by!(for Slot, |slot, out| slot.entry(0).save(out), |bytes| bytes.load::<Entry>().map(Slot::from));
 
 impl From<Entry> for Slot {
     fn from(entry: Entry) -> Slot {

@@ -4,9 +4,9 @@ use raft::{
     eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, MessageType},
 };
 
-use super::Consensus;
+use super::{Consensus, ready::PendingEvent};
 use crate::{
-    event::{NodeEvent, Role},
+    event::Role,
     state_machine::membership::{ConfChange, Configuration, Member},
     types::{Index, MemberId},
 };
@@ -14,15 +14,15 @@ use crate::{
 impl Consensus {
     /// How much of this leader's log another member is known to have, in percent. `None` if there is no such member.
     pub fn caught_up_percent(&self, member: MemberId) -> Option<u64> {
-        let matched = |id| Some(self.raft.raft.prs().get(id)?.matched);
-        let own = matched(self.raft.raft.id)?;
+        let matched = |id| Some(self.raft.prs().get(id)?.matched);
+        let own = matched(self.raft.id)?;
         Some(matched(member.0)? * 100 / own.max(1))
     }
 
     /// The voter that is best suited to lead after this leader: one that answered recently and has the most complete
     /// log.
     pub fn transfer_target(&self) -> Option<MemberId> {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         let voters = raft.prs().conf().voters();
         let others = raft.prs().iter().filter(|(id, _)| **id != raft.id && voters.contains(**id));
         // Among equal members the lowest id wins, so that the order of a hash map has no influence.
@@ -35,13 +35,13 @@ impl Consensus {
 
     /// Starts a leader transfer, which may fail. Proposals are deferred until it ends.
     pub fn transfer_leadership(&mut self, to: MemberId) {
-        self.pending_events.push(NodeEvent::LeaderTransferStarted { to });
-        self.raft.transfer_leader(to.0);
+        self.pending_events.push(PendingEvent::TransferStarted(to));
+        self.raft.tell(MessageType::MsgTransferLeader, to);
     }
 
     /// Tells raft of a conf change that was applied. `None` stands for an invalid one, which changes nothing.
     pub fn apply_conf_change(&mut self, index: Index, change: Option<&ConfChange>) {
-        if change == Some(&ConfChange::Remove(MemberId(self.raft.raft.id))) {
+        if change == Some(&ConfChange::Remove(MemberId(self.raft.id))) {
             // A follower learned from its leader that the removal is committed, so the leader knows it, too.
             let leader_knows = self.role() != Role::Leader && index > self.commit_at_start;
             self.removal_unconfirmed = (!leader_knows).then_some(index);
@@ -72,7 +72,7 @@ impl Consensus {
     /// Notes that a later leader knows this member's removal to be committed. That leader has it on its disk.
     pub(super) fn confirm_removal(&mut self, message: &eraftpb::Message) {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
-        if is_from_leader && message.term >= self.raft.raft.term {
+        if is_from_leader && message.term >= self.raft.term {
             self.removal_unconfirmed.take_if(|index| message.commit >= index.0);
         }
     }

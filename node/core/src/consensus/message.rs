@@ -8,6 +8,7 @@ use raft::eraftpb::{self, MessageType};
 
 use super::members;
 use crate::{
+    event::NodeEvent,
     limits::SNAPSHOT_MESSAGE_BYTES_MAX,
     state_machine::membership::Configuration,
     types::{Index, MemberId, Term},
@@ -96,6 +97,18 @@ impl Message {
             MessageType::MsgRequestPreVote => "pre_vote",
             MessageType::MsgRequestPreVoteResponse => "pre_vote_response",
         }
+    }
+
+    /// The event with which its sender reports it.
+    pub fn sent(&self) -> NodeEvent {
+        let (term, index, commit) = (self.term(), self.index(), self.commit());
+        NodeEvent::Sent { to: self.to(), kind: self.kind(), term, index, commit, rejects: self.rejects() }
+    }
+
+    /// The event with which its receiver reports it.
+    pub fn received(&self) -> NodeEvent {
+        let (term, index) = (self.term(), self.index());
+        NodeEvent::Received { from: self.from(), kind: self.kind(), term, index, rejects: self.rejects() }
     }
 
     /// Appends the message's bytes to `out`.

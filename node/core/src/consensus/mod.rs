@@ -1,8 +1,8 @@
-//! The raft algorithm: wraps raft-rs's `RawNode`, and works around its defects in one place.
+//! The raft algorithm: wraps raft-rs's `Raft`, and works around its defects in one place.
 //!
 //! [`Consensus`] takes messages, ticks and proposals. It returns [`Effect`]s, which the caller starts in order, and
-//! [`ReadyWork`] for the state machine. raft-rs hands out its work as "readies". `ready.rs` turns each of them into
-//! effects in a safe order.
+//! [`ReadyWork`] for the state machine. What raft-rs has decided since the last look is a "ready". `ready.rs` turns each
+//! ready into effects in a safe order.
 //!
 //! Invariants:
 //! - A term, a vote and an entry are durable before a message that promises them is sent. A leader may send an entry
@@ -21,6 +21,7 @@
 //!
 //! Not here: what an entry does (`state_machine`), and which client waits for it (`replica`).
 mod acknowledgements;
+mod algorithm;
 mod appends;
 mod effect;
 mod election;
@@ -29,48 +30,47 @@ mod members;
 mod message;
 mod pre_votes;
 mod proposals;
+mod raft_images;
 mod reads;
 mod ready;
 mod validate;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use raft::{
-    Config, Progress, ProgressState, RawNode, SnapshotStatus, StateRole,
+    Progress, ProgressState, StateRole,
     eraftpb::{self, MessageType},
 };
 
 pub use raft::eraftpb::Entry;
 
+use self::{
+    algorithm::{Algorithm, Settings},
+    election::ElectionTimer,
+    log::Log,
+    proposals::Uncommitted,
+    ready::{HeldReady, PendingEvent, PendingSync, SoftState},
+};
 pub use self::{
     effect::{Effect, Persist, SnapshotRecord},
     message::{Message, MessageError},
     ready::{ReadyWork, hash_entry},
 };
-use self::{
-    election::ElectionTimer,
-    log::Log,
-    ready::{HeldReady, PendingSync, SoftState},
-};
 use crate::{
     event::{NodeEvent, Role},
     format::wal::HardState,
+    image,
     limits::Limits,
     rare::{self, Rare},
     state_machine::membership::Configuration,
     types::{Index, MemberId, PersistId, Term},
 };
 
-/// Bytes of committed entries that raft-rs copies into one ready. They are not used, see [`Consensus::next_committed`].
-const READY_BYTES_MAX: u64 = 1 << 20;
-
-/// Timing of consensus, in raft ticks.
+/// Timing of consensus, in raft ticks. A leader sends heartbeats at each tick.
 #[derive(Debug, Clone)]
 pub struct Timing {
     /// The length of a tick, in milliseconds.
     pub tick_ms: u64,
-    /// Ticks between heartbeats.
-    pub heartbeat: usize,
     /// The shortest election timeout.
     pub election: usize,
     /// The source of all randomness in consensus.
@@ -109,11 +109,12 @@ pub enum LogConflict {
     DifferentHistory { leader: MemberId, index: Index, own: Term, theirs: Term },
 }
 
+#[derive(Clone)]
 pub struct Consensus {
     limits: Limits,
     /// The length of a tick, in milliseconds.
     tick_ms: u64,
-    raft: RawNode<Log>,
+    raft: Algorithm,
     timer: ElectionTimer,
     /// Ticks since the start.
     ticks: u64,
@@ -142,8 +143,8 @@ pub struct Consensus {
     acknowledged: (u64, u64),
 
     soft_state: SoftState,
-    /// Events that the next ready reports.
-    pending_events: Vec<NodeEvent>,
+    /// What the next ready reports.
+    pending_events: Vec<PendingEvent>,
     /// The commit index that was last reported as an event.
     noted_commit: Index,
 
@@ -153,17 +154,50 @@ pub struct Consensus {
     read_index_seq: u64,
     /// Batches of proposed entries that can be neither appended nor forwarded yet, oldest first.
     deferred: VecDeque<Vec<Entry>>,
+    uncommitted: Uncommitted,
     ticks_without_leader: usize,
     /// The last term in which this leader tried to transfer leadership before its own removal.
     transferred_in_term: Option<u64>,
 
     /// The members that this leader heard from in the previous election timeout. raft-rs starts a new list after each.
-    previously_active: Vec<u64>,
+    previously_active: BTreeSet<u64>,
     /// The commit index at the start.
     commit_at_start: Index,
     /// The index of this member's own removal, as long as no other member is known to know that it is committed.
     removal_unconfirmed: Option<Index>,
 }
+
+image!(Consensus {
+    limits,
+    tick_ms,
+    raft,
+    timer,
+    ticks,
+    held,
+    pending_syncs,
+    written_bytes,
+    durable_bytes,
+    last_batch,
+    durable_batch,
+    written_state,
+    written_vote,
+    vote_batch,
+    conf_change_batch,
+    snapshot_batch,
+    acknowledged,
+    soft_state,
+    pending_events,
+    noted_commit,
+    pending_read_index,
+    read_index_seq,
+    deferred,
+    uncommitted,
+    ticks_without_leader,
+    transferred_in_term,
+    previously_active,
+    commit_at_start,
+    removal_unconfirmed,
+});
 
 impl Consensus {
     pub fn new(id: MemberId, timing: &Timing, start: Start) -> Consensus {
@@ -176,22 +210,7 @@ impl Consensus {
         (log.hard_state.term, log.hard_state.vote, log.hard_state.commit) = (state.term.0, state.vote.0, commit.0);
         log.conf_state = members::conf_state(&configuration);
         log.applied = (applied.0.0, applied.1.0);
-        let config = Config {
-            id: id.0,
-            applied: applied.0.0,
-            election_tick: timing.election,
-            heartbeat_tick: timing.heartbeat,
-            pre_vote: true,
-            check_quorum: true,
-            max_size_per_msg: limits.append_bytes_max,
-            max_inflight_msgs: limits.appends_in_flight_max,
-            max_committed_size_per_ready: READY_BYTES_MAX,
-            // `proposals.rs` enforces the limit, because raft-rs would drop proposals beyond it.
-            max_uncommitted_size: u64::MAX - 1,
-            ..Config::default()
-        };
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raft = RawNode::new(&config, log, &logger).expect("a recovered log is a valid start");
+        let raft = Algorithm::new(Settings::new(id, timing.election, &limits), log);
         let mut consensus = Consensus {
             limits,
             tick_ms: timing.tick_ms,
@@ -216,9 +235,10 @@ impl Consensus {
             pending_read_index: Vec::new(),
             read_index_seq: 0,
             deferred: VecDeque::new(),
+            uncommitted: Uncommitted::default(),
             ticks_without_leader: 0,
             transferred_in_term: None,
-            previously_active: Vec::new(),
+            previously_active: BTreeSet::new(),
             commit_at_start: commit,
             removal_unconfirmed: removed.then_some(applied.0),
         };
@@ -227,35 +247,35 @@ impl Consensus {
     }
 
     pub fn role(&self) -> Role {
-        role(self.raft.raft.state)
+        role(self.raft.state)
     }
 
     pub fn term(&self) -> Term {
-        Term(self.raft.raft.term)
+        Term(self.raft.term)
     }
 
     /// 0 if none is known.
     pub fn leader(&self) -> MemberId {
-        MemberId(self.raft.raft.leader_id)
+        MemberId(self.raft.leader_id)
     }
 
     pub fn committed(&self) -> Index {
-        Index(self.raft.raft.raft_log.committed)
+        Index(self.raft.raft_log.committed)
     }
 
     pub fn last_index(&self) -> Index {
-        Index(self.raft.raft.raft_log.last_index())
+        Index(self.raft.raft_log.last_index())
     }
 
     /// Whether this leader has committed an entry of its own term. Only then does it know everything that earlier
     /// leaders committed.
     pub fn committed_in_term(&self) -> bool {
-        self.role() == Role::Leader && self.raft.raft.commit_to_current_term()
+        self.role() == Role::Leader && self.raft.commit_to_current_term()
     }
 
     /// Whether this member is a voter, as far as it has applied the log.
     pub fn is_voter(&self) -> bool {
-        self.raft.raft.promotable()
+        self.raft.promotable()
     }
 
     /// The batch that makes a received snapshot durable. `None` if there is none, or if it is durable.
@@ -275,17 +295,17 @@ impl Consensus {
 
     /// The target of the leader transfer that is under way.
     pub fn transferee(&self) -> Option<MemberId> {
-        self.raft.raft.lead_transferee.map(MemberId)
+        self.raft.lead_transferee.map(MemberId)
     }
 
     fn is_sole_voter(&self) -> bool {
-        let voters = self.raft.raft.prs().conf().voters();
-        voters.contains(self.raft.raft.id) && self.raft.raft.prs().is_singleton()
+        let voters = self.raft.prs().conf().voters();
+        voters.contains(self.raft.id) && self.raft.prs().is_singleton()
     }
 
     /// Whether the whole log is durable, including entries that no ready has brought yet.
     fn log_is_durable(&self) -> bool {
-        let log = &self.raft.raft.raft_log;
+        let log = &self.raft.raft_log;
         self.pending_syncs.is_empty() && log.persisted == log.last_index()
     }
 
@@ -299,11 +319,11 @@ impl Consensus {
             // A sole voter need not wait for an election timeout. But raft-rs panics if it wins an election while some
             // of its entries are not durable.
             if self.log_is_durable() {
-                self.raft.campaign().expect("a follower can always start an election");
+                self.raft.tell(MessageType::MsgHup, MemberId(0));
             }
         } else {
             self.raft.tick();
-            self.timer.ticked(&self.raft.raft);
+            self.timer.ticked(&self.raft);
         }
         self.update_soft_state();
         self.step_down_if_stalled(effects);
@@ -311,7 +331,7 @@ impl Consensus {
     }
 
     fn remember_active_members(&mut self) {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         if raft.state != StateRole::Leader {
             self.previously_active.clear();
         } else if raft.election_elapsed + 1 >= raft.election_timeout() {
@@ -344,19 +364,18 @@ impl Consensus {
     }
 
     fn step_down(&mut self) {
-        let term = self.raft.raft.term;
-        self.raft.raft.become_follower(term, 0);
+        let term = self.raft.term;
+        self.raft.become_follower(term, 0);
         self.update_soft_state();
     }
 
     /// To be called after anything that may have changed the role, the term or the leader.
     fn update_soft_state(&mut self) {
-        self.timer.set_timeout(&mut self.raft.raft);
+        self.timer.set_timeout(&mut self.raft);
         let soft_state = SoftState { role: self.role(), term: self.term(), leader: self.leader() };
         if soft_state != self.soft_state {
             self.soft_state = soft_state;
-            let SoftState { role, term, leader } = soft_state;
-            self.pending_events.push(NodeEvent::RoleChanged { role, term, leader });
+            self.pending_events.push(PendingEvent::Changed(soft_state));
         }
     }
 
@@ -367,7 +386,7 @@ impl Consensus {
             return Ok(());
         }
         match message.msg_type {
-            MessageType::MsgHeartbeat if message.term >= self.raft.raft.term => {
+            MessageType::MsgHeartbeat if message.term >= self.raft.term => {
                 let (commit, last) = (Index(message.commit), self.last_index());
                 if commit > last {
                     return Err(LogConflict::LostEntries { leader: MemberId(message.from), commit, last });
@@ -403,8 +422,7 @@ impl Consensus {
         } else if message.msg_type == MessageType::MsgAppend {
             self.step_append(message);
         } else {
-            // raft-rs returns an error for local messages and for responses of unknown members. Both can be ignored.
-            let _ = self.raft.step(message);
+            self.raft.receive(message);
         }
         if self.waits_for_snapshot_up_to(from, commit) {
             self.report_snapshot(from, true);
@@ -415,13 +433,13 @@ impl Consensus {
 
     /// A message for another id was meant for the previous owner of this address.
     fn accepts(&self, message: &eraftpb::Message) -> bool {
-        message.to == self.raft.raft.id && self.is_valid(message)
+        message.to == self.raft.id && self.is_valid(message)
     }
 
     /// Looks for an entry that is committed here but has another term in the leader's append. Raft excludes that,
     /// unless disks were replaced by older ones. raft-rs would panic, or acknowledge entries that differ.
     fn committed_conflict(&self, append: &eraftpb::Message) -> Option<LogConflict> {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         if append.term < raft.term {
             return None; // from a former leader: raft-rs ignores it
         }
@@ -446,27 +464,27 @@ impl Consensus {
         }
         let _ = self.raft.step(message); // an error means that raft-rs ignores the message
         self.update_soft_state();
-        self.raft.raft.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index)
+        self.raft.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index)
     }
 
     /// Whether this follower is being sent a snapshot, but has committed its entries already. It says so in its heartbeat
     /// responses, also if the answer to the snapshot was lost. What it said earlier does not count, because it may have
     /// crashed before the snapshot was durable.
     fn waits_for_snapshot_up_to(&self, follower: MemberId, commit: Index) -> bool {
-        let progress = self.raft.raft.prs().get(follower.0);
+        let progress = self.raft.prs().get(follower.0);
         progress
             .is_some_and(|progress| progress.state == ProgressState::Snapshot && commit.0 >= progress.pending_snapshot)
     }
 
     /// Reports whether a snapshot reached this member. Until then raft-rs sends it no entries.
     pub fn report_snapshot(&mut self, to: MemberId, delivered: bool) {
-        let status = if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.raft.report_snapshot(to.0, status);
+        let report = eraftpb::Message { msg_type: MessageType::MsgSnapStatus, from: to.0, ..Default::default() };
+        let _ = self.raft.step(eraftpb::Message { reject: !delivered, ..report }); // only a leader needs it
     }
 
     /// Reports that messages to this member were lost.
     pub fn report_unreachable(&mut self, member: MemberId) {
-        self.raft.report_unreachable(member.0);
+        self.raft.tell(MessageType::MsgUnreachable, member);
     }
 
     /// The first entry after `applied`, if it is committed. `None` also while a received snapshot is written that will
@@ -494,22 +512,31 @@ impl Consensus {
     /// Tells raft-rs what is applied. It only accepts entries that are durable on this member, so the others follow
     /// later.
     fn report_applied(&mut self) {
-        let log = &self.raft.raft.raft_log;
+        let log = &self.raft.raft_log;
         let index = log.store.applied.0.min(log.persisted).min(log.committed);
         if index > log.applied {
-            self.raft.advance_apply_to(index);
+            self.raft.commit_apply(index);
         }
+    }
+
+    /// The hard state, the position before the first entry in memory, and the entries, as of the last ready.
+    pub fn log(&self) -> (HardState, (Index, Term), Vec<Entry>) {
+        let log = self.raft.store();
+        let eraftpb::HardState { term, vote, commit, .. } = log.hard_state;
+        let state = HardState { term: Term(term), vote: MemberId(vote), commit: Index(commit) };
+        let (index, term) = log.before();
+        (state, (Index(index), Term(term)), (index + 1..).map_while(|index| log.entry(index)).collect())
     }
 
     /// Bytes of all entries in memory.
     pub fn log_bytes(&self) -> u64 {
-        self.raft.raft.raft_log.store.bytes()
+        self.raft.raft_log.store.bytes()
     }
 
     /// Compacts the log in memory to `tail_bytes`. A leader keeps up to `tail_bytes_max` if an active follower still
     /// needs the entries. Returns the index up to which the log was compacted, or `None` if nothing changed.
     pub fn compact_log(&mut self, tail_bytes: u64, tail_bytes_max: u64) -> Option<Index> {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         let log = &raft.raft_log.store;
         // Let the log grow by a quarter first, so that not every step compacts a few entries.
         if log.bytes() <= tail_bytes + tail_bytes / 4 {
@@ -526,8 +553,8 @@ impl Consensus {
         } else {
             u64::MAX
         };
-        // raft-rs still reads entries that it does not know to be applied.
-        let reported = raft.raft_log.applied;
+        // Entries are still read until raft-rs knows them to be applied, and `make_room` has counted them.
+        let reported = if self.newly_settled().is_some() { 0 } else { raft.raft_log.applied };
         let index = log.compactable_to(tail_bytes, last.min(reported));
         let index = index.max(log.compactable_to(tail_bytes_max, reported));
         self.raft.mut_store().compact(index).then_some(Index(index))

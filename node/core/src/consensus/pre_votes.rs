@@ -21,9 +21,9 @@ impl Consensus {
 
     pub(super) fn step_pre_vote(&mut self, question: Message) {
         let date = question.context.clone();
-        let earlier = self.raft.raft.msgs.len();
+        let earlier = self.raft.msgs.len();
         let _ = self.raft.step(question); // an error means that raft-rs ignores the message
-        for answer in &mut self.raft.raft.msgs[earlier..] {
+        for answer in &mut self.raft.msgs[earlier..] {
             if answer.msg_type == MessageType::MsgRequestPreVoteResponse {
                 answer.context = date.clone();
             }

@@ -18,7 +18,7 @@ use raft::eraftpb::{self, Entry, EntryType, MessageType};
 use super::{Consensus, Message, log::entry_bytes};
 use crate::{
     event::Role,
-    limits,
+    image, limits,
     proto::raftpb,
     rare::{self, Rare},
     types::MemberId,
@@ -35,10 +35,21 @@ enum Action {
     TransferFirst(MemberId),
 }
 
+/// The data that a leader has appended, and that is not both committed and on its own disk.
+#[derive(Clone, Default)]
+pub(super) struct Uncommitted {
+    term: u64,
+    /// It is in the entries after this one.
+    after: u64,
+    bytes: u64,
+}
+
+image!(Uncommitted { term, after, bytes });
+
 impl Consensus {
     /// Whether entries that are proposed now would be appended or forwarded. Otherwise they would be deferred.
     pub fn can_propose(&self) -> bool {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         raft.leader_id != 0 && raft.lead_transferee.is_none() && self.has_room_for_proposals()
     }
 
@@ -47,10 +58,26 @@ impl Consensus {
         !self.deferred.is_empty() && !self.has_room_for_proposals()
     }
 
-    /// Whether the uncommitted entries of this leader leave room for more. Always true on a follower, for which raft-rs
-    /// still reports the size from its last term as leader.
+    /// Whether the uncommitted entries of this leader leave room for more. Always true on a follower.
     fn has_room_for_proposals(&self) -> bool {
-        self.role() != Role::Leader || (self.raft.raft.uncommitted_size() as u64) < self.limits.uncommitted_bytes_max
+        self.uncommitted_bytes() < self.limits.uncommitted_bytes_max
+    }
+
+    fn uncommitted_bytes(&self) -> u64 {
+        if self.role() == Role::Leader && self.uncommitted.term == self.raft.term { self.uncommitted.bytes } else { 0 }
+    }
+
+    /// The last entry that [`Consensus::make_room`] would cease to count, if there is one.
+    pub(super) fn newly_settled(&self) -> Option<u64> {
+        let settled = self.raft.raft_log.committed.min(self.raft.raft_log.persisted);
+        (self.uncommitted_bytes() > 0 && settled > self.uncommitted.after).then_some(settled)
+    }
+
+    pub(super) fn make_room(&mut self) {
+        if let Some(settled) = self.newly_settled() {
+            self.uncommitted.bytes -= self.raft.store().data_bytes(self.uncommitted.after, settled);
+            self.uncommitted.after = settled;
+        }
     }
 
     /// The entries that a peer forwards with this proposal. None if the message is not valid.
@@ -98,14 +125,14 @@ impl Consensus {
             Action::TransferFirst(target) => {
                 rare::reached(Rare::TransferBeforeRemoval);
                 self.transfer_leadership(target);
-                self.transferred_in_term = Some(self.raft.raft.term);
+                self.transferred_in_term = Some(self.raft.term);
                 self.deferred.push_back(batch);
             }
         }
     }
 
     fn action(&self, batch: &[Entry]) -> Action {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         if self.role() != Role::Leader {
             return if raft.leader_id == 0 { Action::Defer } else { Action::Forward };
         }
@@ -129,11 +156,15 @@ impl Consensus {
     }
 
     fn append(&mut self, mut batch: Vec<Entry>) {
-        let raft = &mut self.raft.raft;
+        if self.uncommitted_bytes() == 0 {
+            self.uncommitted = Uncommitted { term: self.raft.term, after: self.last_index().0, bytes: 0 };
+        }
+        self.uncommitted.bytes += batch.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+        let raft = &mut self.raft;
         if is_conf_change(&batch[0]) {
             raft.pending_conf_index = raft.raft_log.last_index() + 1;
         }
-        assert!(raft.append_entry(&mut batch), "raft-rs's own limit is never reached");
+        assert!(raft.append_entry(&mut batch), "raft-rs has no limit of its own");
         raft.bcast_append();
     }
 
@@ -141,9 +172,9 @@ impl Consensus {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         // Also if another member forwarded it here, because peers reject messages in the name of another member.
-        message.from = self.raft.raft.id;
+        message.from = self.raft.id;
         message.entries = batch.into();
-        self.raft.raft.step(message).expect("a follower that knows its leader forwards proposals");
+        self.raft.step(message).expect("a follower that knows its leader forwards proposals");
     }
 
     /// Drops the newest deferred proposals if there are too many.
@@ -163,7 +194,7 @@ impl Consensus {
     /// To be called once a tick. Drops deferred proposals if there has been no leader for two election timeouts, so
     /// that a request does not take effect long after its client gave up.
     pub(super) fn expire_deferred(&mut self) {
-        self.ticks_without_leader = if self.raft.raft.leader_id == 0 { self.ticks_without_leader + 1 } else { 0 };
+        self.ticks_without_leader = if self.raft.leader_id == 0 { self.ticks_without_leader + 1 } else { 0 };
         if self.ticks_without_leader > 2 * self.timer.min_timeout() {
             if !self.deferred.is_empty() {
                 rare::reached(Rare::ProposalDropped);

@@ -28,7 +28,9 @@ impl Consensus {
     pub fn read_index(&mut self, id: u64) {
         let context = id.to_be_bytes();
         let context = if self.role() == Role::Leader { self.add_sequence(&context) } else { context.to_vec() };
-        self.raft.read_index(context);
+        let entries = vec![eraftpb::Entry { data: context.into(), ..Default::default() }].into();
+        let request = eraftpb::Message { msg_type: MessageType::MsgReadIndex, entries, ..Default::default() };
+        let _ = self.raft.step(request); // an error means that raft-rs ignores the request
     }
 
     /// Handles a follower's request for a read index.
@@ -56,7 +58,7 @@ impl Consensus {
     fn confirm_leadership(&mut self, mut message: eraftpb::Message) {
         let context = &mut message.entries[0].data; // a valid request has exactly one entry
         *context = self.add_sequence(context).into();
-        let raft = &mut self.raft.raft;
+        let raft = &mut *self.raft;
         if message.log_term == raft.term && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect()) {
             raft.msgs.push(eraftpb::Message {
                 msg_type: MessageType::MsgReadIndexResp,
@@ -75,7 +77,7 @@ impl Consensus {
     /// Puts this member's term into its request. Not as `term`, at which a member of etcd would panic if it had to pass the request on.
     pub(super) fn name_term(&self, message: &mut eraftpb::Message) {
         if message.msg_type == MessageType::MsgReadIndex {
-            message.log_term = self.raft.raft.term;
+            message.log_term = self.raft.term;
         }
     }
 

@@ -1,7 +1,7 @@
-//! Turns raft-rs's readies into effects in a safe order, and releases held messages once their batch is durable.
+//! Turns readies into effects in a safe order, and releases held messages once their batch is durable.
 use std::mem::take;
 
-use raft::eraftpb::{self, MessageType};
+use raft::eraftpb::{self, MessageType, SnapshotMetadata};
 
 use super::{
     Consensus, Effect, Entry, Message, Persist, SnapshotRecord, appends,
@@ -13,27 +13,35 @@ use super::{
 use crate::{
     event::{NodeEvent, Role},
     format::wal::HardState,
+    image,
     rare::{self, Rare},
     state_machine::hash_bytes,
     types::{Index, MemberId, PersistId, Term},
 };
 
 /// The messages of a ready that must not be sent before a batch is durable.
+#[derive(Clone)]
 pub(super) struct HeldReady {
     /// The batch.
     until: PersistId,
-    /// raft-rs's number of the ready.
-    number: u64,
+    /// The index of the ready's snapshot, and the index and term of its last entry.
+    snapshot: Option<u64>,
+    last_entry: Option<(u64, u64)>,
     messages: Vec<eraftpb::Message>,
 }
 
+image!(HeldReady { until, snapshot, last_entry, messages });
+
 /// A batch with `sync` that is not durable yet.
+#[derive(Clone)]
 pub(super) struct PendingSync {
     id: PersistId,
     pub since_tick: u64,
     /// `Consensus::written_bytes` right after this batch.
     written_bytes: u64,
 }
+
+image!(PendingSync { id, since_tick, written_bytes });
 
 /// The part of raft's state that need not be durable, and the term that it belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +50,16 @@ pub(super) struct SoftState {
     pub term: Term,
     pub leader: MemberId,
 }
+
+image!(SoftState { role, term, leader });
+
+#[derive(Clone, Copy)]
+pub(super) enum PendingEvent {
+    Changed(SoftState),
+    TransferStarted(MemberId),
+}
+
+image!(enum PendingEvent { 0 => Changed(state), 1 => TransferStarted(to) });
 
 /// What one ready brings for the state machine. The rest of it comes as [`Effect`]s.
 ///
@@ -71,19 +89,23 @@ impl Consensus {
 
     /// Whether the entries that are not durable yet leave room for more. They include those of the next ready.
     pub(super) fn has_room_for_appends(&self) -> bool {
-        let unstable = self.raft.raft.raft_log.unstable.entries_size as u64;
+        let unstable = self.raft.raft_log.unstable.entries_size as u64;
         self.written_bytes - self.durable_bytes + unstable < self.limits.pending_writes_bytes_max
     }
 
     /// Sends the held messages whose batch is durable.
     fn release_held(&mut self, effects: &mut Vec<Effect>) {
-        let mut last = None;
+        let (mut snapshot, mut last_entry) = (None, None);
         while let Some(held) = self.held.pop_front_if(|held| held.until <= self.durable_batch) {
-            last = Some(held.number);
+            last_entry = held.last_entry.or(last_entry.filter(|_| held.snapshot.is_none()));
+            snapshot = held.snapshot.or(snapshot);
             self.send(held.messages, effects);
         }
-        if let Some(number) = last {
-            self.raft.on_persist_ready(number);
+        if let Some(index) = snapshot {
+            self.raft.on_persist_snap(index);
+        }
+        if let Some((index, term)) = last_entry {
+            self.raft.on_persist_entries(index, term);
         }
     }
 
@@ -91,28 +113,29 @@ impl Consensus {
     pub fn next_ready(&mut self, effects: &mut Vec<Effect>) -> Option<ReadyWork> {
         self.step_pending_read_index();
         self.retry_deferred();
-        if !self.raft.has_ready() {
+        if !self.raft.has_news() && self.pending_events.is_empty() && self.newly_settled().is_none() {
             return None;
         }
-        let mut ready = self.raft.ready();
-        let reads = ready.take_read_states().into_iter();
+        self.make_room();
+        let reads = self.raft.read_states.drain(..);
         let reads = reads.filter_map(|read| Some((parse_id(&read.request_ctx)?, Index(read.index)))).collect();
-        let mut messages = ready.take_messages();
-        messages.extend(ready.take_persisted_messages());
+        let messages = self.raft.take_messages();
         let (snapshots, mut messages) = self.split_snapshots(messages);
-        let sends_first = self.can_send_before_sync(&ready);
+        let sends_first = self.can_send_before_sync();
         if sends_first {
             self.send(take(&mut messages), effects);
         }
-        self.persist(&mut ready, effects);
+        let (metadata, entries) = self.raft.take_unstable();
+        let snapshot = metadata.as_ref().map(|metadata| metadata.index);
+        let last_entry = entries.last().map(|entry| (entry.index, entry.term));
+        self.persist(metadata, entries, effects);
         if self.durable_batch >= self.vote_batch {
             let (free, held) = messages.into_iter().partition(promises_no_entry);
             self.send(free, effects);
             messages = held;
         }
         let until = self.pending_syncs.back().map_or(PersistId(0), |sync| sync.id);
-        self.held.push_back(HeldReady { until, number: ready.number(), messages });
-        self.raft.advance_append_async(ready);
+        self.held.push_back(HeldReady { until, snapshot, last_entry, messages });
         // A snapshot that must not be sent now is reported as lost. The follower's next answer makes raft-rs retry.
         let (snapshots, unsent) = if sends_first { (snapshots, Vec::new()) } else { (Vec::new(), snapshots) };
         for message in unsent {
@@ -132,14 +155,13 @@ impl Consensus {
     ///   learners must not learn of a term that a power failure can undo.
     /// - The messages say that a conf change is committed, and this is not durable yet. A member that learns of its
     ///   removal may be shut down and wiped, so the leader must not forget that the removal was committed.
-    fn can_send_before_sync(&self, ready: &raft::Ready) -> bool {
-        let new_vote = ready.hs().is_some_and(|state| (Term(state.term), MemberId(state.vote)) != self.written_vote);
+    fn can_send_before_sync(&self) -> bool {
+        let new_vote = (self.term(), MemberId(self.raft.vote)) != self.written_vote;
         let is_durable = self.durable_batch >= self.vote_batch.max(self.conf_change_batch);
         self.role() == Role::Leader && is_durable && !new_vote && !self.commits_conf_change()
     }
 
-    /// Whether a conf change was committed since a commit index was last written. This looks at the log instead of the
-    /// ready's committed entries, because these may end before the commit index that messages contain.
+    /// Whether a conf change was committed since a commit index was last written.
     fn commits_conf_change(&self) -> bool {
         self.raft.store().has_conf_change(self.written_state.commit.0, self.committed().0)
     }
@@ -159,9 +181,8 @@ impl Consensus {
     }
 
     /// Writes what is new in a ready to disk and to the log in memory, from which raft-rs reads it.
-    fn persist(&mut self, ready: &mut raft::Ready, effects: &mut Vec<Effect>) {
-        let snapshot = Some(ready.snapshot().get_metadata()).filter(|metadata| metadata.index > 0).cloned();
-        let mut entries = ready.take_entries();
+    fn persist(&mut self, snapshot: Option<SnapshotMetadata>, mut entries: Vec<Entry>, effects: &mut Vec<Effect>) {
+        let new = self.raft.hard_state();
         let log = self.raft.mut_store();
         if let Some(metadata) = &snapshot {
             let (index, term) = (Index(metadata.index), Term(metadata.term));
@@ -170,12 +191,11 @@ impl Consensus {
         }
         note_appended(&entries, effects);
         log.append(entries.clone());
-        if let Some(state) = ready.hs() {
-            log.hard_state = state.clone();
-        }
+        let old = std::mem::replace(&mut log.hard_state, new.clone());
+        let must_sync = !entries.is_empty() || snapshot.is_some() || (old.term, old.vote) != (new.term, new.vote);
         let commits_conf_change = self.commits_conf_change();
         // A snapshot needs the commit index, too. Otherwise the log on disk would begin after the commit index.
-        let writes_state = ready.hs().is_some() || snapshot.is_some() || commits_conf_change;
+        let writes_state = old != new || snapshot.is_some() || commits_conf_change;
         if entries.is_empty() && !writes_state {
             return;
         }
@@ -184,7 +204,7 @@ impl Consensus {
             term: Term(metadata.term),
             configuration: configuration(metadata.get_conf_state()),
         });
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         let state = HardState { term: Term(raft.term), vote: MemberId(raft.vote), commit: self.committed() };
         while let Some(at) = self.second_uncommitted_conf_change(&entries) {
             rare::reached(Rare::ConfChangesSplit);
@@ -195,7 +215,7 @@ impl Consensus {
             self.start_persist(Persist { id, hard_state, entries, snapshot: None, sync: false }, effects);
         }
         let hard_state = writes_state.then_some(state);
-        let (id, sync) = (self.next_batch(), ready.must_sync() || commits_conf_change);
+        let (id, sync) = (self.next_batch(), must_sync || commits_conf_change);
         self.start_persist(Persist { id, hard_state, entries, snapshot, sync }, effects);
         if commits_conf_change {
             self.conf_change_batch = id;
@@ -259,7 +279,14 @@ impl Consensus {
     }
 
     fn note_events(&mut self, effects: &mut Vec<Effect>) {
-        effects.extend(self.pending_events.drain(..).map(Effect::Note));
+        effects.extend(self.pending_events.drain(..).map(|event| {
+            Effect::Note(match event {
+                PendingEvent::Changed(SoftState { role, term, leader }) => {
+                    NodeEvent::RoleChanged { role, term, leader }
+                }
+                PendingEvent::TransferStarted(to) => NodeEvent::LeaderTransferStarted { to },
+            })
+        }));
         let index = self.committed();
         if index > self.noted_commit {
             self.noted_commit = index;

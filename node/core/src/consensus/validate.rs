@@ -18,14 +18,14 @@ const TERM_LEAD_MAX: u64 = 1 << 32;
 impl Consensus {
     /// Whether a correct member may have sent this message.
     pub(super) fn is_valid(&self, message: &Message) -> bool {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         let is_from_peer = message.from != 0 && message.from != raft.id;
         is_from_peer && has_valid_term(message, raft.term) && has_valid_entries(message) && self.is_expected(message)
     }
 
     /// Whether the message is possible in this member's present role and with its present log.
     fn is_expected(&self, message: &Message) -> bool {
-        let raft = &self.raft.raft;
+        let raft = &self.raft;
         match message.msg_type {
             MessageType::MsgAppend => is_valid_append(message),
             // A follower cannot acknowledge entries that the leader does not have. Only raft-rs's followers can request

@@ -29,6 +29,7 @@ use raft::eraftpb::{Entry, EntryType};
 
 use super::position;
 use crate::{
+    image,
     limits::RECORD_BYTES_MAX,
     proto::{etcdserverpb, raftpb, walpb},
     types::{ClusterId, Index, MemberId, Term},
@@ -46,6 +47,8 @@ pub struct HardState {
     pub vote: MemberId,
     pub commit: Index,
 }
+
+image!(HardState { term, vote, commit });
 
 /// The member and the cluster that a log belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

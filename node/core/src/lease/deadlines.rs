@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Lease, Leases};
 use crate::{
+    image,
     limits::LEASE_TTL_MAX,
     types::{LeaseId, Millis, RequestId},
 };
@@ -24,7 +25,7 @@ pub enum LeaseTime {
     Expired,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Deadlines {
     /// Two ticks that are further apart mean that the process was paused.
     tick_gap_max_ms: u64,
@@ -37,7 +38,9 @@ pub struct Deadlines {
     leading: Option<Leading>,
 }
 
-#[derive(Debug)]
+image!(Deadlines { tick_gap_max_ms, checkpoint_ms, last_tick, now, leading });
+
+#[derive(Debug, Clone)]
 struct Leading {
     /// Leases that were not renewed under this leader run from this time.
     old_leases_start: u64,
@@ -52,12 +55,16 @@ struct Leading {
     checkpoints: (u64, Next),
 }
 
+image!(Leading { old_leases_start, next, deadlines, queue, being_revoked, checkpoints });
+
 /// A position among the leases.
 #[derive(Debug, Clone, Copy)]
 enum Next {
     First,
     After(LeaseId),
 }
+
+image!(enum Next { 0 => First, 1 => After(id) });
 
 impl Next {
     fn id(self) -> Option<LeaseId> {

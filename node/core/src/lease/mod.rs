@@ -8,6 +8,8 @@ use imbl::{OrdMap, OrdSet};
 pub use self::deadlines::{Deadlines, LeaseTime, to_ms};
 use crate::{
     error::RequestError,
+    image,
+    image::{image_by, save_map},
     limits::LEASE_TTL_MAX,
     mvcc::{Key, Record},
     types::LeaseId,
@@ -26,6 +28,9 @@ pub struct Lease {
     pub keys: OrdSet<Key>,
 }
 
+image!(Lease { ttl, remaining, keys });
+image_by!(for OrdSet<Key>, |keys, out| out.list(keys.len(), keys), |bytes| bytes.list::<Key, _>());
+
 /// Invariants: a key is attached to at most one lease. No lease has the id 0, because 0 means "no lease".
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
@@ -33,6 +38,9 @@ pub struct Leases {
     /// The shortest time to live that this member grants, in seconds.
     ttl_min: i64,
 }
+
+image!(Leases { by_id, ttl_min });
+image_by!(for OrdMap<LeaseId, Lease>, |map, out| save_map(map.len(), map, out), |bytes| bytes.list::<(LeaseId, Lease), _>());
 
 impl Leases {
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {

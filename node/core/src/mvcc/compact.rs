@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use super::{Position, Record, Store};
-use crate::{error::RequestError, types::Revision};
+use crate::{error::RequestError, image, types::Revision};
 
 /// The name of the rows' bucket.
 const HASHED_FIRST: &[u8] = b"key";
@@ -28,6 +28,8 @@ pub(super) struct Cleaning {
     to: Revision,
     next: Position,
 }
+
+image!(Cleaning { to, next });
 
 impl Store {
     /// Makes all reads below `revision` fail from now on. [`Store::remove_obsolete`] frees the memory.

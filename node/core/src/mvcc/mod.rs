@@ -20,6 +20,7 @@
 //! - `cleaned <= compacted <= revision`. Each key has at most one record up to the revision `cleaned`.
 mod btree;
 mod compact;
+mod image;
 mod load;
 mod range;
 mod record;

@@ -4,7 +4,7 @@ use std::{cmp::Ordering, ops::Bound};
 use bytes::Bytes;
 
 use super::{Position, Record, Store};
-use crate::{error::RequestError, types::Revision};
+use crate::{error::RequestError, image, types::Revision};
 
 /// The end of a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,11 +17,15 @@ pub enum RangeEnd {
     Unbounded,
 }
 
+image!(enum RangeEnd { 0 => Single, 1 => Before(end), 2 => Unbounded });
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     pub start: Bytes,
     pub end: RangeEnd,
 }
+
+image!(KeyRange { start, end });
 
 impl KeyRange {
     pub fn single(key: Bytes) -> KeyRange {

@@ -9,7 +9,6 @@ use super::{
     start::members_of,
 };
 use crate::{
-    error::RequestError,
     event::NodeEvent,
     rare::{self, Rare},
     state_machine::{AppliedEntry, Response, membership::Configuration},
@@ -69,7 +68,7 @@ impl Replica {
         let changes = std::mem::take(&mut applied.changes);
         self.entry_applied(index, term, term_before, applied, leases, out);
         if !changes.is_empty() {
-            self.watch_hub.applied(&changes, &self.state_machine.store, &mut self.watch_updates);
+            self.watch_hub.applied(&changes, &self.state_machine.store, &mut self.buffers.watch_updates);
             self.emit_watch_updates(out);
         }
         Ok(work)
@@ -121,7 +120,7 @@ impl Replica {
         if membership.is_removed(self.config.id) {
             self.shutdown.removed(self.ticks);
         }
-        let result = result.map(|()| Response::Members(membership.clone())).map_err(RequestError::from);
+        let result = result.map(|()| membership.clone());
         self.applied_conf_changes.push(AppliedConfChange { request, index, result, revision });
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! The checks protect the quorum, as etcd's do. They depend on which members are connected to the one that receives the
 //! request. Other members cannot know that, so the state machine cannot repeat the checks. Whether a conf change is valid
 //! (the id exists, the URL is free) is decided by the state machine when it is applied, in the same way on every member.
+use std::sync::Arc;
+
 use super::{
     Output, Replica, conf_change_entry,
     io::{Answer, Peers},
@@ -10,10 +12,10 @@ use super::{
 use crate::{
     error::RequestError,
     event::{NodeEvent, Role},
-    limits,
+    image, limits,
     state_machine::{
         Response,
-        membership::{ConfChange, ConfChangeError, Member},
+        membership::{ConfChange, ConfChangeError, Member, Membership},
     },
     types::{Index, MemberId, RequestId, Revision, Ticket, TraceId},
 };
@@ -22,13 +24,16 @@ use crate::{
 ///
 /// The caller learns of it once it is durable that the change is committed, and from a member that stays in the
 /// cluster. After a removal the caller may wipe the removed member, which must not be needed any more.
+#[derive(Clone)]
 pub(super) struct AppliedConfChange {
     pub request: RequestId,
     pub index: Index,
-    pub result: Result<Response, RequestError>,
+    pub result: Result<Arc<Membership>, ConfChangeError>,
     /// The store's revision when the change was applied.
     pub revision: Revision,
 }
+
+image!(AppliedConfChange { request, index, result, revision });
 
 impl Replica {
     pub(super) fn propose_conf_change(
@@ -126,6 +131,7 @@ impl Replica {
         for AppliedConfChange { request, index, result, revision } in std::mem::take(&mut self.applied_conf_changes) {
             if let Some(ticket) = self.proposals.complete(request) {
                 out.push(Output::Note(NodeEvent::Acknowledged { request, index }));
+                let result = result.map(Response::Members).map_err(RequestError::from);
                 let answer = Answer { result, revision, term: self.consensus.term() };
                 out.push(Output::Respond { ticket, answer });
             }

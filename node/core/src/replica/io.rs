@@ -35,6 +35,7 @@ use crate::{
     consensus::{LogConflict, Message, Persist},
     error::RequestError,
     event::NodeEvent,
+    image,
     state_machine::{
         Response, StateMachine, WriteCounts,
         auth::Login,
@@ -92,6 +93,8 @@ pub struct Proposal {
     pub command: EncodedCommand,
 }
 
+image!(Proposal { ticket, trace, caller, command });
+
 /// The other members that this one is connected to.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Peers {
@@ -100,6 +103,8 @@ pub struct Peers {
     /// Members that have been connected for at least [`PEER_HEALTHY_AFTER_MS`](crate::limits::PEER_HEALTHY_AFTER_MS).
     pub healthy: Vec<MemberId>,
 }
+
+image!(Peers { connected, healthy });
 
 /// Something for the driver to do.
 #[derive(Debug, Clone, PartialEq)]
@@ -196,6 +201,8 @@ pub struct Status {
 /// A state machine as of one applied index. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Snapshot(pub Box<StateMachine>);
+
+image!(Snapshot(state_machine));
 
 /// Two snapshots of the same index are equal if their digests are.
 impl PartialEq for Snapshot {

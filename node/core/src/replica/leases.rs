@@ -21,6 +21,7 @@ use super::{Answer, Config, Output, Replica};
 use crate::{
     error::RequestError,
     event::{NodeEvent, Role},
+    image,
     lease::{Deadlines, LeaseTime, to_ms},
     limits::{LEASE_CHECKPOINTS_MAX, LEASE_REVOCATIONS_MAX},
     state_machine::{
@@ -42,11 +43,14 @@ pub struct LeaseRequest {
     pub received: Millis,
 }
 
+image!(LeaseRequest { ticket, id, renews, received });
+
 /// Rounds of reads that confirm the leadership are started twice in an election timeout. An answer to an older one than these is not
 /// awaited any more.
 const ROUNDS_MAX: usize = 16;
 
 /// What only the leader knows about leases.
+#[derive(Clone)]
 pub(super) struct LeaseLeader {
     deadlines: Deadlines,
     /// The term in which this member leads, as far as `deadlines` knows.
@@ -65,12 +69,16 @@ pub(super) struct LeaseLeader {
     waits_for_room: bool,
 }
 
+image!(LeaseLeader { deadlines, term, confirmed, rounds, in_checkpoint, unapplied, waiting, waits_for_room });
+
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
     request: LeaseRequest,
     /// The tick at which the request fails.
     deadline: u64,
 }
+
+image!(Waiting { request, deadline });
 
 impl LeaseLeader {
     pub fn new(config: &Config) -> LeaseLeader {

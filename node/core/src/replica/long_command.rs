@@ -48,7 +48,19 @@ pub struct AppliedLongCommand {
     applied: Vec<(Index, Term, Vec<LeaseId>, AppliedEntry)>,
 }
 
+impl AppliedLongCommand {
+    /// The index of the last command.
+    pub fn last(&self) -> Index {
+        self.state_machine.0.applied()
+    }
+}
+
 impl LongCommand {
+    /// The index of the last command.
+    pub fn last(&self) -> Index {
+        self.commands.last().expect("there is the long one").index
+    }
+
     /// Applies the commands. This takes long.
     pub fn apply(self) -> AppliedLongCommand {
         let LongCommand { mut state_machine, commands } = self;

@@ -12,13 +12,14 @@ use raft::eraftpb::{Entry, EntryType};
 use super::{Replica, conf_change_entry, proposals::FORWARDING_TICKS};
 use crate::{
     event::Role,
+    image,
     limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, STEP_WORK_MAX, WRITE_WORK},
     rare::{self, Rare},
     state_machine::command::LoggedCommand,
     types::{Index, Term},
 };
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct LongTurns {
     /// Each with the tick at which its client has given up.
     waiting: VecDeque<(Entry, u64)>,
@@ -28,12 +29,17 @@ pub(super) struct LongTurns {
     pause_until: u64,
 }
 
+image!(LongTurns { waiting, turn, pause_until });
+
+#[derive(Clone)]
 struct Turn {
     index: Index,
     term: Term,
     /// The tick at which it was committed.
     committed_at: Option<u64>,
 }
+
+image!(Turn { index, term, committed_at });
 
 impl Replica {
     /// Passes on what a peer forwards, except for entries that members cannot apply. These would halt every member for good.

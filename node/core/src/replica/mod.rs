@@ -42,19 +42,22 @@ use crate::{
     consensus::{Consensus, Effect, Message, ReadyWork, Start, Timing},
     error::RequestError,
     event::{NodeEvent, Role},
+    image,
+    image::image_by,
     limits,
     rare::{self, Rare},
     state_machine::{
         StateMachine, WriteCounts,
         command::{Command, Header},
     },
-    types::{Index, MemberId, Millis, PersistId, RequestId, Ticket},
+    types::{Index, MemberId, Millis, PersistId, RequestId, Term, Ticket},
     watch::{WatchHub, WatchUpdate},
 };
 
 /// The work of removing an obsolete record, in the unit of `work.rs`.
 const OBSOLETE_WORK: usize = 4;
 
+#[derive(Clone)]
 pub struct Replica {
     config: Config,
     consensus: Consensus,
@@ -86,16 +89,47 @@ pub struct Replica {
     has_readies: bool,
     /// Whether the last output was given. The replica must not be stepped again.
     has_ended: bool,
-    /// Buffers for the results of `consensus` and `watch_hub`. Empty between steps.
+    buffers: Buffers,
+}
+
+image!(Replica {
+    config,
+    consensus,
+    state_machine,
+    watch_hub,
+    proposals,
+    reads,
+    lease_leader,
+    transfers,
+    applied_conf_changes,
+    long_command,
+    long_turns,
+    shutdown,
+    written,
+    received_snapshots,
+    ticks,
+    leader,
+    leader_since,
+    published_at,
+    last_progress,
+    has_readies,
+    has_ended,
+    buffers,
+});
+
+/// For the results of `consensus` and `watch_hub`. Empty between steps.
+#[derive(Clone, Default)]
+struct Buffers {
     effects: Vec<Effect>,
     watch_updates: Vec<WatchUpdate>,
 }
+
+image_by!(for Buffers, |_, _out| (), |_bytes| Ok(Buffers::default()));
 
 impl Replica {
     pub fn new(config: Config, recovered: Recovered) -> Replica {
         let timing = Timing {
             tick_ms: config.heartbeat_ms,
-            heartbeat: 1,
             election: config.election_ticks() as usize,
             seed: config.seed,
             limits: config.limits,
@@ -128,8 +162,7 @@ impl Replica {
             last_progress: Millis(0),
             has_readies: false,
             has_ended: false,
-            effects: Vec::new(),
-            watch_updates: Vec::new(),
+            buffers: Buffers::default(),
             config,
         }
     }
@@ -159,7 +192,7 @@ impl Replica {
             Input::Applied(done) => self.long_command_applied(done, out),
             Input::Lease(request) => self.lease_request(request, out),
             Input::Watch { stream, request } => {
-                self.watch_hub.handle(stream, request, &self.state_machine.store, &mut self.watch_updates);
+                self.watch_hub.handle(stream, request, &self.state_machine.store, &mut self.buffers.watch_updates);
                 self.emit_watch_updates(out);
             }
             Input::InboxEmpty => self.inbox_empty(out),
@@ -170,6 +203,24 @@ impl Replica {
     /// The state machine as of the last step. Clone it to read from it later.
     pub fn state_machine(&self) -> &StateMachine {
         &self.state_machine
+    }
+
+    /// A small part of [`Replica::status`], which is faster to get.
+    pub fn term_and_commit(&self) -> (Term, Index) {
+        (self.consensus.term(), self.consensus.committed())
+    }
+
+    pub fn config(&self) -> &Config {
+        &self.config
+    }
+
+    /// The events with which a member would begin that started in this state.
+    pub fn introduce(&self) -> [NodeEvent; 2] {
+        let (hard_state, before, entries) = self.consensus.log();
+        let snapshot = Snapshot(Box::new(self.state_machine.clone()));
+        let Status { term, leader, .. } = self.status();
+        let role = NodeEvent::RoleChanged { role: self.consensus.role(), term, leader };
+        [Recovered { hard_state, before, entries, snapshot }.event(), role]
     }
 
     pub fn status(&self) -> Status {
@@ -209,7 +260,7 @@ impl Replica {
 
     fn tick(&mut self, now: Millis, out: &mut Vec<Output>) {
         self.ticks += 1;
-        self.consensus.tick(&mut self.effects);
+        self.consensus.tick(&mut self.buffers.effects);
         self.emit_effects(out);
         let failover = 2 * self.config.election_ticks();
         for (ticket, request, error) in self.proposals.expire(self.ticks, self.leader_since, failover) {
@@ -257,7 +308,7 @@ impl Replica {
     }
 
     fn persisted(&mut self, id: PersistId, out: &mut Vec<Output>) {
-        self.consensus.persisted(id, &mut self.effects);
+        self.consensus.persisted(id, &mut self.buffers.effects);
         self.emit_effects(out);
         while let Some((_, snapshot)) = self.received_snapshots.pop_front_if(|(batch, _)| *batch <= id) {
             self.install(snapshot, out);
@@ -301,7 +352,7 @@ impl Replica {
         }
         self.reads.serve(self.state_machine.applied(), out);
         self.answer_applied_lease_requests(out);
-        self.watch_hub.catch_up(&self.state_machine.store, &mut self.watch_updates);
+        self.watch_hub.catch_up(&self.state_machine.store, &mut self.buffers.watch_updates);
         self.emit_watch_updates(out);
         // The result of a long command replaces the store, so the work would be lost.
         if self.long_command.is_none() {
@@ -331,7 +382,7 @@ impl Replica {
     fn process_readies(&mut self, out: &mut Vec<Output>) {
         for _ in 0..limits::READIES_MAX {
             let was_congested = self.consensus.is_congested();
-            let ready = self.consensus.next_ready(&mut self.effects);
+            let ready = self.consensus.next_ready(&mut self.buffers.effects);
             self.emit_effects(out);
             let Some(ReadyWork { reads, snapshots }) = ready else {
                 self.has_readies = false;
@@ -429,13 +480,13 @@ impl Replica {
     }
 
     fn emit_effects(&mut self, out: &mut Vec<Output>) {
-        out.extend(self.effects.drain(..).map(Output::from));
+        out.extend(self.buffers.effects.drain(..).map(Output::from));
         // Give memory back after a burst.
-        self.effects.shrink_to(limits::STEP_WORK_MAX);
+        self.buffers.effects.shrink_to(limits::STEP_WORK_MAX);
     }
 
     fn emit_watch_updates(&mut self, out: &mut Vec<Output>) {
-        out.extend(self.watch_updates.drain(..).map(Output::Notify));
+        out.extend(self.buffers.watch_updates.drain(..).map(Output::Notify));
     }
 
     fn reject(&self, ticket: Ticket, request: RequestId, error: RequestError, out: &mut Vec<Output>) {

@@ -9,6 +9,7 @@ use raft::eraftpb::Entry;
 
 use crate::{
     error::RequestError,
+    image,
     limits::{Limits, PENDING_PROPOSALS_BYTES_MAX},
     types::{MemberId, RequestId, Term, Ticket},
 };
@@ -20,6 +21,7 @@ const COUNTER_BITS: u64 = 0x0000_ffff_ffff_ffff;
 
 /// Invariant: `deadlines` and `conf_change_deadlines` list every waiting request in the order of deadlines. They may
 /// also list requests that no longer wait.
+#[derive(Clone)]
 pub struct Proposals {
     limits: Limits,
     last_id: u64,
@@ -33,6 +35,9 @@ pub struct Proposals {
     losses: Option<(Term, u64)>,
 }
 
+image!(Proposals { limits, last_id, queued, queued_bytes, waiting, deadlines, conf_change_deadlines, losses });
+
+#[derive(Clone)]
 struct Waiting {
     ticket: Ticket,
     since_tick: u64,
@@ -40,6 +45,8 @@ struct Waiting {
     proposed_in: Option<Term>,
     is_conf_change: bool,
 }
+
+image!(Waiting { ticket, since_tick, proposed_in, is_conf_change });
 
 impl Proposals {
     /// Ids have etcd's format: 16 bits of the member's id, then a counter. The counter starts at random, so that a

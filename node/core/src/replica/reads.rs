@@ -13,16 +13,21 @@ use super::Output;
 use crate::{
     error::RequestError,
     event::NodeEvent,
+    image,
     rare::{self, Rare},
     types::{Index, MemberId, Term, Ticket},
 };
 
+#[derive(Clone)]
 struct PendingRead {
     ticket: Ticket,
     /// A tick.
     deadline: u64,
 }
 
+image!(PendingRead { ticket, deadline });
+
+#[derive(Clone)]
 struct Round {
     id: u64,
     /// A tick.
@@ -30,6 +35,9 @@ struct Round {
     reads: Vec<PendingRead>,
 }
 
+image!(Round { id, began_at, reads });
+
+#[derive(Clone)]
 pub struct Reads {
     /// The number of reads that may wait.
     reads_max: usize,
@@ -43,6 +51,8 @@ pub struct Reads {
     /// Confirmed reads, and the index that must be applied before they are served.
     confirmed: Vec<(Index, Vec<PendingRead>)>,
 }
+
+image!(Reads { reads_max, retry_ticks, last_id, waiting, rounds, confirmed });
 
 impl Reads {
     /// The ids of rounds start at random, so that no two members use the same id.

@@ -5,10 +5,11 @@
 use super::{Output, Replica, proposals::FORWARDING_TICKS};
 use crate::{
     event::{NodeEvent, Role},
+    image,
     types::MemberId,
 };
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Shutdown {
     /// The tick at which a requested stop takes place at the latest. `None` if no stop was requested.
     stop_by: Option<u64>,
@@ -21,6 +22,8 @@ pub(super) struct Shutdown {
     /// The tick at which this member learned of its removal.
     removed_at: Option<u64>,
 }
+
+image!(Shutdown { stop_by, is_transferring, forwards_until, removed_at });
 
 impl Shutdown {
     /// `removed` says whether this member learned of its removal in an earlier run.

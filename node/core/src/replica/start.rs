@@ -6,6 +6,7 @@ use crate::{
     consensus::hash_entry,
     event::{Members, NodeEvent},
     format::wal::HardState,
+    image,
     limits::Limits,
     state_machine::{
         StateMachine,
@@ -37,6 +38,21 @@ pub struct Config {
     /// The source of all randomness. It must differ at every start.
     pub seed: u64,
 }
+
+image!(Config {
+    id,
+    name,
+    client_urls,
+    cluster_version,
+    heartbeat_ms,
+    election_ms,
+    request_bytes_max,
+    limits,
+    watch_progress_ms,
+    lease_checkpoint_ms,
+    strict_reconfig_check,
+    seed,
+});
 
 impl Config {
     pub(super) fn election_ticks(&self) -> u64 {
@@ -74,6 +90,8 @@ pub struct Recovered {
     /// A snapshot as of one of the entries, or as of `before`.
     pub snapshot: Snapshot,
 }
+
+image!(Recovered { hard_state, before, entries, snapshot });
 
 impl Default for Recovered {
     /// The empty files of a member that joins an existing cluster.

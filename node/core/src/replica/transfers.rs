@@ -3,17 +3,21 @@ use super::{Output, Replica, io::Answer};
 use crate::{
     error::RequestError,
     event::Role,
+    image,
     state_machine::Response,
     types::{MemberId, Ticket},
 };
 
 /// A leader transfer whose caller has no answer yet.
+#[derive(Clone)]
 pub(super) struct PendingTransfer {
     ticket: Ticket,
     to: MemberId,
     /// A tick.
     deadline: u64,
 }
+
+image!(PendingTransfer { ticket, to, deadline });
 
 impl Replica {
     pub(super) fn transfer_leadership(&mut self, ticket: Ticket, to: MemberId, out: &mut Vec<Output>) {

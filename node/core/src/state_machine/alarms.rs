@@ -2,11 +2,13 @@
 //! reject some requests, until an operator disarms the alarm.
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::types::MemberId;
+use crate::{image, types::MemberId};
 
 /// The number that etcd gives to a kind of alarm. A member also keeps alarms of kinds that it does not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AlarmKind(pub i32);
+
+image!(AlarmKind(number));
 
 impl AlarmKind {
     /// No alarm is of this kind. In a request for a list it means all kinds.
@@ -30,9 +32,13 @@ pub struct Alarm {
     pub member: MemberId,
 }
 
+image!(Alarm { kind, member });
+
 /// The alarms that are raised.
 #[derive(Debug, Clone, Default)]
 pub struct Alarms(Arc<BTreeSet<Alarm>>);
+
+image!(Alarms(alarms));
 
 impl Alarms {
     /// In the order of their kinds, and then of their members.

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use sha1::{Digest as _, Sha1};
 
 use crate::{
+    image,
     limits::LEARNERS_MAX,
     types::{ClusterId, MemberId},
 };
@@ -24,6 +25,8 @@ pub struct Member {
     #[serde(rename = "clientURLs", default, skip_serializing_if = "Vec::is_empty")]
     pub client_urls: Vec<String>,
 }
+
+image!(Member { id, peer_urls, is_learner, name, client_urls });
 
 mod id {
     use serde::{Deserialize, Deserializer, Serializer};
@@ -106,6 +109,8 @@ pub struct Configuration {
     pub learners: Vec<MemberId>,
 }
 
+image!(Configuration { voters, learners });
+
 /// A change of the membership, as replicated in a conf change entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfChange {
@@ -114,6 +119,8 @@ pub enum ConfChange {
     Remove(MemberId),
     UpdatePeers(MemberId, Vec<String>),
 }
+
+image!(enum ConfChange { 0 => Add(member), 1 => Promote(id), 2 => Remove(id), 3 => UpdatePeers(id, urls) });
 
 /// The reason why a committed conf change is not valid. The entry then changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -134,6 +141,16 @@ pub enum ConfChangeError {
     LastVoter,
 }
 
+image!(enum ConfChangeError {
+    0 => Removed(id),
+    1 => Exists(id),
+    2 => Unknown(id),
+    3 => UrlInUse(url),
+    4 => NotLearner(id),
+    5 => TooManyLearners,
+    6 => LastVoter,
+});
+
 /// The members of the cluster and the ids of all members ever removed.
 ///
 /// Invariants: no id is both a member and removed. No id is 0.
@@ -142,6 +159,8 @@ pub struct Membership {
     members: BTreeMap<MemberId, Member>,
     removed: BTreeSet<MemberId>,
 }
+
+image!(Membership { members, removed });
 
 impl Membership {
     /// Creates a membership from the content of etcd's files. Returns an error if an id is 0, duplicate or also

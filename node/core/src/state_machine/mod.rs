@@ -43,6 +43,7 @@ pub use self::{
 };
 use crate::{
     error::RequestError,
+    image,
     lease::Leases,
     mvcc::{KeyRange, RangeEnd, Record, Store},
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
@@ -71,11 +72,28 @@ pub struct StateMachine {
     digest_is_partial: bool,
 }
 
+image!(StateMachine {
+    store,
+    leases,
+    membership,
+    alarms,
+    auth,
+    cluster_version,
+    downgrade,
+    unused_rows,
+    applied,
+    applied_term,
+    digest,
+    digest_is_partial,
+});
+
 /// Whether an operator has the cluster version lowered, so that the members can be replaced by those of an older etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Downgrade {
     pub target: Option<MinorVersion>,
 }
+
+image!(Downgrade { target });
 
 /// The result of applying one entry.
 #[derive(Debug, Clone)]
@@ -104,6 +122,8 @@ pub struct WriteCounts {
     pub granted_leases: u64,
     pub revoked_leases: u64,
 }
+
+image!(WriteCounts { puts, put_bytes, deletes, txns, granted_leases, revoked_leases });
 
 impl WriteCounts {
     fn of(changes: &[Record]) -> WriteCounts {

@@ -1,12 +1,16 @@
 //! Versions of etcd as far as a cluster agrees on them: the major and the minor number.
 use std::{fmt, str::FromStr};
 
+use crate::image;
+
 /// Two members can be in one cluster if each can do what this version does. It is written as "3.6.0".
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MinorVersion {
     pub major: u64,
     pub minor: u64,
 }
+
+image!(MinorVersion { major, minor });
 
 impl MinorVersion {
     /// The version to which a cluster of this one can be lowered.

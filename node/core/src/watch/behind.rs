@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, ops::RangeBounds};
 
 use super::{GroupId, topics::TopicId};
-use crate::mvcc::Position;
+use crate::{image, mvcc::Position};
 
 /// What a group needs next: the events of a topic from this position on.
 pub type Need = (Position, TopicId);
@@ -15,13 +15,17 @@ struct TopicBehind {
     last_slice_without: u64,
 }
 
-#[derive(Debug, Default)]
+image!(TopicBehind { groups, last_slice_without });
+
+#[derive(Debug, Clone, Default)]
 pub struct Behind {
     groups: BTreeMap<Need, GroupId>,
     topics: Vec<TopicBehind>,
     /// How many slices of history were read.
     slices: u64,
 }
+
+image!(Behind { groups, topics, slices });
 
 impl Behind {
     pub fn get(&self, need: Need) -> Option<GroupId> {

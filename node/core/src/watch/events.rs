@@ -11,6 +11,8 @@ use prost::{
 };
 
 use crate::{
+    image,
+    image::{Image, ImageError, Reader, Writer},
     mvcc::{Position, Record},
     proto::mvccpb,
 };
@@ -21,6 +23,8 @@ pub struct Event {
     pub record: Record,
     pub previous: Option<Record>,
 }
+
+image!(Event { record, previous });
 
 impl Event {
     /// The approximate size on the wire. Good enough for limits.
@@ -129,6 +133,18 @@ impl Events {
     /// The approximate size on the wire.
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+}
+
+impl Image for Events {
+    fn save(&self, out: &mut Writer<'_>) {
+        out.list(self.len(), self.iter());
+        self.is_complete.save(out);
+    }
+
+    fn load(bytes: &mut Reader<'_>) -> Result<Events, ImageError> {
+        let events = Events::new(bytes.list()?);
+        Ok(Events { is_complete: bytes.load()?, ..events })
     }
 }
 

@@ -12,6 +12,7 @@ use super::{
     behind::Need, events::Event,
 };
 use crate::{
+    image,
     mvcc::{Position, Store},
     rare::{self, Rare},
     types::{Revision, WatchId},
@@ -25,7 +26,7 @@ const GROUPS_PER_TURN: usize = 100;
 const RECORDS_PER_UPDATE: usize = 50;
 
 /// A part of history.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Slice {
     first: Position,
     /// The position after it.
@@ -35,8 +36,10 @@ pub(super) struct Slice {
     events: BTreeMap<TopicId, Events>,
 }
 
+image!(Slice { first, end, number, events });
+
 /// The group that gets something at present, and the first of its watches that has not got it yet.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Delivery {
     Events {
         group: GroupId,
@@ -49,6 +52,8 @@ pub(super) enum Delivery {
         group: GroupId,
     },
 }
+
+image!(enum Delivery { 0 => Events { group, from, events, next }, 1 => Cancel { group } });
 
 impl Delivery {
     #[cfg(test)]

@@ -19,19 +19,20 @@ mod behind;
 mod events;
 mod history;
 mod ranges;
+mod slots;
 mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use slab::Slab;
 
 pub use self::events::{Event, Events};
 use self::{
     behind::Behind,
     history::{Delivery, Slice},
+    slots::Slots,
     topics::{TopicId, TopicKey, Topics},
 };
 use crate::{
+    image,
     limits::Limits,
     mvcc::{KeyRange, Position, Record, Store},
     rare::{self, Rare},
@@ -58,6 +59,15 @@ pub enum Request {
     Close,
 }
 
+image!(enum Request {
+    0 => Create(create),
+    1 => Refused(reason),
+    2 => Cancel(id),
+    3 => Progress,
+    4 => Delivered(count),
+    5 => Close,
+});
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Create {
     /// 0 for the next id that is free.
@@ -72,12 +82,16 @@ pub struct Create {
     pub progress: bool,
 }
 
+image!(Create { id, range, start, filter, previous, progress });
+
 /// Kinds of events that a watch does not receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Filter {
     pub no_puts: bool,
     pub no_deletes: bool,
 }
+
+image!(Filter { no_puts, no_deletes });
 
 impl Filter {
     fn admits(self, record: &Record) -> bool {
@@ -127,18 +141,20 @@ pub enum Canceled {
     Invalid(&'static str),
 }
 
-/// Positions in the slabs of [`WatchHub`].
+/// Positions in the slots of [`WatchHub`].
 type WatchSlot = usize;
 type StreamSlot = usize;
 type GroupId = usize;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Watch {
     stream: StreamSlot,
     id: WatchId,
     topic: TopicId,
     place: Place,
 }
+
+image!(Watch { stream, id, topic, place });
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
@@ -147,7 +163,9 @@ enum Place {
     Waiting(Position),
 }
 
-#[derive(Debug)]
+image!(enum Place { 0 => Group(group), 1 => Waiting(position) });
+
+#[derive(Debug, Clone)]
 struct Stream {
     id: StreamId,
     watches: BTreeMap<WatchId, WatchSlot>,
@@ -160,6 +178,8 @@ struct Stream {
     waiting: BTreeSet<(Position, WatchSlot)>,
     is_closed: bool,
 }
+
+image!(Stream { id, watches, compacted, undelivered, next_id, waiting, is_closed });
 
 impl Stream {
     fn has_id(&self, id: WatchId) -> bool {
@@ -178,7 +198,7 @@ impl Stream {
 }
 
 /// Watches of one topic that have received the same events.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Group {
     topic: TopicId,
     /// The position from which on they need events. `None` if the group is live.
@@ -188,15 +208,17 @@ struct Group {
     last_events: u64,
 }
 
+image!(Group { topic, next, watches, last_events });
+
 /// All watches of all streams.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct WatchHub {
     limits: Limits,
-    streams: Slab<Stream>,
+    streams: Slots<Stream>,
     stream_slots: BTreeMap<StreamId, StreamSlot>,
-    watches: Slab<Watch>,
+    watches: Slots<Watch>,
     topics: Topics,
-    groups: Slab<Group>,
+    groups: Slots<Group>,
     live: BTreeMap<TopicId, GroupId>,
     /// From this position on, live groups may need events that they have not received. `None` if they have received all.
     unchecked: Option<Position>,
@@ -222,6 +244,28 @@ pub struct WatchHub {
     /// Counts the progress notifications, from 1.
     progress_round: u64,
 }
+
+image!(WatchHub {
+    limits,
+    streams,
+    stream_slots,
+    watches,
+    topics,
+    groups,
+    live,
+    unchecked,
+    behind,
+    delivery,
+    slice,
+    turn_is_oldest,
+    served_in_turn,
+    progress_asked,
+    with_room,
+    closed,
+    with_progress,
+    progress_from,
+    progress_round,
+});
 
 impl WatchHub {
     pub fn new(limits: Limits) -> WatchHub {
@@ -404,7 +448,7 @@ impl WatchHub {
     #[cfg(test)]
     fn check(&self, store: &Store) {
         let mut grouped = 0;
-        for (id, group) in &self.groups {
+        for (id, group) in self.groups.iter() {
             let is_served = self.delivery.as_ref().is_some_and(|delivery| delivery.group() == id);
             let listed = match group.next {
                 None => self.live.get(&group.topic).copied(),

@@ -4,17 +4,22 @@
 //! a search leaves out all subtrees that end before the key.
 use std::cmp::Ordering;
 
-use crate::mvcc::{KeyRange, RangeEnd};
+use crate::{
+    image,
+    mvcc::{KeyRange, RangeEnd},
+};
 
 /// Ranges of more than a single key, each with the number of its topic.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Ranges {
     root: Link,
 }
 
+image!(Ranges { root });
+
 type Link = Option<Box<Node>>;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Node {
     range: KeyRange,
     topic: usize,
@@ -24,6 +29,8 @@ struct Node {
     /// The largest end of a range in this subtree.
     end: RangeEnd,
 }
+
+image!(Node { range, topic, children, height, end });
 
 const SMALLER: usize = 0;
 const LARGER: usize = 1;

@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use slab::Slab;
 
-use super::{Event, Filter, ranges::Ranges};
-use crate::mvcc::{KeyRange, RangeEnd, Record, Store};
+use super::{Event, Filter, ranges::Ranges, slots::Slots};
+use crate::{
+    image,
+    mvcc::{KeyRange, RangeEnd, Record, Store},
+};
 
 pub type TopicId = usize;
 
@@ -18,23 +20,29 @@ pub struct TopicKey {
     pub previous: bool,
 }
 
-#[derive(Debug)]
+image!(TopicKey { range, filter, previous });
+
+#[derive(Debug, Clone)]
 struct Topic {
     key: TopicKey,
     /// The number of its watches.
     watches: usize,
 }
 
+image!(Topic { key, watches });
+
 /// All topics that have watches.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Topics {
-    topics: Slab<Topic>,
+    topics: Slots<Topic>,
     ids: BTreeMap<TopicKey, TopicId>,
     /// Topics of a single key.
     by_key: BTreeMap<Bytes, Vec<TopicId>>,
     /// All others.
     by_range: Ranges,
 }
+
+image!(Topics { topics, ids, by_key, by_range });
 
 impl Topics {
     /// Counts one more watch of the topic, which is created if it does not exist.
@@ -126,7 +134,7 @@ mod tests {
             }
             for at in removed {
                 let Some(id) = expected.keys().nth(at % expected.len().max(1)).copied() else { break };
-                while topics.topics.contains(id) {
+                while topics.topics.iter().any(|(other, _)| other == id) {
                     topics.leave(id);
                 }
                 expected.remove(&id);

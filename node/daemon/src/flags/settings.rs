@@ -15,7 +15,10 @@ use super::{
     Flags, Result, features,
     values::{Values, parse_duration},
 };
-use crate::log::{LogOptions, Output, Rotation};
+use crate::{
+    flight::FlightOptions,
+    log::{LogOptions, Output, Rotation},
+};
 
 /// As in etcd, `http` and `https` URLs may have the same host and port. They become one URL `http+https`, see `net.rs`.
 fn join_schemes(urls: &[String]) -> Vec<String> {
@@ -97,7 +100,26 @@ impl Values {
         let (tls, log) = (self.tls(&config)?, self.log()?);
         config.listen_client_urls = join_schemes(&config.listen_client_urls);
         let connection_threads = self.connection_threads()?;
-        Ok(Flags { config, tls, log, connection_threads, warnings: self.warnings })
+        let flight = self.flight(&config)?;
+        Ok(Flags { config, tls, log, connection_threads, flight, warnings: self.warnings })
+    }
+
+    fn flight(&mut self, config: &Config) -> Result<Option<FlightOptions>> {
+        let dir = Some(self.text("flight-recorder-dir")).filter(|dir| !dir.is_empty());
+        let options = FlightOptions {
+            dir: dir.map_or_else(|| config.data_dir.join("recordings"), PathBuf::from),
+            bytes: self.number("flight-recorder-bytes", 1 << 16, 1 << 36)? as usize,
+            has_values: self.switch("flight-recorder-values")?,
+        };
+        if self.switch("flight-recorder")? {
+            return Ok(Some(options));
+        }
+        for name in ["flight-recorder-dir", "flight-recorder-bytes", "flight-recorder-values"] {
+            if self.is_given(name) {
+                self.warnings.push(format!("{} has no effect without --flight-recorder", self.shown(name)));
+            }
+        }
+        Ok(None)
     }
 
     /// By default half of the cores, if there are at least four.

@@ -21,7 +21,7 @@ use crate::{
     injector::FaultStats,
     moment::Moment,
     names::Names,
-    runner::{Plan, Run},
+    runner::Run,
     symptom::{Symptom, What, symptoms},
 };
 
@@ -141,12 +141,12 @@ fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
 }
 
 /// The file. `report` is the report on the terminal.
-pub fn render(summary: &Summary, report: &str, plan: &Plan, run: &Run) -> io::Result<String> {
+pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Result<String> {
     let names = Names::new(&run.history);
     let is_cut = run.history.len() > EVENTS_MAX;
     let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_heartbeat()).collect();
     let data = Data {
-        claim: &plan.scenario.claim,
+        claim,
         summary,
         replay: summary.replay(),
         report,

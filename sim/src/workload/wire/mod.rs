@@ -151,7 +151,7 @@ pub fn unanswered(request: &Request, why: String) -> Outcome {
     if request.writes() || request.entrant().is_some() { Outcome::Unknown(why) } else { Outcome::Failed(why) }
 }
 
-fn failure(request: &Request, status: &Status) -> Outcome {
+pub fn failure(request: &Request, status: &Status) -> Outcome {
     if let Some(at) = status.message().find(NO_CONNECTION) {
         return Outcome::Failed(status.message()[at..].to_owned()); // nothing was sent
     }

@@ -20,6 +20,7 @@ use self::ranges::Ranges;
 use super::command::Caller;
 use crate::{
     error::RequestError,
+    image,
     proto::authpb::{self, Permission, permission::Type},
     types::Index,
 };
@@ -41,12 +42,16 @@ pub struct Auth {
     logins_since: u64,
 }
 
+image!(Auth { enabled, revision, users, roles, logins_since });
+
 #[derive(Debug, Clone)]
 struct User {
     row: authpb::User,
     /// The revision at which the password was set.
     password_since: u64,
 }
+
+image!(User { row, password_since });
 
 #[derive(Debug)]
 struct Role {

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::{Auth, ROOT, Role, User};
-use crate::proto::authpb;
+use crate::{
+    image::{Image, ImageError, Reader, Writer, image_by},
+    proto::authpb,
+};
 
 impl Auth {
     /// The value of the row `authEnabled`.
@@ -67,6 +70,23 @@ impl Auth {
         let is_locked = self.is_enabled() && !self.users.get(ROOT).is_some_and(|root| root.has_role(ROOT));
         if is_locked { Err("authentication is enabled, but no user root has the role root".into()) } else { Ok(()) }
     }
+}
+
+impl Image for authpb::User {
+    fn save(&self, out: &mut Writer<'_>) {
+        let password = if out.mask().is_some() { vec![0; self.password.len()].into() } else { self.password.clone() };
+        out.bytes(&authpb::User { password, ..self.clone() }.encode_to_vec());
+    }
+
+    fn load(bytes: &mut Reader<'_>) -> Result<authpb::User, ImageError> {
+        load_row(bytes)
+    }
+}
+
+image_by!(for Role, |role, out| out.bytes(&role.row.encode_to_vec()), |bytes| load_row(bytes).map(Role::new));
+
+fn load_row<M: Message + Default>(bytes: &mut Reader<'_>) -> Result<M, ImageError> {
+    M::decode(bytes.bytes()?).map_err(|_| ImageError("a user or a role is not valid"))
 }
 
 fn name_of(key: &[u8], in_value: &[u8]) -> Result<Arc<str>, String> {

@@ -12,6 +12,8 @@ use super::{
 };
 use crate::{
     error::RequestError,
+    image,
+    image::image_by,
     proto::{
         etcdserverpb::{self as pb, alarm_request::AlarmAction},
         membershippb,
@@ -30,6 +32,8 @@ pub struct Caller {
     /// The revision of the users and roles at which the user's credentials were valid. 0 without credentials.
     pub auth_revision: u64,
 }
+
+image!(Caller { user, auth_revision });
 
 /// What an entry has beside its command.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -62,6 +66,8 @@ pub struct LoggedCommand {
 /// The data of an entry without its header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EncodedCommand(Vec<u8>);
+
+image_by!(for EncodedCommand, |command, out| out.command(&command.0), |bytes| Ok(EncodedCommand(bytes.bytes()?.into())));
 
 /// The reason why this version cannot apply an entry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -1,0 +1,172 @@
+//! Flight recordings: the last inputs of a replica, with the state that they began from.
+//!
+//! A [`Tape`] keeps them in bounded memory, and a [`Player`] steps a replica through them again. A recording is:
+//!
+//! ```text
+//! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Item ... | CRC-32C of all before: u32 LE |
+//! ```
+//!
+//! Every later version begins its recordings with the same line. The parts after it are [images](crate::image).
+mod player;
+mod tape;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use self::{
+    player::{Played, Player, RecordingError},
+    tape::{Bounds, Excerpt, Segment, Tape},
+};
+use crate::{
+    image,
+    image::{Image, ImageError, Reader, Writer, image_by},
+    replica::{Input, Replica},
+    types::{Digest, Index, Term},
+};
+
+/// A version opens only the recordings of its own format.
+pub const FORMAT: u64 = 1;
+const FIRST_WORDS: &str = "detcd recording";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Header {
+    /// Why the recording was written.
+    pub cause: Cause,
+    /// Whether values were left out.
+    pub is_masked: bool,
+    /// The inputs of the process before the first one of the recording.
+    pub inputs_before: u64,
+    /// The time since the Unix epoch at which the times of the inputs were 0.
+    pub origin: Duration,
+}
+
+image!(Header { cause, is_masked, inputs_before, origin });
+image_by!(for Duration, |time, out| out.number(time.as_micros() as u64), |bytes| bytes.number().map(Duration::from_micros));
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cause {
+    /// An operator has asked for it. The member went on.
+    Request,
+    /// The member stopped with this error.
+    Failure(String),
+    /// The process panicked with this message, in the step of the last input or elsewhere.
+    Panic { message: String, is_in_step: bool },
+}
+
+image!(enum Cause { 0 => Request, 1 => Failure(error), 2 => Panic { message, is_in_step } });
+
+/// What shows that a replay is in the same state as the member was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Mark {
+    pub term: Term,
+    pub committed: Index,
+    pub applied: Index,
+    /// 0 if values were left out.
+    pub digest: Digest,
+}
+
+image!(Mark { term, committed, applied, digest });
+
+impl Mark {
+    pub fn of(replica: &Replica) -> Mark {
+        let (term, committed) = replica.term_and_commit();
+        let state_machine = replica.state_machine();
+        Mark { term, committed, applied: state_machine.applied(), digest: state_machine.digest() }
+    }
+}
+
+enum Item {
+    /// The time of the following inputs.
+    Time(Duration),
+    /// The state after the last input, if it has changed.
+    Mark(Mark),
+    /// The long command that ends at this index was applied. A replay applies it again.
+    Applied(Index),
+    Input(Input),
+}
+
+/// The kinds of items and inputs, in one range of numbers.
+mod kind {
+    pub const TIME: u64 = 0;
+    pub const MARK: u64 = 1;
+    pub const APPLIED: u64 = 2;
+    pub const INBOX_EMPTY: u64 = 3;
+    pub const TICK: u64 = 4;
+    pub const MESSAGE: u64 = 5;
+    pub const UNREACHABLE: u64 = 6;
+    pub const PROPOSE: u64 = 7;
+    pub const CONF_CHANGE: u64 = 8;
+    pub const TRANSFER: u64 = 9;
+    pub const SNAPSHOT: u64 = 10;
+    pub const SNAPSHOT_SENT: u64 = 11;
+    pub const READ: u64 = 12;
+    pub const PERSISTED: u64 = 13;
+    pub const LEASE: u64 = 14;
+    pub const WATCH: u64 = 15;
+    pub const STOP: u64 = 16;
+}
+
+/// Saves the number of a kind, and the fields.
+macro_rules! save {
+    ($out:ident, $kind:ident $(, $field:expr)*) => {{
+        $out.number(kind::$kind);
+        $($field.save($out);)*
+    }};
+}
+
+fn save_time(time: Duration, out: &mut Writer<'_>) {
+    save!(out, TIME, time);
+}
+
+fn save_mark(mark: Mark, out: &mut Writer<'_>) {
+    save!(out, MARK, mark);
+}
+
+fn save_input(input: &Input, out: &mut Writer<'_>) {
+    match input {
+        Input::Applied(command) => save!(out, APPLIED, command.last()),
+        Input::InboxEmpty => save!(out, INBOX_EMPTY),
+        Input::Tick { now } => save!(out, TICK, now),
+        Input::Message(message) => save!(out, MESSAGE, message),
+        Input::Unreachable(member) => save!(out, UNREACHABLE, member),
+        Input::Propose(proposal) => save!(out, PROPOSE, proposal),
+        Input::ConfChange { ticket, trace, change, peers } => save!(out, CONF_CHANGE, ticket, trace, change, peers),
+        Input::Transfer { ticket, to } => save!(out, TRANSFER, ticket, to),
+        Input::Snapshot { message, snapshot } => save!(out, SNAPSHOT, message, snapshot),
+        Input::SnapshotSent { to, delivered } => save!(out, SNAPSHOT_SENT, to, delivered),
+        Input::Read { ticket } => save!(out, READ, ticket),
+        Input::Persisted(batch) => save!(out, PERSISTED, batch),
+        Input::Lease(request) => save!(out, LEASE, request),
+        Input::Watch { stream, request } => save!(out, WATCH, stream, request),
+        Input::Stop => save!(out, STOP),
+    }
+}
+
+fn load_item(bytes: &mut Reader<'_>) -> Result<Item, ImageError> {
+    Ok(Item::Input(match bytes.number()? {
+        kind::TIME => return bytes.load().map(Item::Time),
+        kind::MARK => return bytes.load().map(Item::Mark),
+        kind::APPLIED => return bytes.load().map(Item::Applied),
+        kind::INBOX_EMPTY => Input::InboxEmpty,
+        kind::TICK => Input::Tick { now: bytes.load()? },
+        kind::MESSAGE => Input::Message(bytes.load()?),
+        kind::UNREACHABLE => Input::Unreachable(bytes.load()?),
+        kind::PROPOSE => Input::Propose(bytes.load()?),
+        kind::CONF_CHANGE => Input::ConfChange {
+            ticket: bytes.load()?,
+            trace: bytes.load()?,
+            change: bytes.load()?,
+            peers: bytes.load()?,
+        },
+        kind::TRANSFER => Input::Transfer { ticket: bytes.load()?, to: bytes.load()? },
+        kind::SNAPSHOT => Input::Snapshot { message: bytes.load()?, snapshot: bytes.load()? },
+        kind::SNAPSHOT_SENT => Input::SnapshotSent { to: bytes.load()?, delivered: bytes.load()? },
+        kind::READ => Input::Read { ticket: bytes.load()? },
+        kind::PERSISTED => Input::Persisted(bytes.load()?),
+        kind::LEASE => Input::Lease(bytes.load()?),
+        kind::WATCH => Input::Watch { stream: bytes.load()?, request: bytes.load()? },
+        kind::STOP => Input::Stop,
+        _ => return Err(ImageError("an unknown kind of input")),
+    }))
+}

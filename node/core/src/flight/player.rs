@@ -1,0 +1,146 @@
+//! Reads a recording, and steps a replica through it.
+use std::time::Duration;
+
+use super::{FIRST_WORDS, FORMAT, Header, Item, Mark, load_item};
+use crate::{
+    image::{ImageError, Reader},
+    replica::{Input, LongCommand, Output, Replica},
+    types::{Digest, Index},
+};
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RecordingError {
+    #[error("it is not a recording; expected a file that detcd --flight-recorder has written")]
+    NoRecording,
+    #[error("it has format {format}, and this version reads format {FORMAT}; replay it with detcd {version}")]
+    OtherFormat { format: u64, version: String },
+    #[error("it is damaged or cut off, because its checksum is wrong; copy it again")]
+    Checksum,
+    #[error("it is not valid: {0}; replay it with the commit of detcd that has written it")]
+    Invalid(#[from] ImageError),
+    #[error("after input {input} the member was at {recorded:?}, but the replay is at {replayed:?}")]
+    OtherState { input: u64, recorded: Mark, replayed: Mark },
+    #[error("before input {input} the member began to apply a long command up to entry {last}, but the replay did not")]
+    NoLongCommand { input: u64, last: Index },
+}
+
+pub struct Player<'a> {
+    pub header: Header,
+    replica: Replica,
+    items: Reader<'a>,
+    /// The next item, if it was read already.
+    ahead: Option<Item>,
+    long_commands: Vec<LongCommand>,
+    inputs: u64,
+    time: Duration,
+    /// As the member was after the last input.
+    mark: Mark,
+}
+
+/// An input of the recording.
+pub struct Played {
+    /// Counted from the start of the process, from 1.
+    pub number: u64,
+    /// See [`Header::origin`].
+    pub time: Duration,
+    pub input: Input,
+}
+
+impl<'a> Player<'a> {
+    pub fn new(recording: &'a [u8]) -> Result<Player<'a>, RecordingError> {
+        let (format, version, body) = first_line(recording).ok_or(RecordingError::NoRecording)?;
+        if format != FORMAT {
+            return Err(RecordingError::OtherFormat { format, version: version.to_owned() });
+        }
+        let (body, crc) = body.split_last_chunk().ok_or(RecordingError::Checksum)?;
+        if crc32c::crc32c(&recording[..recording.len() - crc.len()]) != u32::from_le_bytes(*crc) {
+            return Err(RecordingError::Checksum);
+        }
+        let mut items = Reader::new(body);
+        let (header, replica): (Header, Replica) = items.load()?;
+        let (inputs, mark) = (header.inputs_before, Mark::of(&replica));
+        Ok(Player {
+            header,
+            replica,
+            items,
+            ahead: None,
+            long_commands: Vec::new(),
+            inputs,
+            time: Duration::ZERO,
+            mark,
+        })
+    }
+
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// The state in which the member was after the last input whose step has ended.
+    pub fn mark(&self) -> Mark {
+        self.mark
+    }
+
+    /// The input for the next call of [`Player::step`]. `None` at the end.
+    pub fn next_input(&mut self) -> Result<Option<Played>, RecordingError> {
+        while let Some(item) = self.next_item()? {
+            let number = self.inputs.saturating_add(1);
+            let input = match item {
+                Item::Time(time) => {
+                    self.time = time;
+                    continue;
+                }
+                Item::Mark(_) => return Err(ImageError("a mark follows no input").into()),
+                Item::Applied(last) => {
+                    let at = self.long_commands.iter().position(|command| command.last() == last);
+                    let at = at.ok_or(RecordingError::NoLongCommand { input: number, last })?;
+                    Input::Applied(self.long_commands.remove(at).apply())
+                }
+                Item::Input(input) => input,
+            };
+            self.inputs = number;
+            return Ok(Some(Played { number, time: self.time, input }));
+        }
+        Ok(None)
+    }
+
+    fn next_item(&mut self) -> Result<Option<Item>, ImageError> {
+        match self.ahead.take() {
+            None if !self.items.is_empty() => load_item(&mut self.items).map(Some),
+            ahead => Ok(ahead),
+        }
+    }
+
+    /// Steps the replica, and checks that it is then in the state in which the member was.
+    ///
+    /// # Panics
+    /// If the replica does.
+    pub fn step(&mut self, input: Input, out: &mut Vec<Output>) -> Result<(), RecordingError> {
+        let before = out.len();
+        self.replica.step(input, out);
+        for output in &out[before..] {
+            if let Output::Apply(command) = output {
+                self.long_commands.push(command.clone());
+            }
+        }
+        match self.next_item()? {
+            Some(Item::Mark(mark)) => self.mark = mark,
+            // The recording may have been written during this step.
+            None => return Ok(()),
+            ahead => self.ahead = ahead,
+        }
+        let mark = Mark::of(&self.replica);
+        let replayed = Mark { digest: if self.header.is_masked { Digest(0) } else { mark.digest }, ..mark };
+        if replayed == self.mark {
+            Ok(())
+        } else {
+            Err(RecordingError::OtherState { input: self.inputs, recorded: self.mark, replayed })
+        }
+    }
+}
+
+/// The format, the version, and what follows the line.
+fn first_line(recording: &[u8]) -> Option<(u64, &str, &[u8])> {
+    let end = recording.iter().take(100).position(|byte| *byte == b'\n')?;
+    let (format, version) = str::from_utf8(&recording[..end]).ok()?.strip_prefix(FIRST_WORDS)?.split_once(" of ")?;
+    Some((format.trim().parse().ok()?, version.trim(), &recording[end + 1..]))
+}

@@ -1,0 +1,187 @@
+//! Keeps the last inputs of a replica.
+//!
+//! The tape has two segments, each with a clone of the replica and the inputs since. When the newer one has reached half of the bounds,
+//! the older one goes. A clone shares its records with the replica, and becomes bytes only when a recording is written.
+use std::{mem::take, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+
+use super::{Cause, FIRST_WORDS, FORMAT, Header, Mark, save_input, save_mark, save_time};
+use crate::{
+    image::{Image, Mask, Sink, Writer},
+    replica::{Input, Output, Replica},
+};
+
+/// Inputs are collected in buffers of this size, which an [`Excerpt`] shares.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The tape keeps at least half of one of these, once it has seen that much.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Bounds {
+    /// Of inputs.
+    pub bytes: usize,
+    pub time: Duration,
+}
+
+pub struct Tape {
+    bounds: Bounds,
+    mask: Option<Mask>,
+    older: Option<Segment>,
+    newer: Segment,
+    /// The end of `newer`.
+    chunk: Vec<u8>,
+    inputs: u64,
+    mark: Mark,
+    /// Those that the replica has begun and not got back. No segment begins meanwhile, because a replay could not apply them.
+    long_commands: usize,
+    /// Whether the next input begins an iteration of the driver.
+    is_between_iterations: bool,
+    is_in_step: bool,
+}
+
+pub struct Segment {
+    start: Arc<Replica>,
+    inputs_before: u64,
+    /// The time of its first input.
+    began: Option<Duration>,
+    parts: Vec<Part>,
+    bytes: usize,
+}
+
+#[derive(Clone)]
+enum Part {
+    Items(Bytes),
+    /// It has a state machine, which would take long to save.
+    Snapshot(Box<Input>),
+}
+
+impl Segment {
+    fn new(replica: &Replica, inputs_before: u64) -> Segment {
+        Segment { start: Arc::new(replica.clone()), inputs_before, began: None, parts: Vec::new(), bytes: 0 }
+    }
+}
+
+impl Tape {
+    /// The replica must not have begun a long command.
+    pub fn new(replica: &Replica, bounds: Bounds, mask: Option<Mask>) -> Tape {
+        Tape {
+            bounds,
+            mask,
+            older: None,
+            newer: Segment::new(replica, 0),
+            chunk: Vec::new(),
+            inputs: 0,
+            mark: Mark::of(replica),
+            long_commands: 0,
+            is_between_iterations: true,
+            is_in_step: false,
+        }
+    }
+
+    /// To be called before each step. Returns what the tape has let go, which may take long to drop.
+    pub fn before_step(&mut self, replica: &Replica, input: &Input, now: impl FnOnce() -> Duration) -> Option<Segment> {
+        let is_full = self.newer.bytes + self.chunk.len() >= self.bounds.bytes / 2;
+        let may_cut = self.long_commands == 0;
+        let mut dropped = None;
+        if self.is_between_iterations || is_full && may_cut {
+            let now = now();
+            let is_old = self.newer.began.is_some_and(|began| now.saturating_sub(began) >= self.bounds.time / 2);
+            if (is_full || is_old) && may_cut {
+                self.end_chunk();
+                dropped = self.older.replace(std::mem::replace(&mut self.newer, Segment::new(replica, self.inputs)));
+            }
+            self.newer.began.get_or_insert(now);
+            save_time(now, &mut self.writer());
+        }
+        self.add(input);
+        dropped
+    }
+
+    fn add(&mut self, input: &Input) {
+        self.inputs += 1;
+        self.is_in_step = true;
+        self.is_between_iterations = matches!(input, Input::InboxEmpty);
+        self.long_commands -= usize::from(matches!(input, Input::Applied(_)));
+        if let Input::Snapshot { snapshot, .. } = input {
+            self.end_chunk();
+            self.newer.parts.push(Part::Snapshot(Box::new(input.clone())));
+            self.newer.bytes += snapshot.0.store.bytes() as usize;
+        } else {
+            save_input(input, &mut self.writer());
+        }
+        if self.chunk.len() >= CHUNK_BYTES {
+            self.end_chunk();
+        }
+    }
+
+    /// To be called after each step, with its outputs.
+    pub fn after_step(&mut self, replica: &Replica, outputs: &[Output]) {
+        self.is_in_step = false;
+        // No other step begins one.
+        if self.is_between_iterations {
+            self.long_commands += outputs.iter().filter(|output| matches!(output, Output::Apply(_))).count();
+        }
+        let mark = Mark::of(replica);
+        if mark != self.mark {
+            self.mark = mark;
+            save_mark(mark, &mut self.writer());
+        }
+    }
+
+    fn writer(&mut self) -> Writer<'_> {
+        Writer::new(&mut self.chunk, self.mask.as_ref())
+    }
+
+    fn end_chunk(&mut self) {
+        self.newer.bytes += self.chunk.len();
+        self.newer.parts.push(Part::Items(Bytes::copy_from_slice(&self.chunk)));
+        self.chunk.clear();
+    }
+
+    /// Whether the step of the last input has not ended.
+    pub fn is_in_step(&self) -> bool {
+        self.is_in_step
+    }
+
+    /// All that the tape has now. This is fast. `origin` is as in [`Header`].
+    pub fn excerpt(&self, cause: Cause, origin: Duration) -> Excerpt {
+        let first = self.older.as_ref().unwrap_or(&self.newer);
+        let parts = self.older.iter().chain([&self.newer]).flat_map(|segment| segment.parts.iter().cloned());
+        Excerpt {
+            header: Header { cause, is_masked: self.mask.is_some(), inputs_before: first.inputs_before, origin },
+            mask: self.mask.clone(),
+            start: first.start.clone(),
+            parts: parts.chain([Part::Items(Bytes::copy_from_slice(&self.chunk))]).collect(),
+        }
+    }
+}
+
+/// A recording that is not written yet.
+pub struct Excerpt {
+    header: Header,
+    mask: Option<Mask>,
+    start: Arc<Replica>,
+    parts: Vec<Part>,
+}
+
+impl Excerpt {
+    /// Passes the recording to `sink`. This takes as long as a snapshot.
+    pub fn write(self, sink: Sink<'_>) {
+        let mut crc = 0;
+        let mut write = |bytes: &[u8]| {
+            crc = crc32c::crc32c_append(crc, bytes);
+            sink(bytes);
+        };
+        let mask = self.mask.as_ref();
+        let mut rest = format!("{FIRST_WORDS} {FORMAT} of {}\n", env!("CARGO_PKG_VERSION")).into_bytes();
+        (self.header, self.start).save(&mut Writer::new(&mut rest, mask).spilling(&mut write));
+        for part in self.parts {
+            match part {
+                Part::Items(items) => [&take(&mut rest)[..], &items].into_iter().for_each(&mut write),
+                Part::Snapshot(input) => save_input(&input, &mut Writer::new(&mut rest, mask).spilling(&mut write)),
+            }
+        }
+        write(&rest);
+        sink(&crc.to_le_bytes());
+    }
+}

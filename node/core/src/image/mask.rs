@@ -1,0 +1,143 @@
+//! Leaves values, passwords and tokens out of an image.
+//!
+//! Other bytes of the same length take their place, so all limits are reached at the same moments. Equal values stay equal, so most
+//! compares have the same result. Those that ask for the greater value do not.
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use sha1::{Digest, Sha1};
+
+/// No member applies a command with more levels of protobuf.
+const DEPTH_MAX: usize = 100;
+
+/// A secret, without which a guess of a value cannot be confirmed.
+#[derive(Clone)]
+pub struct Mask(pub [u8; 32]);
+
+/// The messages and fields of `InternalRaftRequest` that lead to a secret.
+#[derive(Clone, Copy)]
+enum Part {
+    Request,
+    Put,
+    Txn,
+    Compare,
+    Operation,
+    LogIn,
+    AddUser,
+    ChangePassword,
+    Value,
+    Password,
+}
+
+impl Part {
+    fn field(self, number: u32) -> Option<Part> {
+        use Part::*;
+        Some(match (self, number) {
+            (Request, 4) | (Operation, 2) => Put,
+            (Request, 6) | (Operation, 4) => Txn,
+            (Request, 1012) => LogIn,
+            (Request, 1100) => AddUser,
+            (Request, 1103) => ChangePassword,
+            (Txn, 1) => Compare,
+            (Txn, 2 | 3) => Operation,
+            (Put, 2) | (Compare, 7) => Value,
+            (LogIn | ChangePassword, 2 | 3) | (AddUser, 2 | 4) => Password,
+            _ => return None,
+        })
+    }
+}
+
+impl Mask {
+    pub(super) fn value(&self, value: &mut [u8]) {
+        let hash = Sha1::new().chain_update(self.0).chain_update(&*value).finalize();
+        value.chunks_mut(hash.len()).for_each(|chunk| chunk.copy_from_slice(&hash[..chunk.len()]));
+    }
+
+    pub(super) fn command(&self, data: &mut [u8]) {
+        self.hide(Part::Request, data, 0);
+    }
+
+    fn hide(&self, part: Part, mut bytes: &mut [u8], depth: usize) {
+        match part {
+            Part::Value => self.value(bytes),
+            // Base64 stays valid.
+            Part::Password => bytes.iter_mut().filter(|byte| **byte != b'=').for_each(|byte| *byte = b'A'),
+            _ if depth > DEPTH_MAX => bytes.fill(0),
+            _ => {
+                while let Some((number, head, len)) = first_field(bytes) {
+                    let (field, rest) = bytes.split_at_mut(head + len);
+                    if let Some(inner) = part.field(number) {
+                        self.hide(inner, &mut field[head..], depth + 1);
+                    }
+                    bytes = rest;
+                }
+            }
+        }
+    }
+}
+
+/// Its number, the bytes before its content, and the bytes of its content. Only a field with a length has content.
+fn first_field(message: &[u8]) -> Option<(u32, usize, usize)> {
+    let mut rest = message;
+    let (number, kind) = decode_key(&mut rest).ok()?;
+    let len = match kind {
+        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
+        _ => skip_field(kind, number, &mut rest, DecodeContext::default()).ok().map(|()| 0)?,
+    };
+    (len <= rest.len()).then_some((number, message.len() - rest.len(), len))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+    use crate::proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+
+    /// A request that has `value` and `password` wherever they can be.
+    fn request(value: &[u8], password: &str) -> Vec<u8> {
+        let put = pb::PutRequest { key: "key".into(), value: value.to_vec().into(), lease: 7, ..Default::default() };
+        let target_union = Some(TargetUnion::Value(put.value.clone()));
+        let txn = |request: Request| pb::TxnRequest {
+            compare: vec![pb::Compare { target_union: target_union.clone(), ..Default::default() }],
+            success: vec![pb::RequestOp { request: Some(request.clone()) }],
+            failure: vec![pb::RequestOp { request: Some(request) }],
+        };
+        let name = || "alice".to_owned();
+        let secret = || password.to_owned();
+        let request = pb::InternalRaftRequest {
+            txn: Some(txn(Request::RequestTxn(txn(Request::RequestPut(put.clone()))))),
+            put: Some(put),
+            authenticate: Some(pb::InternalAuthenticateRequest {
+                name: name(),
+                password: secret(),
+                simple_token: secret(),
+            }),
+            auth_user_add: Some(pb::AuthUserAddRequest {
+                name: name(),
+                password: secret(),
+                options: None,
+                hashed_password: secret(),
+            }),
+            auth_user_change_password: Some(pb::AuthUserChangePasswordRequest {
+                name: name(),
+                password: secret(),
+                hashed_password: secret(),
+            }),
+            ..Default::default()
+        };
+        request.encode_to_vec()
+    }
+
+    #[test]
+    fn only_values_and_passwords_change() {
+        let value = *b"a value that is longer than one hash";
+        let [hidden, other] = [1, 2].map(|secret| {
+            let mut hidden = value;
+            Mask([secret; 32]).value(&mut hidden);
+            hidden
+        });
+        assert!(hidden != value && hidden != other);
+        let mut data = request(&value, "c2VjcmV0cw==");
+        Mask([1; 32]).command(&mut data);
+        assert_eq!(data, request(&hidden, "AAAAAAAAAA=="));
+    }
+}

@@ -1,0 +1,43 @@
+//! A bug of the driver, with which a test makes a real member panic. A release build does not have it.
+use detcd_core::{
+    replica::{Input, Output, Status, Work},
+    state_machine::StateMachine,
+    types::Revision,
+};
+use detcd_node::driver::Step;
+
+/// From this revision on, the driver reports each batch as durable twice.
+const VARIABLE: &str = "DETCD_REPORT_TWICE_FROM";
+
+struct ReportsTwice {
+    replica: Box<dyn Step>,
+    from: Revision,
+}
+
+pub fn wrap(replica: Box<dyn Step>) -> Box<dyn Step> {
+    match std::env::var(VARIABLE).ok().and_then(|revision| revision.parse().ok()) {
+        Some(revision) => Box::new(ReportsTwice { replica, from: Revision(revision) }),
+        None => replica,
+    }
+}
+
+impl Step for ReportsTwice {
+    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
+        if matches!(input, Input::Persisted(_)) && self.status().revision >= self.from {
+            self.replica.step(input.clone(), out);
+        }
+        self.replica.step(input, out);
+    }
+
+    fn state_machine(&self) -> &StateMachine {
+        self.replica.state_machine()
+    }
+
+    fn status(&self) -> Status {
+        self.replica.status()
+    }
+
+    fn unfinished(&self) -> Option<Work> {
+        self.replica.unfinished()
+    }
+}

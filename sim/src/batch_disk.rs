@@ -1,0 +1,127 @@
+//! The disk of a core that runs without a node: it takes the batches of the log as they are, and has no files.
+//!
+//! Batches become durable in order. A crash keeps some of the first ones that were not durable, and some entries of the next one.
+use std::collections::VecDeque;
+
+use detcd_core::{
+    consensus::Entry,
+    image,
+    replica::{Persist, Recovered, Snapshot},
+    types::{Index, PersistId},
+};
+
+#[derive(Clone, Default)]
+pub struct BatchDisk {
+    /// What a member starts from.
+    pub durable: Recovered,
+    /// Each batch with the snapshot that it installs.
+    pending: VecDeque<(Persist, Option<Snapshot>)>,
+}
+
+image!(BatchDisk { durable, pending });
+
+/// What a crash keeps of the batches that were not durable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Survivors {
+    pub batches: u16,
+    /// Of the next batch.
+    pub entries: u16,
+}
+
+impl BatchDisk {
+    pub fn new(durable: Recovered) -> BatchDisk {
+        BatchDisk { durable, pending: VecDeque::new() }
+    }
+
+    pub fn begin(&mut self, batch: Persist, snapshot: Option<Snapshot>) {
+        assert_eq!(batch.snapshot.is_some(), snapshot.is_some(), "a batch installs a snapshot that was received");
+        self.pending.push_back((batch, snapshot));
+    }
+
+    /// The batches that the member waits for.
+    pub fn awaited(&self) -> impl DoubleEndedIterator<Item = PersistId> {
+        self.pending.iter().filter(|(batch, _)| batch.sync).map(|(batch, _)| batch.id)
+    }
+
+    /// Makes this batch durable, and all before it.
+    pub fn complete(&mut self, last: PersistId) {
+        while let Some((batch, snapshot)) = self.pending.pop_front_if(|(batch, _)| batch.id <= last) {
+            if let Some(snapshot) = snapshot {
+                let before = (snapshot.0.applied(), snapshot.0.applied_term());
+                self.durable = Recovered { before, entries: Vec::new(), snapshot, ..self.durable };
+            }
+            self.append(batch.entries);
+            self.durable.hard_state = batch.hard_state.unwrap_or(self.durable.hard_state);
+        }
+    }
+
+    /// All that a crash may keep now, from the least to the most.
+    pub fn outcomes(&self) -> Vec<Survivors> {
+        let mut outcomes = Vec::new();
+        for (batches, (batch, snapshot)) in (0..).zip(&self.pending) {
+            // A snapshot's record counts only together with the end of its batch.
+            let most = if snapshot.is_some() { 0 } else { batch.entries.len() as u16 };
+            outcomes.extend((0..=most).map(|entries| Survivors { batches, entries }));
+        }
+        outcomes.push(Survivors { batches: self.pending.len() as u16, entries: 0 });
+        outcomes
+    }
+
+    pub fn crash(&mut self, Survivors { batches, entries }: Survivors) {
+        if let Some(last) = batches.checked_sub(1) {
+            self.complete(self.pending[usize::from(last)].0.id);
+        }
+        if let Some((mut torn, _)) = std::mem::take(&mut self.pending).pop_front() {
+            torn.entries.truncate(entries.into());
+            self.append(torn.entries);
+        }
+    }
+
+    /// Replaces the log up to the snapshot, if the disk knows that to be committed. Returns whether it does.
+    pub fn checkpoint(&mut self, snapshot: &Snapshot) -> bool {
+        let (index, durable) = (snapshot.0.applied(), &mut self.durable);
+        let is_possible = durable.before.0 < index && index <= durable.hard_state.commit.min(durable.last());
+        if is_possible {
+            durable.entries.drain(..(index.0 - durable.before.0.0) as usize);
+            durable.before = (index, snapshot.0.applied_term());
+            durable.snapshot = snapshot.clone();
+        }
+        is_possible
+    }
+
+    /// The durable entry at this index.
+    pub fn entry(&self, index: Index) -> Option<&Entry> {
+        self.durable.entries.get(index.0.checked_sub(self.durable.before.0.0 + 1)? as usize)
+    }
+
+    fn append(&mut self, entries: Vec<Entry>) {
+        let Some(first) = entries.first() else { return };
+        self.durable.entries.truncate((first.index - self.durable.before.0.0 - 1) as usize);
+        self.durable.entries.extend(entries);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd_core::{format::wal::HardState, types::Term};
+
+    use super::*;
+
+    #[test]
+    fn a_crash_keeps_any_beginning_of_what_was_written() {
+        let mut disk = BatchDisk::default();
+        for (term, indexes) in [(1, 1..=2), (2, 2..=2)] {
+            let entries = indexes.map(|index| Entry { index, term, ..Entry::default() }).collect();
+            let hard_state = Some(HardState { term: Term(term), ..HardState::default() });
+            disk.begin(Persist { id: PersistId(term), hard_state, entries, snapshot: None, sync: true }, None);
+        }
+        let after = |survivors| {
+            let mut disk = disk.clone();
+            disk.crash(survivors);
+            (disk.durable.hard_state.term.0, disk.durable.entries.iter().map(|entry| entry.term).collect())
+        };
+        let all: Vec<(u64, Vec<u64>)> = disk.outcomes().into_iter().map(after).collect();
+        let expected = [(0, vec![]), (0, vec![1]), (0, vec![1, 1]), (1, vec![1, 1]), (1, vec![1, 2]), (2, vec![1, 2])];
+        assert_eq!(all, expected);
+    }
+}

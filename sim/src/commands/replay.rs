@@ -1,0 +1,100 @@
+//! `replay`: the flight recordings of real members.
+use std::{fs, path::PathBuf, time::Duration};
+
+use super::common::{RUNS, parse_moment, usage_error};
+use crate::{
+    history::Nanos,
+    moment::Moment,
+    names::Names,
+    program,
+    replay::{self, End, Replay},
+    report::{self, RunResult, Summary},
+    symptom::symptoms,
+};
+
+const CLAIM: &str = "The recorded members agree, and none of them stops.";
+
+/// Step the core through what `detcd --flight-recorder` has written, and make a page of it
+///
+/// The recordings of several members become one timeline. Its times count from the first input of any of them.
+#[derive(clap::Args)]
+#[command(after_help = "Exit codes:\n  \
+    0  each replay ends in the state of its member, and no checker found a violation\n  \
+    1  a replay panics or halts as its member did, or a checker found a violation\n  \
+    2  a replay differs from its member: the core was changed, or a compare needs values that were left out")]
+pub struct Args {
+    #[arg(required = true, value_name = "RECORDING")]
+    recordings: Vec<PathBuf>,
+    /// Show and check the events from this moment on, such as 5.68s. The default is the end of the first recording with a fault
+    ///
+    /// All inputs are replayed in any case, but at most 240,000 events of each member are kept.
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    from: Option<Duration>,
+    /// Print every member and message at this moment. The option can be repeated
+    #[arg(long, value_name = "TIME", value_parser = parse_moment)]
+    at: Vec<Duration>,
+    /// Write a scenario with the calls and faults of the last 20 election timeouts to this file
+    #[arg(long, value_name = "FILE")]
+    scenario: Option<PathBuf>,
+    /// The folder in which the page is saved, in a folder of its own
+    #[arg(long, value_name = "DIR", default_value = RUNS)]
+    runs: PathBuf,
+}
+
+pub fn main(args: &Args) -> u8 {
+    run(args).unwrap_or_else(usage_error)
+}
+
+fn run(args: &Args) -> Result<u8, String> {
+    let read = |path: &PathBuf| {
+        let bytes = fs::read(path).map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
+        Ok((path.display().to_string(), bytes))
+    };
+    let files = args.recordings.iter().map(read).collect::<Result<Vec<_>, String>>()?;
+    let replay = replay::replay(&files, args.from)?;
+    let text = replay.report();
+    print!("{text}");
+    if replay.run.history.is_empty() {
+        return Err("there is no event from that moment on; expected --from within the times above".into());
+    }
+    let has_failed = !symptoms(&replay.run).is_empty();
+    println!("saved     {}", save(args, &replay, &text, has_failed)?.join("page.html").display());
+    if let Some(path) = &args.scenario {
+        let written = fs::write(path, replay.scenario());
+        written.map_err(|error| format!("--scenario {}: cannot write the file: {error}", path.display()))?;
+        println!("scenario  {} sweep {}", program::name(), path.display());
+    }
+    args.at.iter().try_for_each(|at| show(&replay, Nanos(at.as_nanos() as u64)))?;
+    let differs = replay.members.iter().any(|member| matches!(member.end, End::Differs(_)));
+    Ok(if has_failed { 1 } else { 2 * u8::from(differs) })
+}
+
+fn save(args: &Args, replay: &Replay, text: &str, has_failed: bool) -> Result<PathBuf, String> {
+    let files: Vec<_> = args.recordings.iter().map(|path| path.display().to_string()).collect();
+    let from = args.from.map(|from| format!(" --from {}s", from.as_secs_f64())).unwrap_or_default();
+    let summary = Summary {
+        scenario: files.join(" "),
+        command: Some(format!("{} replay {}{from}", program::name(), files.join(" "))),
+        result: if has_failed { RunResult::Violated } else { RunResult::Holds },
+        events: replay.run.events,
+        simulated_ms: replay.run.simulated.as_millis() as u64,
+        ..Summary::default()
+    };
+    let name = args.recordings[0].file_stem().unwrap_or_default().to_string_lossy();
+    let dir = args.runs.join(format!("replay-{name}"));
+    let saved = report::save_events(&dir, &summary, text, CLAIM, &replay.run);
+    saved.map_err(|error| {
+        format!("cannot save the page in {}: {error}; name another folder with --runs", dir.display())
+    })?;
+    Ok(dir)
+}
+
+fn show(replay: &Replay, at: Nanos) -> Result<(), String> {
+    let history = &replay.run.history;
+    let count = history.partition_point(|event| event.at <= at);
+    if count == 0 {
+        return Err(format!("--at {at} is before the events that were kept; add --from with an earlier time"));
+    }
+    println!("\n{}", Names::new(history).apply(&Moment::after(&history[..count]).to_string()));
+    Ok(())
+}

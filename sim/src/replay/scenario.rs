@@ -1,0 +1,153 @@
+//! Turns the last seconds of recordings into a scenario: their writes and reads, and the faults that their events suggest.
+//!
+//! The scenario begins with an empty cluster, so it resembles what has happened and does not repeat it.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    time::Duration,
+};
+
+use detcd_core::{
+    event::{NodeEvent, Role},
+    flight::Cause,
+};
+
+use super::member::{Member, Seen};
+use crate::{
+    history::{Grant, Keys, Put, Range, Request},
+    own_write,
+    target::NODES_MAX,
+    workload::PlannedCall,
+};
+
+/// In election timeouts: the time for the first election, the part of the recordings that is used, and the time to recover.
+const LEAD_IN: u64 = 4;
+const SPAN: u64 = 20;
+const RECOVERY: u64 = 15;
+const CALLS_MAX: usize = 1_000;
+const CLIENTS: u64 = 8;
+/// The key of reads, because the core does not see which key a read is for.
+const READ_KEY: &str = "k0";
+
+/// Something that has disturbed a member, from and to these times.
+struct Trouble {
+    kind: &'static str,
+    is_of_leader: bool,
+    from: Duration,
+    to: Duration,
+}
+
+pub fn of(members: &[Member]) -> String {
+    let config = &members[0].config;
+    let heartbeat_ms = config.heartbeat_ms.clamp(10, 10_000);
+    let election_ms = config.election_ms.clamp(5 * heartbeat_ms, 50_000);
+    let voters = members[0].node_events().find_map(|(_, event)| match event {
+        NodeEvent::Recovered { members, .. } => Some(members.voters.len()),
+        _ => None,
+    });
+    let known = members.iter().map(|member| member.node.0).max();
+    let nodes = voters.max(known).unwrap_or(1).clamp(1, NODES_MAX);
+    let (first, end) = match &members[0].events[..] {
+        [(first, _), .., (last, _)] => (*first, *last),
+        _ => (members[0].ends, members[0].ends),
+    };
+    let begin = first.max(end.saturating_sub(Duration::from_millis(SPAN * election_ms)));
+    let micros = |time: Duration| LEAD_IN * election_ms * 1_000 + (time.clamp(begin, end) - begin).as_micros() as u64;
+    let run_ms = (micros(end) / 1_000 + 2 * election_ms).max(1_000);
+    let recovery_ms = (RECOVERY * election_ms).max(1_000);
+    let mut text =
+        String::from("claim = \"No checker reports a violation with the calls and faults of a recording.\"\n");
+    // Writing to a String cannot fail.
+    let _ = writeln!(text, "run_ms = {run_ms}\nrecovery_phase_ms = {recovery_ms}");
+    let _ =
+        writeln!(text, "cluster = {{ nodes = {nodes}, heartbeat_ms = {heartbeat_ms}, election_ms = {election_ms} }}");
+    let _ =
+        writeln!(text, "expect = {{ acknowledged_min = 1, under_fault_min = 0, must_take_effect = [] }}\nfaults = [");
+    let troubles = members.iter().flat_map(troubles).filter(|it| it.to >= begin && it.from <= end);
+    for (number, Trouble { kind, is_of_leader, from, to }) in (1..).zip(troubles.filter(|_| nodes >= 3)) {
+        let on = if is_of_leader { "leader" } else { "follower" };
+        let at_ms = micros(from) / 1_000;
+        let lasts_ms = ((to - from.max(begin)).as_millis() as u64).clamp(1, run_ms - at_ms - 1);
+        let _ = writeln!(
+            text,
+            "  {{ name = 'f{number}', {kind}, on = '{on}', at_ms = [{at_ms}], duration_ms = {lasts_ms} }},"
+        );
+    }
+    let asked =
+        members.iter().flat_map(|member| member.events.iter().map(move |(at, seen)| (*at, member.node.0, seen)));
+    let asked = asked.filter(|(at, ..)| (begin..=end).contains(at));
+    let mut requests: Vec<_> = asked.filter_map(|(at, node, seen)| Some((micros(at), node, request(seen)?))).collect();
+    requests.sort_by_key(|(at, ..)| *at);
+    let requests = requests.split_off(requests.len().saturating_sub(CALLS_MAX));
+    text + "]\n" + &calls(requests, nodes, election_ms * 1_000, run_ms * 1_000)
+}
+
+fn request(seen: &Seen) -> Option<Request> {
+    match seen {
+        Seen::Write(command) => own_write::any(command).filter(|it| !matches!(it, Request::Maintenance(_))),
+        Seen::Read => Some(Request::Range(Range::new(Keys::one(READ_KEY.into())))),
+        Seen::Node(_) | Seen::Tick => None,
+    }
+}
+
+/// The field `calls`. Before the requests their leases are granted, and after the faults each node must take writes.
+fn calls(requests: Vec<(u64, usize, Request)>, nodes: usize, election_us: u64, run_us: u64) -> String {
+    let lease = |(.., request): &(u64, usize, Request)| if let Request::Put(put) = request { put.lease } else { 0 };
+    let leases: BTreeSet<_> = requests.iter().map(lease).filter(|lease| *lease != 0).collect();
+    let grants =
+        leases.into_iter().map(|lease| ((LEAD_IN - 1) * election_us, 1, Request::Grant(Grant { lease, ttl: 60 })));
+    let later = (0..RECOVERY * 4).flat_map(|round| {
+        let (at, node) = (run_us + round * election_us / 4, round as usize % nodes + 1);
+        let put = Put { key: READ_KEY.into(), value: Some(format!("later-{round}").into()), ..Put::default() };
+        let read = |serializable| Request::Range(Range { serializable, ..Range::new(Keys::one(READ_KEY.into())) });
+        [Request::Put(put), read(false), read(true)].map(|request| (at, node, request))
+    });
+    let mut text = String::from("calls = [\n");
+    for (number, (at_us, node, request)) in (0..).zip(grants.chain(requests).chain(later)) {
+        let (client, call) = (number % CLIENTS, number / CLIENTS + 1);
+        let call = PlannedCall { at_us, client, call, node: node.min(nodes), request, token: None };
+        if call.mistake().is_none() {
+            let _ = writeln!(text, "  {},", toml::Value::try_from(&call).expect("a call is plain data"));
+        }
+    }
+    text + "]\n"
+}
+
+fn troubles(member: &Member) -> Vec<Trouble> {
+    let election = Duration::from_millis(member.config.election_ms);
+    let pause = Duration::from_millis(2 * member.config.heartbeat_ms).max(election / 2);
+    let (mut troubles, mut is_of_leader) = (Vec::new(), false);
+    // The times of the last tick, of the last message with whether the member led then, and of batches that are not durable.
+    let (mut ticked, mut heard, mut writing) = (None, None, BTreeMap::new());
+    for (at, seen) in &member.events {
+        let mut note = |kind, since: Option<(Duration, bool)>, longest| {
+            let trouble = since.filter(|(from, _)| at.saturating_sub(*from) > longest);
+            troubles.extend(trouble.map(|(from, is_of_leader)| Trouble { kind, is_of_leader, from, to: *at }));
+            trouble.is_some()
+        };
+        let now = (*at, is_of_leader);
+        match seen {
+            Seen::Tick if note("kind = 'pause'", ticked.replace(now), pause) => {
+                (heard, writing) = (None, BTreeMap::new())
+            }
+            Seen::Node(NodeEvent::Received { .. })
+                if ticked.is_some_and(|(tick, _)| at.saturating_sub(tick) <= pause) =>
+            {
+                note("kind = 'partition', shape = 'isolate'", heard.replace(now), 2 * election);
+            }
+            Seen::Node(NodeEvent::PersistStarted { persist, last: Some(_), .. }) => writing.extend([(persist.0, now)]),
+            Seen::Node(NodeEvent::Persisted { persist }) => {
+                let oldest = writing.extract_if(..=persist.0, |_, _| true).map(|(_, since)| since).min();
+                if ticked.is_some_and(|(tick, _)| at.saturating_sub(tick) <= pause) {
+                    note("kind = 'slow_fsync', stalled = true", oldest, pause);
+                }
+            }
+            Seen::Node(NodeEvent::RoleChanged { role, .. }) => is_of_leader = *role == Role::Leader,
+            _ => {}
+        }
+    }
+    if member.header.cause != Cause::Request && member.is_end_kept() {
+        troubles.push(Trouble { kind: "kind = 'kill'", is_of_leader, from: member.ends, to: member.ends + election });
+    }
+    troubles
+}

@@ -1,0 +1,61 @@
+//! The world in which a scenario runs, and what each world lacks.
+use super::{Recovers, Scenario, Timing};
+use crate::{fields::Fields, history::Request};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum World {
+    /// Whole nodes, with their files and connections.
+    Full,
+    /// The core alone.
+    Fast,
+}
+
+const WORLDS: [(&str, World); 2] = [("full", World::Full), ("fast", World::Fast)];
+
+impl World {
+    pub(super) fn read(fields: &mut Fields) -> World {
+        let doc = "full: whole nodes with their files and connections. fast: the core alone, with fewer kinds of faults and calls";
+        fields.choice("world", doc, &WORLDS, World::Full)
+    }
+}
+
+/// Reports what the scenario needs and its world does not have.
+pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
+    if scenario.world == World::Fast {
+        for lacking in lacking_in_fast_world(scenario) {
+            fields.wrong("world", format!("the fast world does not have {lacking}; expected full"));
+        }
+    } else if scenario.network.doubled_ppm > 0 {
+        fields
+            .wrong("network", "no connection delivers a message twice; expected no doubled_percent, or world = 'fast'");
+    }
+}
+
+fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
+    let Scenario { cluster, network, workload, .. } = scenario;
+    let is_of_node =
+        |request: &Request| matches!(request, Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_));
+    let mix = workload.mix;
+    let settings = [
+        (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
+        (cluster.spares > 0, "cluster.spares"),
+        (cluster.upkeep != Default::default(), "cluster.upkeep"),
+        (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent, but the fault loss"),
+        (workload.users > 0, "workload.users"),
+        (workload.gateway_percent > 0, "workload.gateway_percent"),
+        (
+            mix.contest + mix.maintenance + mix.alarm + mix.rare > 0,
+            "contest, maintenance, alarm and rare in workload.mix",
+        ),
+        (scenario.calls.iter().flatten().any(|call| is_of_node(&call.request)), "calls beyond keys and leases"),
+    ];
+    let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());
+    let faults = scenario.faults.iter().filter_map(|entry| match entry.timing {
+        Timing::When { .. } => Some(format!("`when`, as in the fault {}", entry.name)),
+        _ if entry.fault.effect().is_none() => {
+            Some(format!("the fault {} ({})", entry.fault.kind(), entry.fault.details()))
+        }
+        _ => None,
+    });
+    settings.chain(faults).collect()
+}

@@ -1,0 +1,315 @@
+//! One member of a small space as a value, and what it does at an event.
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use detcd_core::{
+    consensus::Message,
+    event::{NodeEvent, Role},
+    image::{self, Reader},
+    limits::{self, Limits},
+    replica::{Config, Input, Output, Peers, Proposal, Recovered, Replica, bootstrap_log},
+    state_machine::{
+        command::{Caller, Command, Put},
+        membership::{self, ConfChange},
+    },
+    types::{Index, LeaseId, MemberId, Millis, Term, Ticket, TraceId},
+};
+use detcd_node::driver::Step;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{Request, facts::Fact};
+use crate::{
+    batch_disk::{BatchDisk, Survivors},
+    history::NodeNumber,
+    injected_bugs::{Broken, InjectedBug},
+    seed::Seed,
+};
+
+/// The shortest election timeout that the core allows, and the ticks after which each timeout has ended.
+const ELECTION_TICKS: u64 = 2;
+const TIMEOUT_TICKS: u64 = 2 * ELECTION_TICKS - 1;
+/// In the request for a vote that the target of a leader transfer sends.
+const TRANSFER: &[u8] = b"CampaignTransfer";
+
+#[derive(Clone)]
+pub struct Member {
+    /// The image of its replica.
+    replica: Vec<u8>,
+    pub disk: BatchDisk,
+    starts: u64,
+    /// If a read waits: the entry that it must see.
+    read_needs: Option<Index>,
+    /// The messages that it has received since it last waited for no fsync.
+    pub backlog: u8,
+    /// These follow from the image.
+    pub leads_in: Option<Term>,
+    pub is_voter: bool,
+    pub has_ended: bool,
+    terms: Vec<Term>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Happening {
+    Receive(Message),
+    /// The oldest fsync ends.
+    Sync,
+    Timeout,
+    Tick,
+    Crash(Survivors),
+    /// With the last entry that was acknowledged before.
+    Call(Request, Index),
+}
+
+/// What is the same for all events of a search.
+#[derive(Clone, Copy)]
+pub struct Setting {
+    pub bug: Option<InjectedBug>,
+    pub has_slow_disks: bool,
+}
+
+/// What a member has done at an event.
+#[derive(Default)]
+pub struct Deeds {
+    pub sent: Vec<Message>,
+    pub facts: Vec<Fact>,
+}
+
+/// A member during an event.
+struct Running {
+    replica: Replica,
+    member: Member,
+    setting: Setting,
+    deeds: Deeds,
+}
+
+fn described(id: u64) -> membership::Member {
+    membership::Member { id: MemberId(id), ..membership::Member::initial("", vec![format!("http://n{id}:2380")], "") }
+}
+
+fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
+    let config = Config {
+        id,
+        name: format!("n{id}"),
+        client_urls: vec![format!("http://n{id}:2379")],
+        cluster_version: "3.6.0".into(),
+        heartbeat_ms: limits::HEARTBEAT_MS,
+        election_ms: ELECTION_TICKS * limits::HEARTBEAT_MS,
+        request_bytes_max: limits::REQUEST_BYTES_MAX,
+        limits: Limits::DEFAULT,
+        watch_progress_ms: limits::WATCH_PROGRESS_MS,
+        lease_checkpoint_ms: None,
+        // It would only leave out orders.
+        strict_reconfig_check: false,
+        seed: starts,
+    };
+    Replica::new(config, recovered)
+}
+
+impl Member {
+    /// The first three are the initial members. The fourth has an empty disk.
+    pub fn new(id: u64) -> Member {
+        let recovered = if id <= 3 { bootstrap_log(&[1, 2, 3].map(described)) } else { Recovered::default() };
+        Member {
+            replica: image::to_bytes(&start(MemberId(id), 0, recovered.clone())),
+            disk: BatchDisk::new(recovered),
+            starts: 0,
+            read_needs: None,
+            backlog: 0,
+            leads_in: None,
+            is_voter: id <= 3,
+            has_ended: false,
+            terms: Vec::new(),
+        }
+    }
+
+    /// Equal for equal members.
+    pub fn hash(&self) -> u128 {
+        let rest = (self.starts, (self.read_needs, self.backlog));
+        xxh3_128(&[&self.replica[..], &image::to_bytes(&self.disk), &image::to_bytes(&rest)].concat())
+    }
+
+    /// Of the entry in its memory.
+    pub fn term_of(&self, index: Index) -> Option<Term> {
+        self.terms.get(index.0 as usize - 1).copied()
+    }
+
+    /// The member after the event, or the rule that it has broken.
+    pub fn after(&self, happening: &Happening, setting: Setting) -> Result<(Member, Deeds), String> {
+        let replica = Reader::new(&self.replica).load().expect("it is the image of a replica");
+        let mut running = Running { replica, member: self.clone(), setting, deeds: Deeds::default() };
+        let id = running.id();
+        let result = catch_unwind(AssertUnwindSafe(|| running.handle(happening)));
+        result.unwrap_or_else(|_| Err("panics".into())).map_err(|rule| format!("n{id} {rule}"))?;
+        let Running { replica, mut member, deeds, .. } = running;
+        let [NodeEvent::Recovered { entries, members, .. }, NodeEvent::RoleChanged { role, term, .. }] =
+            replica.introduce()
+        else {
+            unreachable!("a replica introduces itself with these events")
+        };
+        member.replica = image::to_bytes(&replica);
+        let is_behind = matches!(happening, Happening::Receive(_)) && self.disk.awaited().next().is_some();
+        let is_changed = member.replica != self.replica;
+        member.backlog = member.disk.awaited().next().map_or(0, |_| self.backlog + u8::from(is_behind && is_changed));
+        member.leads_in = (role == Role::Leader).then_some(term);
+        member.is_voter = members.voters.contains(&id);
+        member.terms = entries.iter().map(|(term, _)| *term).collect();
+        Ok((member, deeds))
+    }
+}
+
+impl Running {
+    fn id(&self) -> MemberId {
+        self.replica.config().id
+    }
+
+    fn handle(&mut self, happening: &Happening) -> Result<(), String> {
+        // No lease has a deadline, so the time does not matter.
+        let tick = Input::Tick { now: Millis(0) };
+        match happening {
+            Happening::Receive(message) => self.receive(message)?,
+            Happening::Sync => self.sync()?,
+            Happening::Timeout => (0..TIMEOUT_TICKS).try_for_each(|_| self.iterate(tick.clone()))?,
+            Happening::Tick => self.iterate(tick)?,
+            Happening::Crash(survivors) => self.crash(*survivors)?,
+            Happening::Call(request, acknowledged) => self.call(*request, *acknowledged)?,
+        }
+        while !self.setting.has_slow_disks && self.member.disk.awaited().next().is_some() {
+            self.sync()?;
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, message: &Message) -> Result<(), String> {
+        let (before, mut bytes) = (self.replica.status(), Vec::new());
+        message.encode(&mut bytes);
+        self.iterate(Input::Message(message.clone()))?;
+        let is_transfer = bytes.windows(TRANSFER.len()).any(|part| part == TRANSFER);
+        let grants = |sent: &Message| sent.kind() == "pre_vote_response" && !sent.rejects();
+        let gives_way = self.replica.status().term > before.term || self.deeds.sent.iter().any(grants);
+        let is_for_later_term = message.kind().ends_with("vote") && message.term() > before.term;
+        if is_for_later_term && !is_transfer && before.leader != MemberId(0) && gives_way {
+            return Err(format!("supports n{} while the lease of its leader n{} lasts", message.from(), before.leader));
+        }
+        Ok(())
+    }
+
+    fn sync(&mut self) -> Result<(), String> {
+        let batch = self.member.disk.awaited().next().expect("the member waits for a batch");
+        self.member.disk.complete(batch);
+        self.iterate(Input::Persisted(batch))
+    }
+
+    fn crash(&mut self, survivors: Survivors) -> Result<(), String> {
+        self.member.disk.crash(survivors);
+        let recovered = self.member.disk.durable.clone();
+        let open = recovered.entries.iter().filter(|entry| entry.index > recovered.hard_state.commit.0);
+        if open.filter(|entry| entry.entry_type as u8 != 0).count() > 1 {
+            return Err("starts with two conf changes that it does not know to be committed".into());
+        }
+        self.member.starts += 1;
+        self.member.read_needs = None;
+        self.replica = start(self.id(), self.member.starts, recovered);
+        self.iterate(Input::InboxEmpty)
+    }
+
+    fn call(&mut self, request: Request, acknowledged: Index) -> Result<(), String> {
+        let (trace, peers) = (TraceId(0), Peers::default());
+        let change = |ticket, change| Input::ConfChange { ticket: Ticket(ticket), trace, change, peers };
+        let input = match request {
+            Request::Put => {
+                let (key, value, lease) = ("k".into(), "v".into(), LeaseId(0));
+                let put = Put { key, value, lease, previous: false, ignore_value: false, ignore_lease: false };
+                let command = Command::Put(put).encode();
+                Input::Propose(Proposal { ticket: Ticket(1), trace, caller: Caller::default(), command })
+            }
+            Request::Read => {
+                self.member.read_needs = Some(acknowledged);
+                Input::Read { ticket: Ticket(2) }
+            }
+            Request::Remove(place) => change(3, ConfChange::Remove(MemberId(u64::from(place) + 1))),
+            Request::Add => change(4, ConfChange::Add(described(4))),
+        };
+        self.iterate(input)
+    }
+
+    /// An iteration of the driver with this input, and further ones until the replica has nothing left to do.
+    fn iterate(&mut self, input: Input) -> Result<(), String> {
+        self.step(input)?;
+        self.step(Input::InboxEmpty)?;
+        while self.replica.unfinished().is_some() {
+            self.step(Input::InboxEmpty)?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, input: Input) -> Result<(), String> {
+        if self.member.has_ended {
+            return Ok(());
+        }
+        let (before, mut outputs) = (self.voters(), Vec::new());
+        match self.setting.bug {
+            None => self.replica.step(input, &mut outputs),
+            Some(bug) => {
+                let node = NodeNumber(self.id().0 as usize);
+                let mut broken = Broken::new(self.replica.clone(), bug, node, Seed(0)).at_once();
+                broken.step(input, &mut outputs);
+                self.replica = broken.replica;
+            }
+        }
+        outputs.into_iter().try_for_each(|output| self.carry_out(output, &before))
+    }
+
+    fn voters(&self) -> Vec<MemberId> {
+        self.replica.state_machine().membership.configuration().voters
+    }
+
+    fn carry_out(&mut self, output: Output, voters_before: &[MemberId]) -> Result<(), String> {
+        let (id, status) = (self.id(), self.replica.status());
+        match output {
+            Output::Send(message) => return self.send(message),
+            Output::Persist(batch) => self.member.disk.begin(batch, None),
+            Output::Halt(halt) => return Err(format!("halts: {halt}")),
+            Output::Removed | Output::Stopped => self.member.has_ended = true,
+            Output::ReadReady { result, .. } => {
+                let needed = self.member.read_needs.take().ok_or("answers a read twice")?;
+                if result.is_ok() && status.applied < needed {
+                    return Err(format!("answers a read without entry {needed}, which was acknowledged before"));
+                }
+            }
+            Output::Note(NodeEvent::RoleChanged { role: Role::Leader, term, .. }) => {
+                self.deeds.facts.push(Fact::Led { term, leader: id });
+            }
+            Output::Note(NodeEvent::Acknowledged { index, .. }) => self.deeds.facts.push(Fact::Acknowledged { index }),
+            Output::Note(NodeEvent::Applied { index, term, digest, .. }) => {
+                self.deeds.facts.push(Fact::Applied { index, digest });
+                if status.leader == id {
+                    let voters = [voters_before.to_vec(), self.voters()];
+                    self.deeds.facts.push(Fact::Committed { index, entry_term: term, term: status.term, voters });
+                }
+            }
+            Output::SendSnapshot { .. } | Output::Apply(_) => unreachable!("a small space has too little data for it"),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Checks that the message promises nothing that a crash could undo.
+    fn send(&mut self, message: Message) -> Result<(), String> {
+        let (kind, term, durable) = (message.kind(), message.term(), &self.member.disk.durable);
+        let candidate = match kind {
+            "vote" => Some(self.id()),
+            "vote_response" if !message.rejects() => Some(message.to()),
+            _ => None,
+        };
+        let state = durable.hard_state;
+        let lacks_vote = candidate.is_some_and(|candidate| state.term == term && state.vote != candidate);
+        if !kind.starts_with("pre_vote") && (state.term < term || lacks_vote) {
+            return Err(format!("sends {kind} of term {term} before its term and its vote are on its disk"));
+        }
+        if kind == "append_response" && !message.rejects() && state.term == term && message.index() > durable.last() {
+            return Err(format!("accepts entry {} before it is on its disk", message.index()));
+        }
+        self.deeds.facts.extend(candidate.map(|candidate| Fact::Voted { term, voter: message.from(), candidate }));
+        self.deeds.sent.push(message);
+        Ok(())
+    }
+}

@@ -1,0 +1,166 @@
+//! Small spaces: every state that three members reach with a few timeouts, calls and crashes, in every order of events.
+//!
+//! The members are the shipped core. Messages arrive in any order, more than once, or never.
+//!
+//! - `member.rs` has what one member does at an event, and the rules that it must keep by itself.
+//! - `facts.rs` has the rules that concern several members.
+//! - `search.rs` visits the states.
+mod facts;
+mod member;
+mod search;
+
+use std::ops::Range;
+
+pub use self::search::{Explored, explore};
+use crate::injected_bugs::InjectedBug;
+
+/// A cluster in which n1 leads and all is quiet, and the most that may happen to it.
+#[derive(Debug, Clone, Copy)]
+pub struct Space {
+    pub name: &'static str,
+    /// How often the election timeout of a member that does not lead ends.
+    pub timeouts: u8,
+    /// How often a leader's clock ticks. It sends heartbeats at each tick, and counts its followers at each second one.
+    pub ticks: u8,
+    /// How often a member loses power and starts again.
+    pub crashes: u8,
+    /// Each is made at most once, at any moment.
+    pub calls: &'static [Call],
+    /// Whether an fsync is an event of its own. Otherwise it ends at once.
+    pub has_slow_disks: bool,
+    /// Bugs that its search must find.
+    pub bugs: &'static [InjectedBug],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Call {
+    pub what: Request,
+    /// The members at which it may be made. n1 is 0.
+    pub at: Range<u8>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Request {
+    Put,
+    Read,
+    /// Of the member with this place.
+    Remove(u8),
+    /// Of a fourth member, as a voter.
+    Add,
+}
+
+const fn call(what: Request, at: Range<u8>) -> Call {
+    Call { what, at }
+}
+
+const QUIET: Space =
+    Space { name: "", timeouts: 0, ticks: 0, crashes: 0, calls: &[], has_slow_disks: false, bugs: &[] };
+
+pub const SPACES: [Space; 5] = [
+    Space {
+        name: "elections",
+        timeouts: 2,
+        crashes: 1,
+        has_slow_disks: true,
+        bugs: &[InjectedBug::EarlyVote, InjectedBug::ForgottenVote],
+        ..QUIET
+    },
+    Space {
+        name: "write-and-election",
+        timeouts: 2,
+        calls: &[call(Request::Put, 0..1)],
+        bugs: &[InjectedBug::UncheckedLog, InjectedBug::EarlyCommit, InjectedBug::MiscountedVotes],
+        ..QUIET
+    },
+    Space {
+        name: "leader-lease",
+        timeouts: 2,
+        ticks: 1,
+        calls: &[call(Request::Put, 1..3), call(Request::Read, 0..1)],
+        bugs: &[InjectedBug::StaleRead, InjectedBug::IgnoredLeader],
+        ..QUIET
+    },
+    Space {
+        name: "two-conf-changes",
+        crashes: 1,
+        calls: &[call(Request::Add, 0..1), call(Request::Remove(2), 0..1)],
+        has_slow_disks: true,
+        bugs: &[InjectedBug::LateCommitIndex],
+        ..QUIET
+    },
+    Space {
+        name: "removal-and-election",
+        timeouts: 2,
+        calls: &[call(Request::Remove(0), 0..1)],
+        bugs: &[InjectedBug::UncheckedLog],
+        ..QUIET
+    },
+];
+
+impl Space {
+    fn members(&self) -> usize {
+        3 + usize::from(self.calls.iter().any(|call| call.what == Request::Add))
+    }
+
+    /// Whether n2 and n3 have the same part in it.
+    fn is_symmetric(&self) -> bool {
+        let is_for_both = |call: &Call| call.at.contains(&1) == call.at.contains(&2);
+        self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(1 | 2)))
+    }
+
+    /// What may happen, in words.
+    pub fn describe(&self) -> String {
+        let counts = [("timeouts", self.timeouts), ("ticks", self.ticks), ("crashes", self.crashes)];
+        let counts = counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}"));
+        let calls = self.calls.iter().map(|Call { what, at }| {
+            let members: Vec<_> = at.clone().map(|place| format!("n{}", place + 1)).collect();
+            format!("{what} at {}", members.join(" or "))
+        });
+        counts.chain(calls).chain(self.has_slow_disks.then(|| "slow disks".to_owned())).collect::<Vec<_>>().join("; ")
+    }
+}
+
+impl std::fmt::Display for Request {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Request::Put => f.write_str("a put"),
+            Request::Read => f.write_str("a read"),
+            Request::Remove(place) => write!(f, "the removal of n{}", place + 1),
+            Request::Add => f.write_str("the addition of n4"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_space_finds_its_bugs() {
+        for space in SPACES {
+            for bug in space.bugs {
+                let violation = explore(&space, Some(*bug), usize::MAX, &|_| {}).violation;
+                assert!(violation.is_some_and(|it| !it.events.is_empty()), "{} misses {bug}", space.name);
+            }
+        }
+    }
+
+    /// `cargo sim explore` visits all states. These are the first ones.
+    #[test]
+    fn no_space_has_a_violation_near_its_start() {
+        for space in SPACES {
+            assert_eq!(explore(&space, None, 20_000, &|_| {}).violation, None, "{}", space.name);
+        }
+    }
+
+    /// A put is at the leader, and then each follower has nothing, the entry, or knows that it is committed.
+    #[test]
+    fn the_states_of_one_put_are_those_that_can_be_counted_by_hand() {
+        const PUT: &[Call] = &[call(Request::Put, 0..1)];
+        let Explored { is_complete, violation, members, .. } =
+            explore(&Space { calls: PUT, ..QUIET }, None, usize::MAX, &|_| {});
+        assert!(is_complete && violation.is_none());
+        // The leader: before the put, and with each set of acknowledgements.
+        assert_eq!(members, (1 + 4) + 3 + 3);
+    }
+}

@@ -1,0 +1,396 @@
+//! Visits the states of a space, breadth first.
+//!
+//! A state is the members, what is left of the space's bounds, and a set of items: the messages that were sent, and the facts. Members
+//! and items get numbers, and the core is stepped only once for each member and event.
+//!
+//! Two rules leave out states, and neither can hide a violation:
+//! - A message need never arrive, and more facts only make the checks stricter. So a state is covered by one that differs from it only
+//!   by further items.
+//! - If n2 and n3 have the same part in the space, each order of events has a mirror image. So the first timeout, crash or call at either
+//!   of them is at n2.
+use std::{
+    collections::{HashMap, VecDeque},
+    hash::{BuildHasherDefault, Hasher},
+    rc::Rc,
+};
+
+use detcd_core::{consensus::Message, image, types::Index};
+
+use super::{
+    Request, Space,
+    facts::{self, Fact},
+    member::{Deeds, Happening, Member, Setting},
+};
+use crate::{batch_disk::Survivors, injected_bugs::InjectedBug};
+
+const MEMBERS_MAX: usize = 4;
+/// The messages that change a member while it waits for its disk. Its answers wait, too, so without a bound there would be no end.
+const BACKLOG_MAX: u8 = 1;
+/// The states between two calls of `progress`.
+const PROGRESS_STATES: usize = 1 << 16;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Explored {
+    /// The states that were visited, and the events that led from one to another.
+    pub states: usize,
+    pub transitions: u64,
+    /// The different states of single members.
+    pub members: usize,
+    /// The most events that are needed to reach a state.
+    pub depth: usize,
+    /// Whether no state is left.
+    pub is_complete: bool,
+    pub violation: Option<Counterexample>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Counterexample {
+    /// From the start of the space.
+    pub events: Vec<String>,
+    pub rule: String,
+}
+
+type MemberNumber = u32;
+type ItemNumber = u16;
+
+enum Item {
+    Message(Message),
+    Fact(Fact),
+}
+
+/// An event at a member, with numbers in place of values.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Event {
+    Receive(ItemNumber),
+    Sync,
+    Timeout,
+    Tick,
+    Crash(Survivors),
+    /// The place among the calls of the space, and for a read the last entry that was acknowledged.
+    Call(u8, u16),
+}
+
+/// A state without its items.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Key {
+    members: [MemberNumber; MEMBERS_MAX],
+    timeouts: u8,
+    ticks: u8,
+    crashes: u8,
+    /// A bit for each call that was made.
+    called: u8,
+    is_symmetric: bool,
+}
+
+struct State {
+    key: Key,
+    /// Sorted. Empty once the state is covered.
+    items: Box<[ItemNumber]>,
+    /// A bit for each item, by its number modulo 128.
+    summary: u128,
+    is_covered: bool,
+    /// The state before, the place of a member, and what happened to it.
+    origin: Option<(u32, u8, Event)>,
+}
+
+/// A member after an event, and its new items. Or the rule that it breaks.
+type Outcome = Result<(MemberNumber, Rc<[ItemNumber]>), Rc<str>>;
+
+type Map<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
+
+struct Search<'a> {
+    space: &'a Space,
+    setting: Setting,
+    members: Vec<Member>,
+    member_numbers: Map<u128, MemberNumber>,
+    items: Vec<Item>,
+    message_numbers: Map<Vec<u8>, ItemNumber>,
+    fact_numbers: Map<Fact, ItemNumber>,
+    outcomes: Map<(MemberNumber, Event), Outcome>,
+    states: Vec<State>,
+    /// The states with each key that no other one covers.
+    widest: Map<Key, Vec<u32>>,
+    transitions: u64,
+}
+
+/// Stops at the first violation, or after `states_max` states. `progress` gets the number of states now and then.
+pub fn explore(space: &Space, bug: Option<InjectedBug>, states_max: usize, progress: &dyn Fn(usize)) -> Explored {
+    let mut search = Search::new(space, bug);
+    let (mut next, mut visited, mut violation) = (0, 0, None);
+    while next < search.states.len() && visited < states_max && violation.is_none() {
+        if !search.states[next].is_covered {
+            violation = search.visit(next).err();
+            visited += 1;
+            if visited.is_multiple_of(PROGRESS_STATES) {
+                progress(visited);
+            }
+        }
+        next += 1;
+    }
+    Explored {
+        states: visited,
+        transitions: search.transitions,
+        members: search.members.len(),
+        depth: search.path(next.saturating_sub(1)).len(),
+        is_complete: next == search.states.len() && violation.is_none(),
+        violation,
+    }
+}
+
+/// The members after n1 was elected and all messages have arrived, and the facts of that.
+fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
+    let setting = Setting { bug: None, has_slow_disks: false };
+    let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());
+    let mut waiting = VecDeque::from([(0, Happening::Timeout)]);
+    while let Some((place, happening)) = waiting.pop_front() {
+        let (member, deeds) = members[place].after(&happening, setting).expect("a first election breaks no rule");
+        members[place] = member;
+        facts.extend(deeds.facts);
+        waiting.extend(deeds.sent.into_iter().map(|sent| (sent.to().0 as usize - 1, Happening::Receive(sent))));
+    }
+    assert!(members[0].leads_in.is_some(), "n1 wins the first election");
+    (members, facts)
+}
+
+impl<'a> Search<'a> {
+    fn new(space: &'a Space, bug: Option<InjectedBug>) -> Search<'a> {
+        let mut search = Search {
+            space,
+            setting: Setting { bug, has_slow_disks: space.has_slow_disks },
+            members: Vec::new(),
+            member_numbers: Map::default(),
+            items: Vec::new(),
+            message_numbers: Map::default(),
+            fact_numbers: Map::default(),
+            outcomes: Map::default(),
+            states: Vec::new(),
+            widest: Map::default(),
+            transitions: 0,
+        };
+        let (quiet, facts) = quiet_cluster(space.members());
+        let mut members = [0; MEMBERS_MAX];
+        members.iter_mut().zip(quiet).for_each(|(number, member)| *number = search.number_member(member));
+        let items = search.number_items(Deeds { sent: Vec::new(), facts });
+        let Space { timeouts, ticks, crashes, .. } = *space;
+        search.add(
+            Key { members, timeouts, ticks, crashes, called: 0, is_symmetric: space.is_symmetric() },
+            &items,
+            None,
+        );
+        search
+    }
+
+    fn number_member(&mut self, member: Member) -> MemberNumber {
+        *self.member_numbers.entry(member.hash()).or_insert_with(|| {
+            self.members.push(member);
+            self.members.len() as MemberNumber - 1
+        })
+    }
+
+    /// Sorted.
+    fn number_items(&mut self, Deeds { sent, facts }: Deeds) -> Vec<ItemNumber> {
+        let mut add = |item| {
+            self.items.push(item);
+            ItemNumber::try_from(self.items.len() - 1).expect("a small space has few different messages")
+        };
+        let mut numbers = Vec::new();
+        for message in sent {
+            let known = self.message_numbers.entry(image::to_bytes(&message));
+            numbers.push(*known.or_insert_with(|| add(Item::Message(message))));
+        }
+        for fact in facts {
+            numbers.push(*self.fact_numbers.entry(fact.clone()).or_insert_with(|| add(Item::Fact(fact))));
+        }
+        numbers.sort_unstable();
+        numbers.dedup();
+        numbers
+    }
+
+    fn facts<'s>(&'s self, items: &'s [ItemNumber]) -> impl Iterator<Item = &'s Fact> + Clone {
+        items
+            .iter()
+            .filter_map(|item| if let Item::Fact(fact) = &self.items[*item as usize] { Some(fact) } else { None })
+    }
+
+    fn visit(&mut self, number: usize) -> Result<(), Counterexample> {
+        let (key, items) = (self.states[number].key, self.states[number].items.clone());
+        for (place, event) in self.events(key, &items) {
+            self.follow(number, key, &items, place, event).map_err(|rule| {
+                let events = self.path(number).into_iter().chain([(place, event)]);
+                Counterexample { events: events.map(|(place, event)| self.describe(place, event)).collect(), rule }
+            })?;
+        }
+        Ok(())
+    }
+
+    /// All that may happen next, each with the place of its member.
+    fn events(&self, key: Key, items: &[ItemNumber]) -> Vec<(u8, Event)> {
+        let mut events = Vec::with_capacity(items.len());
+        for item in items {
+            let Item::Message(message) = &self.items[*item as usize] else { continue };
+            let place = message.to().0 as usize - 1;
+            if self.members[key.members[place] as usize].backlog < BACKLOG_MAX {
+                events.push((place as u8, Event::Receive(*item)));
+            }
+        }
+        for place in 0..self.space.members() as u8 {
+            let member = &self.members[key.members[usize::from(place)] as usize];
+            let mut may = |is_possible: bool, event| events.extend(is_possible.then_some((place, event)));
+            may(member.disk.awaited().next().is_some(), Event::Sync);
+            if key.is_symmetric && place == 2 || member.has_ended {
+                continue;
+            }
+            may(key.timeouts > 0 && member.leads_in.is_none() && member.is_voter, Event::Timeout);
+            may(key.ticks > 0 && member.leads_in.is_some(), Event::Tick);
+            if key.crashes > 0 {
+                member.disk.outcomes().into_iter().for_each(|survivors| may(true, Event::Crash(survivors)));
+            }
+            for (at, call) in (0..).zip(self.space.calls).filter(|(at, _)| key.called & 1 << at == 0) {
+                let acknowledged = self.facts(items).filter_map(|fact| match fact {
+                    Fact::Acknowledged { index } if call.what == Request::Read => Some(index.0 as u16),
+                    _ => None,
+                });
+                may(call.at.contains(&place), Event::Call(at, acknowledged.max().unwrap_or(0)));
+            }
+        }
+        events
+    }
+
+    fn outcome(&mut self, member: MemberNumber, event: Event) -> Outcome {
+        if let Some(known) = self.outcomes.get(&(member, event)) {
+            return known.clone();
+        }
+        let happening = match event {
+            Event::Receive(item) => Happening::Receive(self.message(item).clone()),
+            Event::Sync => Happening::Sync,
+            Event::Timeout => Happening::Timeout,
+            Event::Tick => Happening::Tick,
+            Event::Crash(survivors) => Happening::Crash(survivors),
+            Event::Call(at, index) => Happening::Call(self.space.calls[usize::from(at)].what, Index(index.into())),
+        };
+        let outcome = match self.members[member as usize].after(&happening, self.setting) {
+            Ok((member, deeds)) => Ok((self.number_member(member), self.number_items(deeds).into())),
+            Err(rule) => Err(rule.into()),
+        };
+        self.outcomes.insert((member, event), outcome.clone());
+        outcome
+    }
+
+    fn message(&self, item: ItemNumber) -> &Message {
+        let Item::Message(message) = &self.items[item as usize] else { unreachable!("only a message is received") };
+        message
+    }
+
+    fn follow(
+        &mut self,
+        from: usize,
+        before: Key,
+        items: &[ItemNumber],
+        place: u8,
+        event: Event,
+    ) -> Result<(), String> {
+        let (member, new) = self.outcome(before.members[usize::from(place)], event).map_err(|rule| rule.to_string())?;
+        let mut key = before;
+        key.members[usize::from(place)] = member;
+        match event {
+            Event::Receive(_) | Event::Sync => {}
+            Event::Timeout => key.timeouts -= 1,
+            Event::Tick => key.ticks -= 1,
+            Event::Crash(_) => key.crashes -= 1,
+            Event::Call(at, _) => key.called |= 1 << at,
+        }
+        key.is_symmetric &= place != 1 || matches!(event, Event::Receive(_) | Event::Sync);
+        let new: Vec<_> = new.iter().copied().filter(|item| items.binary_search(item).is_err()).collect();
+        if key == before && new.is_empty() {
+            return Ok(());
+        }
+        self.transitions += 1;
+        let mut after = [items, &new].concat();
+        after.sort_unstable();
+        // The contract of the core forbids to repeat a proposal. Each repeated request for a read index would be a new state.
+        if let Event::Receive(item) = event
+            && ["propose", "read_index"].contains(&self.message(item).kind())
+        {
+            after.retain(|other| *other != item);
+        }
+        let members = key.members.map(|member| &self.members[member as usize]);
+        let members = &members[..self.space.members()];
+        self.facts(&new).try_for_each(|fact| facts::check_new(fact, self.facts(&after), members))?;
+        facts::check_leaders(self.facts(&after), members)?;
+        self.add(key, &after, Some((from as u32, place, event)));
+        Ok(())
+    }
+
+    fn add(&mut self, key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
+        let summary = items.iter().fold(0, |summary, item| summary | 1 << (item % 128));
+        let widest = self.widest.entry(key).or_default();
+        let covers = |other: &State| summary & !other.summary == 0 && is_subset(items, &other.items);
+        if widest.iter().any(|other| covers(&self.states[*other as usize])) {
+            return;
+        }
+        widest.retain(|other| {
+            let other = &mut self.states[*other as usize];
+            other.is_covered = other.summary & !summary == 0 && is_subset(&other.items, items);
+            if other.is_covered {
+                other.items = Box::default();
+            }
+            !other.is_covered
+        });
+        widest.push(self.states.len() as u32);
+        self.states.push(State { key, items: items.into(), summary, is_covered: false, origin });
+    }
+
+    /// The events that lead to this state.
+    fn path(&self, state: usize) -> Vec<(u8, Event)> {
+        let origins = std::iter::successors(self.states[state].origin, |(from, ..)| self.states[*from as usize].origin);
+        let mut events: Vec<_> = origins.map(|(_, place, event)| (place, event)).collect();
+        events.reverse();
+        events
+    }
+
+    fn describe(&self, place: u8, event: Event) -> String {
+        let what = match event {
+            Event::Receive(item) => {
+                let message = self.message(item);
+                let (kind, rejects) = (message.kind(), if message.rejects() { ", which rejects" } else { "" });
+                format!(
+                    "receives {kind} from n{}: term {}, index {}{rejects}",
+                    message.from(),
+                    message.term(),
+                    message.index()
+                )
+            }
+            Event::Sync => "ends an fsync".into(),
+            Event::Timeout => "hears from no leader for an election timeout".into(),
+            Event::Tick => "ticks".into(),
+            Event::Crash(Survivors { batches, entries }) => {
+                format!("loses power and starts again; {batches} batches and {entries} further entries survive")
+            }
+            Event::Call(at, _) => format!("is asked for {}", self.space.calls[usize::from(at)].what),
+        };
+        format!("n{} {what}", place + 1)
+    }
+}
+
+/// Both are sorted.
+fn is_subset(some: &[ItemNumber], all: &[ItemNumber]) -> bool {
+    let mut all = all.iter();
+    some.iter().all(|item| all.find(|other| *other >= item) == Some(item))
+}
+
+/// A fast hash of numbers that no attacker chooses.
+#[derive(Default)]
+struct Mix(u64);
+
+impl Hasher for Mix {
+    fn finish(&self) -> u64 {
+        self.0.rotate_left(26)
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        for chunk in bytes.chunks(4) {
+            let word = chunk.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            self.0 = self.0.wrapping_add(word).wrapping_mul(0xf135_7aea_2e62_a9c5);
+        }
+    }
+}
