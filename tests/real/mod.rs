@@ -23,6 +23,7 @@ mod mixed;
 mod operator;
 mod questions;
 mod quota;
+mod recordings;
 mod repair;
 mod restarts;
 mod runbook;

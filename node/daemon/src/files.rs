@@ -156,7 +156,7 @@ impl Disk for Files {
 }
 
 /// The bytes that a process without privileges may still write.
-fn free_bytes(dir: &Path) -> io::Result<u64> {
+pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let path = CString::new(dir.as_os_str().as_bytes())?;
     let mut stats = MaybeUninit::<libc::statvfs>::zeroed();
     // SAFETY: the path ends with a zero, and both outlive the call.
@@ -207,7 +207,7 @@ const NOT_SUPPORTED: [i32; 4] = [libc::ENOSYS, libc::EINVAL, libc::ESPIPE, libc:
 ///
 /// This does not make the file durable. But it can consume a write error of the disk, so its errors must be returned: a
 /// later fsync may not report them again.
-fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
+pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     match sync_range(file, offset, len, libc::SYNC_FILE_RANGE_WRITE) {
         // Without support, the final fsync writes everything. This call has not waited for any write, so the error is
         // not one of the disk.

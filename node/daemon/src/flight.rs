@@ -6,12 +6,12 @@ mod injected_bug;
 
 use std::{
     fs::{self, DirBuilder, File},
-    io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    io,
+    os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt},
     panic,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, Once,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
     thread,
@@ -21,15 +21,21 @@ use std::{
 use detcd_core::{
     flight::{Bounds, Cause, Excerpt},
     image::Mask,
+    limits::SEGMENT_BYTES,
     replica::Replica,
 };
 use detcd_node::{driver::Step, flight::FlightRecorder, host::Clock};
 use parking_lot::Mutex;
 
-use crate::host;
+use crate::{files, host};
 
+/// The default directory, in the data directory.
+pub const DIR: &str = "recordings";
+/// After each half of its bytes the tape clones the replica, with all its watches and leases.
+pub const BYTES_MIN: u64 = 16 << 20;
+const THREAD: &str = "recorder";
 /// The tape has the last two and a half to five minutes, unless these have too many bytes.
-pub const TIME: Duration = Duration::from_secs(300);
+const TIME: Duration = Duration::from_secs(300);
 /// The time between two looks for a signal or a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A file of this name in the directory is a request.
@@ -51,6 +57,7 @@ pub struct FlightOptions {
 pub struct Recordings {
     recorder: FlightRecorder,
     dir: PathBuf,
+    has_values: bool,
     /// Held while one is written.
     writing: Arc<Mutex<()>>,
 }
@@ -59,21 +66,22 @@ impl Recordings {
     /// To be called on the thread that runs the node.
     pub fn start(options: &FlightOptions, clock: Arc<dyn Clock>) -> Result<Recordings, String> {
         let FlightOptions { dir, bytes, has_values } = options;
-        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| {
-            format!("cannot create {}: {error}; name another directory with --flight-recorder-dir", dir.display())
-        })?;
         let mask = (!has_values).then(|| Mask(host::secret()));
         let recorder = FlightRecorder::new(Bounds { bytes: *bytes, time: TIME }, mask, clock);
-        let recordings = Recordings { recorder, dir: dir.clone(), writing: Arc::default() };
+        let recordings = Recordings { recorder, dir: dir.clone(), has_values: *has_values, writing: Arc::default() };
         recordings.clone().write_at_panic();
         listen_for_signal();
         let waiting = recordings.clone();
-        let started = thread::Builder::new().name("recorder".into()).spawn(move || waiting.answer_requests());
+        let started = thread::Builder::new().name(THREAD.into()).spawn(move || waiting.answer_requests());
         started.map_err(|error| format!("cannot start the flight recorder: {error}; check the limit on threads"))?;
         Ok(recordings)
     }
 
     pub fn wrap(&self, replica: Replica) -> Box<dyn Step> {
+        // Not earlier, because the node makes only those parents of its data directory durable that it has created itself.
+        if let Err(error) = create_dir(&self.dir) {
+            tracing::error!(dir = %self.dir.display(), %error, "cannot create the directory of --flight-recorder-dir");
+        }
         let recorded = Box::new(self.recorder.wrap(replica));
         #[cfg(debug_assertions)]
         let recorded = injected_bug::wrap(recorded);
@@ -86,16 +94,22 @@ impl Recordings {
     }
 
     fn write_at_panic(self) {
-        let (print, driver) = (panic::take_hook(), thread::current().id());
-        let has_panicked = AtomicBool::new(false);
+        let (print, driver, once) = (panic::take_hook(), thread::current().id(), Once::new());
         panic::set_hook(Box::new(move |info| {
             print(info);
             // The recorder's own thread may hold the lock on the files.
-            if thread::current().name() != Some("recorder") && !has_panicked.swap(true, Relaxed) {
-                let message = info.payload_as_str().unwrap_or_default().to_owned();
-                let is_driver = thread::current().id() == driver;
-                self.write("fault", |is_in_step| Cause::Panic { message, is_in_step: is_in_step && is_driver });
+            if thread::current().name() == Some(THREAD) {
+                return;
             }
+            // A message may quote values.
+            let message = match self.has_values {
+                true => info.payload_as_str().unwrap_or_default().to_owned(),
+                false => info.location().map(ToString::to_string).unwrap_or_default(),
+            };
+            let is_driver = thread::current().id() == driver;
+            let cause = |is_in_step| Cause::Panic { message, is_in_step: is_in_step && is_driver };
+            // Another thread that panics waits here. Otherwise it would end the process before the file is whole.
+            once.call_once(|| self.write("fault", cause));
         }));
     }
 
@@ -117,7 +131,7 @@ impl Recordings {
         let millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let path = self.dir.join(format!("{kind}-{millis:013}.{EXTENSION}"));
         let partial = self.dir.join("partial");
-        match write_file(excerpt, &partial).and_then(|()| fs::rename(&partial, &path)) {
+        match write_file(excerpt, &self.dir, &partial).and_then(|()| fs::rename(&partial, &path)) {
             Ok(()) => tracing::warn!(path = %path.display(), "wrote a flight recording"),
             Err(error) => {
                 let _ = fs::remove_file(partial); // it may not exist
@@ -138,12 +152,31 @@ fn listen_for_signal() {
     unsafe { libc::signal(libc::SIGUSR1, note as *const () as libc::sighandler_t) };
 }
 
-fn write_file(excerpt: Excerpt, path: &Path) -> io::Result<()> {
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    let mut result = Ok(());
+fn create_dir(dir: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)
+}
+
+/// The disk may be that of the member, which raises an alarm unless it has room for a snapshot and a segment.
+fn check_room(dir: &Path, bytes: u64) -> io::Result<()> {
+    let (free, needed) = (files::free_bytes(dir)?, 2 * (bytes + SEGMENT_BYTES));
+    let error = || {
+        io::Error::other(format!(
+            "{free} bytes are free, and {needed} are needed; free some, or set --flight-recorder-dir"
+        ))
+    };
+    if free < needed { Err(error()) } else { Ok(()) }
+}
+
+fn write_file(excerpt: Excerpt, dir: &Path, path: &Path) -> io::Result<()> {
+    create_dir(dir)?;
+    check_room(dir, excerpt.bytes())?;
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    let (mut offset, mut result) = (0, Ok(()));
     excerpt.write(&mut |bytes| {
-        if result.is_ok() {
-            result = file.write_all(bytes);
+        if result.is_ok() && !bytes.is_empty() {
+            let len = bytes.len() as u64;
+            result = file.write_all_at(bytes, offset).and_then(|()| files::write_behind(&file, offset, len));
+            offset += len;
         }
     });
     result.and_then(|()| file.sync_all())

@@ -51,9 +51,9 @@ pub fn main(args: &Args) -> u8 {
         ..space
     });
     println!(
-        "| space | what may happen | states | transitions | states of members | depth | seconds | result | injected bugs that it finds |"
+        "| space | what may happen | states | transitions | states of members | seconds | result | injected bugs that it finds |"
     );
-    println!("|---|---|---|---|---|---|---|---|---|");
+    println!("|---|---|---|---|---|---|---|---|");
     let bar = progress_bar(args.states as u64);
     let explore = |space: &Space| {
         let began = Instant::now();
@@ -70,7 +70,7 @@ pub fn main(args: &Args) -> u8 {
     };
     let (mut stories, mut are_complete) = (String::new(), true);
     in_parallel(jobs_or_cores(args.jobs), spaces, explore, |space, (explored, seconds, found)| {
-        let Explored { states, transitions, members, depth, is_complete, violation } = explored;
+        let Explored { states, transitions, members, is_complete, violation } = explored;
         let result = match violation {
             Some(violation) => {
                 let events: String = violation.events.iter().map(|event| format!("  {event}\n")).collect();
@@ -83,7 +83,7 @@ pub fn main(args: &Args) -> u8 {
         are_complete &= is_complete;
         let (name, bounds) = (space.name, space.describe());
         let row = format!(
-            "| `{name}` | {bounds} | {states} | {transitions} | {members} | {depth} | {seconds:.0} | {result} | {found} |"
+            "| `{name}` | {bounds} | {states} | {transitions} | {members} | {seconds:.0} | {result} | {found} |"
         );
         bar.suspend(|| println!("{row}"));
         true

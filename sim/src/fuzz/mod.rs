@@ -6,6 +6,7 @@ mod backend;
 mod log;
 mod mutate;
 mod peers;
+mod recordings;
 mod requests;
 mod texts;
 
@@ -36,7 +37,7 @@ pub struct Reader {
     excesses: fn() -> Vec<Vec<u8>>,
 }
 
-pub static READERS: [&Reader; 7] = [
+pub static READERS: [&Reader; 8] = [
     &log::SEGMENT,
     &log::SNAP,
     &backend::BACKEND,
@@ -44,6 +45,7 @@ pub static READERS: [&Reader; 7] = [
     &requests::GATEWAY,
     &texts::SCENARIO,
     &texts::HISTORY,
+    &recordings::RECORDING,
 ];
 
 /// What a reader has done with an input.

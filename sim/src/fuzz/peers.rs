@@ -35,6 +35,10 @@ fn samples() -> Vec<Vec<u8>> {
     appends.into_iter().chain(others).chain([message(MsgProp, entries[4..5].to_vec())]).collect()
 }
 
+pub fn messages() -> Vec<Message> {
+    MESSAGE.samples.iter().map(|sample| Message::decode(sample).expect("a sample is valid")).collect()
+}
+
 fn read(input: &[u8]) -> bool {
     let message = Message::decode(input).ok();
     message.and_then(|message| requests::run(NEW_LOG.clone(), [Input::Message(message)])).is_some()

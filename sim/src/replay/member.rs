@@ -104,7 +104,7 @@ impl<'a> Opening<'a> {
             }
         };
         let end = match stop {
-            Ok(stop) => judge(&header.cause, stop, matches!(player.next_input(), Ok(None)), last_input),
+            Ok(stop) => judge(&header, stop, matches!(player.next_input(), Ok(None)), last_input),
             Err(error) => End::Differs(error.to_string()),
         };
         let (node, mark, events) = (NodeNumber(0), player.mark(), window.into_events());
@@ -185,9 +185,11 @@ fn known(mut event: NodeEvent, is_masked: bool, has_digest: bool) -> NodeEvent {
 }
 
 /// Compares the end of the replay, at this input, with that of the member.
-fn judge(cause: &Cause, stop: Option<Stop>, is_last: bool, input: u64) -> End {
+fn judge(Header { cause, is_masked, .. }: &Header, stop: Option<Stop>, is_last: bool, input: u64) -> End {
     match (cause, stop) {
-        (Cause::Panic { message, is_in_step: true }, Some(Stop::Panic(own))) if is_last && own == *message => {
+        (Cause::Panic { message, is_in_step: true }, Some(Stop::Panic(own)))
+            if is_last && (*is_masked || own == *message) =>
+        {
             End::Stops(own)
         }
         (Cause::Failure(_), Some(Stop::Halt(own))) if is_last => End::Stops(own),
@@ -250,7 +252,12 @@ mod tests {
 
     #[test]
     fn only_the_same_panic_at_the_last_input_is_the_same_end() {
-        let panic = |is_in_step| Cause::Panic { message: "wrong".into(), is_in_step };
+        let panic = |is_in_step| Header {
+            cause: Cause::Panic { message: "wrong".into(), is_in_step },
+            is_masked: false,
+            inputs_before: 0,
+            origin: Duration::ZERO,
+        };
         let own = |text: &str| Some(Stop::Panic(text.into()));
         assert_eq!(judge(&panic(true), own("wrong"), true, 7), End::Stops("wrong".into()));
         assert_eq!(judge(&panic(false), None, true, 7), End::Whole);

@@ -8,6 +8,9 @@
 //!   by further items.
 //! - If n2 and n3 have the same part in the space, each order of events has a mirror image. So the first timeout, crash or call at either
 //!   of them is at n2.
+//!
+//! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That allows more than
+//! can happen, so if it finds no violation there is none. Otherwise a second search, which joins nothing, decides.
 use std::{
     collections::{HashMap, VecDeque},
     hash::{BuildHasherDefault, Hasher},
@@ -36,8 +39,6 @@ pub struct Explored {
     pub transitions: u64,
     /// The different states of single members.
     pub members: usize,
-    /// The most events that are needed to reach a state.
-    pub depth: usize,
     /// Whether no state is left.
     pub is_complete: bool,
     pub violation: Option<Counterexample>,
@@ -56,6 +57,13 @@ type ItemNumber = u16;
 enum Item {
     Message(Message),
     Fact(Fact),
+}
+
+impl Item {
+    /// The contract of the core forbids to repeat a proposal. Each repeated request for a read index would be a new state.
+    fn arrives_once(&self) -> bool {
+        matches!(self, Item::Message(message) if ["propose", "read_index"].contains(&message.kind()))
+    }
 }
 
 /// An event at a member, with numbers in place of values.
@@ -80,6 +88,8 @@ struct Key {
     /// A bit for each call that was made.
     called: u8,
     is_symmetric: bool,
+    /// If states are joined: the number of the set of those items that must be the same for that.
+    same: u32,
 }
 
 struct State {
@@ -89,7 +99,9 @@ struct State {
     /// A bit for each item, by its number modulo 128.
     summary: u128,
     is_covered: bool,
-    /// The state before, the place of a member, and what happened to it.
+    /// Whether it is in [`Search::waiting`].
+    is_waiting: bool,
+    /// The state before, the place of a member, and what happened to it. A joined state has none.
     origin: Option<(u32, u8, Event)>,
 }
 
@@ -108,31 +120,44 @@ struct Search<'a> {
     fact_numbers: Map<Fact, ItemNumber>,
     outcomes: Map<(MemberNumber, Event), Outcome>,
     states: Vec<State>,
+    /// Those that were not visited since they were added or joined.
+    waiting: VecDeque<u32>,
     /// The states with each key that no other one covers.
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
+    /// The numbers for [`Key::same`]. `None` if states are not joined.
+    sets: Option<Map<Vec<ItemNumber>, u32>>,
 }
 
 /// Stops at the first violation, or after `states_max` states. `progress` gets the number of states now and then.
 pub fn explore(space: &Space, bug: Option<InjectedBug>, states_max: usize, progress: &dyn Fn(usize)) -> Explored {
-    let mut search = Search::new(space, bug);
-    let (mut next, mut visited, mut violation) = (0, 0, None);
-    while next < search.states.len() && visited < states_max && violation.is_none() {
-        if !search.states[next].is_covered {
-            violation = search.visit(next).err();
-            visited += 1;
-            if visited.is_multiple_of(PROGRESS_STATES) {
-                progress(visited);
-            }
+    match run(Search::new(space, bug, true), states_max, progress) {
+        Explored { violation: Some(_), .. } => run(Search::new(space, bug, false), states_max, progress),
+        explored => explored,
+    }
+}
+
+fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explored {
+    let (mut visited, mut violation) = (0usize, None);
+    while violation.is_none()
+        && search.widest.len() < states_max
+        && let Some(next) = search.waiting.pop_front()
+    {
+        let state = &mut search.states[next as usize];
+        state.is_waiting = false;
+        if !state.is_covered {
+            violation = search.visit(next as usize).err();
         }
-        next += 1;
+        visited += 1;
+        if visited.is_multiple_of(PROGRESS_STATES) {
+            progress(search.widest.len());
+        }
     }
     Explored {
-        states: visited,
+        states: search.widest.values().map(Vec::len).sum(),
         transitions: search.transitions,
         members: search.members.len(),
-        depth: search.path(next.saturating_sub(1)).len(),
-        is_complete: next == search.states.len() && violation.is_none(),
+        is_complete: search.waiting.is_empty() && violation.is_none(),
         violation,
     }
 }
@@ -153,7 +178,7 @@ fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
 }
 
 impl<'a> Search<'a> {
-    fn new(space: &'a Space, bug: Option<InjectedBug>) -> Search<'a> {
+    fn new(space: &'a Space, bug: Option<InjectedBug>, joins: bool) -> Search<'a> {
         let mut search = Search {
             space,
             setting: Setting { bug, has_slow_disks: space.has_slow_disks },
@@ -164,8 +189,10 @@ impl<'a> Search<'a> {
             fact_numbers: Map::default(),
             outcomes: Map::default(),
             states: Vec::new(),
+            waiting: VecDeque::new(),
             widest: Map::default(),
             transitions: 0,
+            sets: joins.then(Map::default),
         };
         let (quiet, facts) = quiet_cluster(space.members());
         let mut members = [0; MEMBERS_MAX];
@@ -173,7 +200,7 @@ impl<'a> Search<'a> {
         let items = search.number_items(Deeds { sent: Vec::new(), facts });
         let Space { timeouts, ticks, crashes, .. } = *space;
         search.add(
-            Key { members, timeouts, ticks, crashes, called: 0, is_symmetric: space.is_symmetric() },
+            Key { members, timeouts, ticks, crashes, called: 0, is_symmetric: space.is_symmetric(), same: 0 },
             &items,
             None,
         );
@@ -307,9 +334,8 @@ impl<'a> Search<'a> {
         self.transitions += 1;
         let mut after = [items, &new].concat();
         after.sort_unstable();
-        // The contract of the core forbids to repeat a proposal. Each repeated request for a read index would be a new state.
         if let Event::Receive(item) = event
-            && ["propose", "read_index"].contains(&self.message(item).kind())
+            && self.items[item as usize].arrives_once()
         {
             after.retain(|other| *other != item);
         }
@@ -321,7 +347,30 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn add(&mut self, key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
+    fn add(&mut self, mut key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
+        let Some(sets) = &mut self.sets else { return self.add_unless_covered(key, items, origin) };
+        let must_be_same = |item: &&ItemNumber| {
+            let item = &self.items[**item as usize];
+            matches!(item, Item::Fact(_)) || item.arrives_once()
+        };
+        let count = sets.len() as u32;
+        key.same = *sets.entry(items.iter().filter(must_be_same).copied().collect()).or_insert(count);
+        let Some(&[other]) = self.widest.get(&key).map(Vec::as_slice) else {
+            return self.add_unless_covered(key, items, None);
+        };
+        let state = &mut self.states[other as usize];
+        if !is_subset(items, &state.items) {
+            let mut joined = [items, &state.items].concat();
+            joined.sort_unstable();
+            joined.dedup();
+            state.items = joined.into();
+            if !std::mem::replace(&mut state.is_waiting, true) {
+                self.waiting.push_back(other);
+            }
+        }
+    }
+
+    fn add_unless_covered(&mut self, key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
         let summary = items.iter().fold(0, |summary, item| summary | 1 << (item % 128));
         let widest = self.widest.entry(key).or_default();
         let covers = |other: &State| summary & !other.summary == 0 && is_subset(items, &other.items);
@@ -337,7 +386,8 @@ impl<'a> Search<'a> {
             !other.is_covered
         });
         widest.push(self.states.len() as u32);
-        self.states.push(State { key, items: items.into(), summary, is_covered: false, origin });
+        self.waiting.push_back(self.states.len() as u32);
+        self.states.push(State { key, items: items.into(), summary, is_covered: false, is_waiting: true, origin });
     }
 
     /// The events that lead to this state.

@@ -1,4 +1,5 @@
 //! The [images](crate::image) of raft-rs's types.
+use bytes::Bytes;
 use protobuf::ProtobufEnum;
 use raft::{
     Inflights, Progress, ProgressState, StateRole,
@@ -32,7 +33,10 @@ image!(Progress {
 
 image_by!(for HardState, |state, out| save_protobuf(state, out), |bytes| load_protobuf(bytes));
 image_by!(for ConfState, |state, out| save_protobuf(state, out), |bytes| load_protobuf(bytes));
-image_by!(for Snapshot, |snapshot, out| save_protobuf(snapshot, out), |bytes| load_protobuf(bytes));
+// The data is etcd's old store, which may have values. The core never reads it.
+image_by!(for Snapshot, |snapshot, out| save_protobuf(&Snapshot { data: Bytes::new(), ..snapshot.clone() }, out), |bytes| {
+    load_protobuf(bytes)
+});
 
 fn save_protobuf(message: &impl protobuf::Message, out: &mut Writer<'_>) {
     out.bytes(&message.write_to_bytes().expect("a Vec grows, and every field is set"));

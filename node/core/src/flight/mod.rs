@@ -50,7 +50,7 @@ pub enum Cause {
     Request,
     /// The member stopped with this error.
     Failure(String),
-    /// The process panicked with this message, in the step of the last input or elsewhere.
+    /// The process panicked, in the step of the last input or elsewhere. If values are left out, the message is only its place.
     Panic { message: String, is_in_step: bool },
 }
 

@@ -8,8 +8,9 @@ use bytes::Bytes;
 
 use super::{Cause, FIRST_WORDS, FORMAT, Header, Mark, save_input, save_mark, save_time};
 use crate::{
+    consensus::Message,
     image::{Image, Mask, Sink, Writer},
-    replica::{Input, Output, Replica},
+    replica::{Input, Output, Replica, Snapshot},
 };
 
 /// Inputs are collected in buffers of this size, which an [`Excerpt`] shares.
@@ -51,11 +52,25 @@ pub struct Segment {
 #[derive(Clone)]
 enum Part {
     Items(Bytes),
-    /// It has a state machine, which would take long to save.
-    Snapshot(Box<Input>),
+    /// An input whose state machine would take long to save.
+    Snapshot(Box<Message>, Snapshot),
+}
+
+impl Part {
+    fn bytes(&self) -> usize {
+        match self {
+            Part::Items(items) => items.len(),
+            Part::Snapshot(_, snapshot) => snapshot.0.store.bytes() as usize,
+        }
+    }
 }
 
 impl Segment {
+    fn push(&mut self, part: Part) {
+        self.bytes += part.bytes();
+        self.parts.push(part);
+    }
+
     fn new(replica: &Replica, inputs_before: u64) -> Segment {
         Segment { start: Arc::new(replica.clone()), inputs_before, began: None, parts: Vec::new(), bytes: 0 }
     }
@@ -102,10 +117,9 @@ impl Tape {
         self.is_in_step = true;
         self.is_between_iterations = matches!(input, Input::InboxEmpty);
         self.long_commands -= usize::from(matches!(input, Input::Applied(_)));
-        if let Input::Snapshot { snapshot, .. } = input {
+        if let Input::Snapshot { message, snapshot } = input {
             self.end_chunk();
-            self.newer.parts.push(Part::Snapshot(Box::new(input.clone())));
-            self.newer.bytes += snapshot.0.store.bytes() as usize;
+            self.newer.push(Part::Snapshot(Box::new(message.clone()), snapshot.clone()));
         } else {
             save_input(input, &mut self.writer());
         }
@@ -133,8 +147,7 @@ impl Tape {
     }
 
     fn end_chunk(&mut self) {
-        self.newer.bytes += self.chunk.len();
-        self.newer.parts.push(Part::Items(Bytes::copy_from_slice(&self.chunk)));
+        self.newer.push(Part::Items(Bytes::copy_from_slice(&self.chunk)));
         self.chunk.clear();
     }
 
@@ -165,6 +178,11 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
+    /// About the size of the recording.
+    pub fn bytes(&self) -> u64 {
+        self.start.status().bytes + self.parts.iter().map(Part::bytes).sum::<usize>() as u64
+    }
+
     /// Passes the recording to `sink`. This takes as long as a snapshot.
     pub fn write(self, sink: Sink<'_>) {
         let mut crc = 0;
@@ -178,7 +196,10 @@ impl Excerpt {
         for part in self.parts {
             match part {
                 Part::Items(items) => [&take(&mut rest)[..], &items].into_iter().for_each(&mut write),
-                Part::Snapshot(input) => save_input(&input, &mut Writer::new(&mut rest, mask).spilling(&mut write)),
+                Part::Snapshot(message, snapshot) => {
+                    let input = Input::Snapshot { message: *message, snapshot };
+                    save_input(&input, &mut Writer::new(&mut rest, mask).spilling(&mut write));
+                }
             }
         }
         write(&rest);

@@ -2,8 +2,13 @@
 //!
 //! Other bytes of the same length take their place, so all limits are reached at the same moments. Equal values stay equal, so most
 //! compares have the same result. Those that ask for the greater value do not.
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use prost::{
+    Message,
+    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
+};
 use sha1::{Digest, Sha1};
+
+use crate::proto::etcdserverpb as pb;
 
 /// No member applies a command with more levels of protobuf.
 const DEPTH_MAX: usize = 100;
@@ -16,6 +21,8 @@ pub struct Mask(pub [u8; 32]);
 #[derive(Clone, Copy)]
 enum Part {
     Request,
+    /// A write to a key of etcd's old API.
+    OldRequest,
     Put,
     Txn,
     Compare,
@@ -39,7 +46,7 @@ impl Part {
             (Txn, 1) => Compare,
             (Txn, 2 | 3) => Operation,
             (Put, 2) | (Compare, 7) => Value,
-            (LogIn | ChangePassword, 2 | 3) | (AddUser, 2 | 4) => Password,
+            (LogIn | ChangePassword, 2 | 3) | (AddUser, 2 | 4) | (OldRequest, 4 | 6) => Password,
             _ => return None,
         })
     }
@@ -52,7 +59,12 @@ impl Mask {
     }
 
     pub(super) fn command(&self, data: &mut [u8]) {
-        self.hide(Part::Request, data, 0);
+        // The members and the cluster version are below `/0/`.
+        let old = pb::Request::decode(&*data)
+            .ok()
+            .filter(|old| old.path().starts_with('/') && !old.path().starts_with("/0/"));
+        let is_old = old.is_some() && pb::InternalRaftRequest::decode(&*data).is_err();
+        self.hide(if is_old { Part::OldRequest } else { Part::Request }, data, 0);
     }
 
     fn hide(&self, part: Part, mut bytes: &mut [u8], depth: usize) {
@@ -87,10 +99,8 @@ fn first_field(message: &[u8]) -> Option<(u32, usize, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
-
     use super::*;
-    use crate::proto::etcdserverpb::{self as pb, compare::TargetUnion, request_op::Request};
+    use crate::proto::etcdserverpb::{compare::TargetUnion, request_op::Request};
 
     /// A request that has `value` and `password` wherever they can be.
     fn request(value: &[u8], password: &str) -> Vec<u8> {
@@ -125,6 +135,20 @@ mod tests {
             ..Default::default()
         };
         request.encode_to_vec()
+    }
+
+    #[test]
+    fn a_key_of_the_old_api_loses_its_value_but_a_member_does_not() {
+        let request = |path: &str, value: &str| {
+            let (method, path, val) = (Some("PUT".into()), Some(path.into()), Some(value.into()));
+            pb::Request { id: Some(7), method, path, prev_value: val.clone(), val, ..Default::default() }
+                .encode_to_vec()
+        };
+        for (path, hidden) in [("/1/key", "AAAAA"), ("/0/version", "3.5.0")] {
+            let mut data = request(path, "3.5.0");
+            Mask([1; 32]).command(&mut data);
+            assert_eq!(data, request(path, hidden));
+        }
     }
 
     #[test]

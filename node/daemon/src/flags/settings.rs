@@ -16,7 +16,7 @@ use super::{
     values::{Values, parse_duration},
 };
 use crate::{
-    flight::FlightOptions,
+    flight::{self, FlightOptions},
     log::{LogOptions, Output, Rotation},
 };
 
@@ -107,8 +107,8 @@ impl Values {
     fn flight(&mut self, config: &Config) -> Result<Option<FlightOptions>> {
         let dir = Some(self.text("flight-recorder-dir")).filter(|dir| !dir.is_empty());
         let options = FlightOptions {
-            dir: dir.map_or_else(|| config.data_dir.join("recordings"), PathBuf::from),
-            bytes: self.number("flight-recorder-bytes", 1 << 16, 1 << 36)? as usize,
+            dir: dir.map_or_else(|| config.data_dir.join(flight::DIR), PathBuf::from),
+            bytes: self.number("flight-recorder-bytes", flight::BYTES_MIN, 1 << 36)? as usize,
             has_values: self.switch("flight-recorder-values")?,
         };
         if self.switch("flight-recorder")? {

@@ -27,6 +27,7 @@ use detcd_core::{
 };
 
 use super::{backend::Backend, rows::Rows};
+use crate::flight;
 use crate::{
     flags::parse_initial_cluster,
     tools::{
@@ -211,8 +212,9 @@ fn is_same_place(one: &[String], other: &[String]) -> bool {
 }
 
 fn check_unused(flag: &str, dir: &Path) -> Result<()> {
-    // A file system of its own has this directory from the start.
-    let is_unused = |entries: fs::ReadDir| entries.flatten().all(|entry| entry.file_name() == "lost+found");
+    // A file system of its own has the first from the start. The flight recorder's directory has nothing that a member reads.
+    let is_no_data = |entry: fs::DirEntry| ["lost+found", flight::DIR].iter().any(|name| entry.file_name() == *name);
+    let is_unused = |entries: fs::ReadDir| entries.flatten().all(is_no_data);
     // Behind `missing/..` there may be anything.
     let is_hidden = dir.ancestors().any(|path| path.ends_with("..") && !path.exists());
     if is_hidden || dir.exists() && !fs::read_dir(dir).is_ok_and(is_unused) {

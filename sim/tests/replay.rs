@@ -1,0 +1,66 @@
+//! `cargo sim replay` with what three real members wrote on another machine, when their leader panicked under load.
+//!
+//! If this fails after a change of the core, the recordings of earlier versions do not replay any more. Then raise `flight::FORMAT`, and
+//! write these again: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// Its exit code, and all that it prints.
+fn cargo_sim(args: &[&str], dir: &Path) -> (Option<i32>, String) {
+    let output = Command::new(env!("CARGO_BIN_EXE_detcd-sim")).args(args).current_dir(dir).output().expect("it starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// A new folder with the recordings.
+fn folder(name: &str) -> PathBuf {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let _ = fs::remove_dir_all(&dir); // it may not exist
+    fs::create_dir_all(&dir).unwrap();
+    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/recordings")).unwrap().map(Result::unwrap) {
+        fs::copy(file.path(), dir.join(file.file_name())).unwrap();
+    }
+    dir
+}
+
+#[test]
+fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
+    let dir = folder("replay");
+    let line = "replay m0.recording m1.recording m2.recording --runs runs --scenario end.toml --at 100s";
+    let (code, text) = cargo_sim(&line.split(' ').collect::<Vec<_>>(), &dir);
+    assert_eq!(code, Some(1), "{text}");
+    for (words, count) in
+        [("STOPS at the same input", 1), ("ends in the member's state", 2), (": holds (", 2), ("\nn1: ended", 1)]
+    {
+        assert_eq!(text.matches(words).count(), count, "{words}\n{text}");
+    }
+    let events = fs::read_to_string(dir.join("runs/replay-m0/events.txt")).unwrap();
+    assert!(events.contains("n2 received: ") && events.contains("is asked for: put"), "{events}");
+    assert!(dir.join("runs/replay-m0/page.html").exists());
+
+    let (code, text) = cargo_sim(&["run", "end.toml", "--runs", "runs"], &dir);
+    assert!(code != Some(1) && text.contains("(kill): 1 planned, 1 injected"), "{text}");
+    let (code, text) = cargo_sim(&["shrink", "end.toml", "--inject-bug", "early-durable", "--time", "5s"], &dir);
+    assert_eq!(code, Some(0), "{text}");
+}
+
+#[test]
+fn a_wrong_file_is_named_with_what_to_do() {
+    let dir = folder("replay-errors");
+    let whole = fs::read(dir.join("m1.recording")).unwrap();
+    fs::write(dir.join("cut"), &whole[..whole.len() / 2]).unwrap();
+    fs::write(dir.join("text"), "claim = 'A scenario.'").unwrap();
+    fs::write(dir.join("later"), "detcd recording 999 of 9.0.0\n").unwrap();
+    for (file, words) in [
+        ("cut", "cut: it is damaged or cut off"),
+        ("text", "text: it is not a recording"),
+        ("later", "replay it with detcd 9.0.0"),
+        ("missing", "missing: cannot be read"),
+        ("m1.recording", "are of one member at the same time"),
+    ] {
+        let (code, text) = cargo_sim(&["replay", "m1.recording", file], &dir);
+        assert!(code == Some(64) && text.contains(words), "{file}: {text}");
+    }
+}
