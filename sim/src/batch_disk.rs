@@ -95,7 +95,8 @@ impl BatchDisk {
     }
 
     fn append(&mut self, entries: Vec<Entry>) {
-        let Some(first) = entries.first() else { return };
+        // After a gap, no member could read its log any further.
+        let Some(first) = entries.first().filter(|first| first.index <= self.durable.last().0 + 1) else { return };
         self.durable.entries.truncate((first.index - self.durable.before.0.0 - 1) as usize);
         self.durable.entries.extend(entries);
     }

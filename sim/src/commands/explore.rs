@@ -34,7 +34,7 @@ pub struct Args {
     /// How often a member may lose power
     #[arg(long)]
     crashes: Option<u8>,
-    /// Give up after so many states. Each needs about 400 bytes
+    /// Give up after so many states. Each needs about 300 bytes
     #[arg(long, default_value_t = 20_000_000)]
     states: usize,
     /// How many spaces are explored in parallel. The default is one for each core

@@ -4,6 +4,7 @@
 //! scenarios/mixed/swarm.toml --seed N --dry-run` prints it. Faults that destroy data are not drawn together with
 //! faults that stop nodes, because no cluster survives both.
 mod fast;
+mod storm;
 
 use std::fmt::Write as _;
 
@@ -52,6 +53,9 @@ fn draw(seed: u64) -> String {
     // latency bound.
     let is_quick = draw.chance(15);
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
+    if nodes >= 3 && !is_quick && draws("storm").chance(storm::PERCENT) {
+        return storm::draw(seed, nodes.min(5), election);
+    }
     let run = draw.between(40, 80) * election.0;
     let mut text = format!("run_ms = {run}\nrecovery_phase_ms = {}\n", 30 * election.0);
     let users = Users::draw(&mut draws("users"), is_quick);
@@ -89,8 +93,7 @@ fn draw(seed: u64) -> String {
     let may_rest = occurrences(&faults, run) >= 10;
     let workload = workload(&mut draws("workload"), election, run, nodes, is_quick, may_rest, users);
     let _ = writeln!(text, "workload = {{ {} }}", workload.join(", "));
-    let storm = storm(&mut draws("storm"), election, nodes < 3 || is_quick || destroys(&faults));
-    let faults = [faults, storm, trial(&mut draws("trial"), election, run, is_quick || users.count > 0)].concat();
+    let faults = [faults, trial(&mut draws("trial"), election, run, is_quick || users.count > 0)].concat();
     let _ = writeln!(text, "faults = [\n{}\n]", faults.join(",\n"));
     // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
     let under_fault_min = u8::from(nodes >= 3);
@@ -408,27 +411,6 @@ fn faults(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<S
     }
     let named = faults.into_iter().enumerate();
     named.map(|(number, fault)| format!("  {{ name = 'f{}', {fault} }}", number + 1)).collect()
-}
-
-fn destroys(faults: &[String]) -> bool {
-    faults.iter().any(|fault| DESTRUCTIVE.iter().any(|kind| fault.contains(kind)))
-}
-
-/// Faults that end a leader's term and are soon over, each with the election timeouts in which it comes once.
-const STORMS: [(&str, u64); 4] =
-    [("kind = 'kill'", 3), ("kind = 'power_loss'", 3), ("kind = 'stop'", 2), ("kind = 'transfer_leadership'", 1)];
-
-/// None, or one election after another. The runs without it are calm for long enough that the checkers of time can judge.
-fn storm(draw: &mut Draw, Election(ms): Election, is_left_out: bool) -> Vec<String> {
-    if is_left_out || !draw.chance(70) {
-        return Vec::new();
-    }
-    let (fault, elections) = draw.one_of(&STORMS);
-    let (every_ms, most_ms) = (elections * ms, elections * ms / 2);
-    vec![format!(
-        "  {{ name = 'storm', {fault}, on = 'leader', every_ms = {every_ms}, duration_ms = [{}, {most_ms}] }}",
-        most_ms / 2
-    )]
 }
 
 /// None or one. In a quick scenario, long requests would delay other calls beyond its bound. With users, trials would be

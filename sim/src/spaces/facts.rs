@@ -26,10 +26,16 @@ pub enum Fact {
         term: Term,
         voters: [Vec<MemberId>; 2],
     },
-    /// A client was told that this entry is applied.
-    Acknowledged {
-        index: Index,
-    },
+}
+
+impl Fact {
+    /// Of the entry that it is about.
+    pub fn index(&self) -> Option<Index> {
+        match self {
+            Fact::Applied { index, .. } | Fact::Committed { index, .. } => Some(*index),
+            Fact::Led { .. } | Fact::Voted { .. } => None,
+        }
+    }
 }
 
 /// Checks a fact that has just become true. Returns the rule that is broken.

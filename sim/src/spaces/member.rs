@@ -55,7 +55,7 @@ pub enum Happening {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// With the last entry that was acknowledged before.
+    /// With the last entry that was committed before.
     Call(Request, Index),
 }
 
@@ -63,7 +63,7 @@ pub enum Happening {
 #[derive(Clone, Copy)]
 pub struct Setting {
     pub bug: Option<InjectedBug>,
-    pub has_slow_disks: bool,
+    pub slow_disks: &'static [u8],
 }
 
 /// What a member has done at an event.
@@ -170,9 +170,10 @@ impl Running {
             Happening::Timeout => (0..TIMEOUT_TICKS).try_for_each(|_| self.iterate(tick.clone()))?,
             Happening::Tick => self.iterate(tick)?,
             Happening::Crash(survivors) => self.crash(*survivors)?,
-            Happening::Call(request, acknowledged) => self.call(*request, *acknowledged)?,
+            Happening::Call(request, committed) => self.call(*request, *committed)?,
         }
-        while !self.setting.has_slow_disks && self.member.disk.awaited().next().is_some() {
+        let is_slow = self.setting.slow_disks.contains(&(self.id().0 as u8 - 1));
+        while !is_slow && self.member.disk.awaited().next().is_some() {
             self.sync()?;
         }
         Ok(())
@@ -211,7 +212,7 @@ impl Running {
         self.iterate(Input::InboxEmpty)
     }
 
-    fn call(&mut self, request: Request, acknowledged: Index) -> Result<(), String> {
+    fn call(&mut self, request: Request, committed: Index) -> Result<(), String> {
         let (trace, peers) = (TraceId(0), Peers::default());
         let change = |ticket, change| Input::ConfChange { ticket: Ticket(ticket), trace, change, peers };
         let input = match request {
@@ -222,7 +223,7 @@ impl Running {
                 Input::Propose(Proposal { ticket: Ticket(1), trace, caller: Caller::default(), command })
             }
             Request::Read => {
-                self.member.read_needs = Some(acknowledged);
+                self.member.read_needs = Some(committed);
                 Input::Read { ticket: Ticket(2) }
             }
             Request::Remove(place) => change(3, ConfChange::Remove(MemberId(u64::from(place) + 1))),
@@ -272,13 +273,12 @@ impl Running {
             Output::ReadReady { result, .. } => {
                 let needed = self.member.read_needs.take().ok_or("answers a read twice")?;
                 if result.is_ok() && status.applied < needed {
-                    return Err(format!("answers a read without entry {needed}, which was acknowledged before"));
+                    return Err(format!("answers a read without entry {needed}, which was committed before"));
                 }
             }
             Output::Note(NodeEvent::RoleChanged { role: Role::Leader, term, .. }) => {
                 self.deeds.facts.push(Fact::Led { term, leader: id });
             }
-            Output::Note(NodeEvent::Acknowledged { index, .. }) => self.deeds.facts.push(Fact::Acknowledged { index }),
             Output::Note(NodeEvent::Applied { index, term, digest, .. }) => {
                 self.deeds.facts.push(Fact::Applied { index, digest });
                 if status.leader == id {

@@ -9,10 +9,10 @@ mod facts;
 mod member;
 mod search;
 
-use std::ops::Range;
+use std::{fmt, ops::Range};
 
 pub use self::search::{Explored, explore};
-use crate::injected_bugs::InjectedBug;
+use crate::injected_bugs::InjectedBug::{self, *};
 
 /// A cluster in which n1 leads and all is quiet, and the most that may happen to it.
 #[derive(Debug, Clone, Copy)]
@@ -26,8 +26,8 @@ pub struct Space {
     pub crashes: u8,
     /// Each is made at most once, at any moment.
     pub calls: &'static [Call],
-    /// Whether an fsync is an event of its own. Otherwise it ends at once.
-    pub has_slow_disks: bool,
+    /// The members whose fsyncs are events of their own. Those of the others end at once.
+    pub slow_disks: &'static [u8],
     /// Bugs that its search must find.
     pub bugs: &'static [InjectedBug],
 }
@@ -53,48 +53,49 @@ const fn call(what: Request, at: Range<u8>) -> Call {
     Call { what, at }
 }
 
-const QUIET: Space =
-    Space { name: "", timeouts: 0, ticks: 0, crashes: 0, calls: &[], has_slow_disks: false, bugs: &[] };
+const QUIET: Space = Space { name: "", timeouts: 0, ticks: 0, crashes: 0, calls: &[], slow_disks: &[], bugs: &[] };
 
-pub const SPACES: [Space; 5] = [
+pub const SPACES: [Space; 7] = [
+    Space { name: "elections", timeouts: 2, slow_disks: &[0, 1, 2], bugs: &[EarlyVote, MiscountedVotes], ..QUIET },
     Space {
-        name: "elections",
-        timeouts: 2,
+        name: "election-and-crash",
+        timeouts: 1,
         crashes: 1,
-        has_slow_disks: true,
-        bugs: &[InjectedBug::EarlyVote, InjectedBug::ForgottenVote],
+        slow_disks: &[0, 1, 2],
+        bugs: &[EarlyVote, ForgottenVote],
         ..QUIET
     },
     Space {
-        name: "write-and-election",
+        name: "election-and-write",
         timeouts: 2,
         calls: &[call(Request::Put, 0..1)],
-        bugs: &[InjectedBug::UncheckedLog, InjectedBug::EarlyCommit, InjectedBug::MiscountedVotes],
+        bugs: &[UncheckedLog, EarlyCommit],
         ..QUIET
     },
     Space {
         name: "leader-lease",
         timeouts: 2,
         ticks: 1,
-        calls: &[call(Request::Put, 1..3), call(Request::Read, 0..1)],
-        bugs: &[InjectedBug::StaleRead, InjectedBug::IgnoredLeader],
+        calls: &[call(Request::Read, 0..1)],
+        bugs: &[StaleRead, IgnoredLeader],
         ..QUIET
     },
     Space {
-        name: "two-conf-changes",
+        name: "two-removals",
         crashes: 1,
-        calls: &[call(Request::Add, 0..1), call(Request::Remove(2), 0..1)],
-        has_slow_disks: true,
-        bugs: &[InjectedBug::LateCommitIndex],
+        calls: &[call(Request::Remove(2), 0..1), call(Request::Remove(1), 0..1)],
+        slow_disks: &[1],
+        bugs: &[LateCommitIndex],
         ..QUIET
     },
     Space {
-        name: "removal-and-election",
-        timeouts: 2,
+        name: "leader-removal",
+        crashes: 1,
         calls: &[call(Request::Remove(0), 0..1)],
-        bugs: &[InjectedBug::UncheckedLog],
+        bugs: &[ForgottenVote],
         ..QUIET
     },
+    Space { name: "addition", calls: &[call(Request::Add, 0..1)], bugs: &[OverstatedAppend], ..QUIET },
 ];
 
 impl Space {
@@ -105,23 +106,27 @@ impl Space {
     /// Whether n2 and n3 have the same part in it.
     fn is_symmetric(&self) -> bool {
         let is_for_both = |call: &Call| call.at.contains(&1) == call.at.contains(&2);
-        self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(1 | 2)))
+        self.slow_disks.contains(&1) == self.slow_disks.contains(&2)
+            && self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(1 | 2)))
     }
 
     /// What may happen, in words.
     pub fn describe(&self) -> String {
         let counts = [("timeouts", self.timeouts), ("ticks", self.ticks), ("crashes", self.crashes)];
         let counts = counts.into_iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{what}: {count}"));
-        let calls = self.calls.iter().map(|Call { what, at }| {
-            let members: Vec<_> = at.clone().map(|place| format!("n{}", place + 1)).collect();
-            format!("{what} at {}", members.join(" or "))
-        });
-        counts.chain(calls).chain(self.has_slow_disks.then(|| "slow disks".to_owned())).collect::<Vec<_>>().join("; ")
+        let calls = self.calls.iter().map(|Call { what, at }| format!("{what} at {}", names(at.clone(), " or ")));
+        let disks = (!self.slow_disks.is_empty())
+            .then(|| format!("slow disks: {}", names(self.slow_disks.iter().copied(), " ")));
+        counts.chain(calls).chain(disks).collect::<Vec<_>>().join("; ")
     }
 }
 
-impl std::fmt::Display for Request {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+fn names(places: impl Iterator<Item = u8>, separator: &str) -> String {
+    places.map(|place| format!("n{}", place + 1)).collect::<Vec<_>>().join(separator)
+}
+
+impl fmt::Display for Request {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Request::Put => f.write_str("a put"),
             Request::Read => f.write_str("a read"),

@@ -12,6 +12,7 @@
 //! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That allows more than
 //! can happen, so if it finds no violation there is none. Otherwise a second search, which joins nothing, decides.
 use std::{
+    borrow::Cow,
     collections::{HashMap, VecDeque},
     hash::{BuildHasherDefault, Hasher},
     rc::Rc,
@@ -60,6 +61,11 @@ enum Item {
 }
 
 impl Item {
+    /// Whether states that differ in it are not joined.
+    fn must_be_same(&self) -> bool {
+        matches!(self, Item::Fact(_)) || self.arrives_once()
+    }
+
     /// The contract of the core forbids to repeat a proposal. Each repeated request for a read index would be a new state.
     fn arrives_once(&self) -> bool {
         matches!(self, Item::Message(message) if ["propose", "read_index"].contains(&message.kind()))
@@ -74,7 +80,7 @@ enum Event {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// The place among the calls of the space, and for a read the last entry that was acknowledged.
+    /// The place among the calls of the space, and for a read the last entry that was committed.
     Call(u8, u16),
 }
 
@@ -88,7 +94,7 @@ struct Key {
     /// A bit for each call that was made.
     called: u8,
     is_symmetric: bool,
-    /// If states are joined: the number of the set of those items that must be the same for that.
+    /// If states are joined: the number of the set of those items that must be the same for that. 0 at the start.
     same: u32,
 }
 
@@ -125,6 +131,8 @@ struct Search<'a> {
     /// The states with each key that no other one covers.
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
+    /// The last entry at the start. Facts about earlier ones follow from those about it.
+    first: Option<Index>,
     /// The numbers for [`Key::same`]. `None` if states are not joined.
     sets: Option<Map<Vec<ItemNumber>, u32>>,
 }
@@ -164,7 +172,7 @@ fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explo
 
 /// The members after n1 was elected and all messages have arrived, and the facts of that.
 fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
-    let setting = Setting { bug: None, has_slow_disks: false };
+    let setting = Setting { bug: None, slow_disks: &[] };
     let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());
     let mut waiting = VecDeque::from([(0, Happening::Timeout)]);
     while let Some((place, happening)) = waiting.pop_front() {
@@ -179,9 +187,10 @@ fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
 
 impl<'a> Search<'a> {
     fn new(space: &'a Space, bug: Option<InjectedBug>, joins: bool) -> Search<'a> {
+        let (quiet, facts) = quiet_cluster(space.members());
         let mut search = Search {
             space,
-            setting: Setting { bug, has_slow_disks: space.has_slow_disks },
+            setting: Setting { bug, slow_disks: space.slow_disks },
             members: Vec::new(),
             member_numbers: Map::default(),
             items: Vec::new(),
@@ -192,9 +201,9 @@ impl<'a> Search<'a> {
             waiting: VecDeque::new(),
             widest: Map::default(),
             transitions: 0,
+            first: facts.iter().filter_map(Fact::index).max(),
             sets: joins.then(Map::default),
         };
-        let (quiet, facts) = quiet_cluster(space.members());
         let mut members = [0; MEMBERS_MAX];
         members.iter_mut().zip(quiet).for_each(|(number, member)| *number = search.number_member(member));
         let items = search.number_items(Deeds { sent: Vec::new(), facts });
@@ -225,7 +234,7 @@ impl<'a> Search<'a> {
             let known = self.message_numbers.entry(image::to_bytes(&message));
             numbers.push(*known.or_insert_with(|| add(Item::Message(message))));
         }
-        for fact in facts {
+        for fact in facts.into_iter().filter(|fact| fact.index().is_none() || fact.index() >= self.first) {
             numbers.push(*self.fact_numbers.entry(fact.clone()).or_insert_with(|| add(Item::Fact(fact))));
         }
         numbers.sort_unstable();
@@ -273,11 +282,11 @@ impl<'a> Search<'a> {
                 member.disk.outcomes().into_iter().for_each(|survivors| may(true, Event::Crash(survivors)));
             }
             for (at, call) in (0..).zip(self.space.calls).filter(|(at, _)| key.called & 1 << at == 0) {
-                let acknowledged = self.facts(items).filter_map(|fact| match fact {
-                    Fact::Acknowledged { index } if call.what == Request::Read => Some(index.0 as u16),
+                let committed = self.facts(items).filter_map(|fact| match fact {
+                    Fact::Committed { index, .. } if call.what == Request::Read => Some(index.0 as u16),
                     _ => None,
                 });
-                may(call.at.contains(&place), Event::Call(at, acknowledged.max().unwrap_or(0)));
+                may(call.at.contains(&place), Event::Call(at, committed.max().unwrap_or(0)));
             }
         }
         events
@@ -332,12 +341,14 @@ impl<'a> Search<'a> {
             return Ok(());
         }
         self.transitions += 1;
-        let mut after = [items, &new].concat();
-        after.sort_unstable();
-        if let Event::Receive(item) = event
-            && self.items[item as usize].arrives_once()
-        {
-            after.retain(|other| *other != item);
+        let spent = if let Event::Receive(item) = event { Some(item) } else { None };
+        let spent = spent.filter(|item| self.items[*item as usize].arrives_once());
+        let mut after = Cow::Borrowed(items);
+        if !new.is_empty() || spent.is_some() {
+            after = union(items, &new).into_iter().filter(|item| Some(*item) != spent).collect();
+        }
+        if spent.is_some() || new.iter().any(|item| self.items[*item as usize].must_be_same()) {
+            key.same = self.number_set(&after);
         }
         let members = key.members.map(|member| &self.members[member as usize]);
         let members = &members[..self.space.members()];
@@ -347,23 +358,23 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    fn add(&mut self, mut key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
-        let Some(sets) = &mut self.sets else { return self.add_unless_covered(key, items, origin) };
-        let must_be_same = |item: &&ItemNumber| {
-            let item = &self.items[**item as usize];
-            matches!(item, Item::Fact(_)) || item.arrives_once()
-        };
-        let count = sets.len() as u32;
-        key.same = *sets.entry(items.iter().filter(must_be_same).copied().collect()).or_insert(count);
+    /// For [`Key::same`].
+    fn number_set(&mut self, items: &[ItemNumber]) -> u32 {
+        let Some(sets) = &mut self.sets else { return 0 };
+        let (set, count) = (items.iter().copied().filter(|item| self.items[*item as usize].must_be_same()), sets.len());
+        *sets.entry(set.collect()).or_insert(count as u32 + 1)
+    }
+
+    fn add(&mut self, key: Key, items: &[ItemNumber], origin: Option<(u32, u8, Event)>) {
+        if self.sets.is_none() {
+            return self.add_unless_covered(key, items, origin);
+        }
         let Some(&[other]) = self.widest.get(&key).map(Vec::as_slice) else {
             return self.add_unless_covered(key, items, None);
         };
         let state = &mut self.states[other as usize];
         if !is_subset(items, &state.items) {
-            let mut joined = [items, &state.items].concat();
-            joined.sort_unstable();
-            joined.dedup();
-            state.items = joined.into();
+            state.items = union(items, &state.items).into();
             if !std::mem::replace(&mut state.is_waiting, true) {
                 self.waiting.push_back(other);
             }
@@ -420,6 +431,13 @@ impl<'a> Search<'a> {
         };
         format!("n{} {what}", place + 1)
     }
+}
+
+fn union(one: &[ItemNumber], other: &[ItemNumber]) -> Vec<ItemNumber> {
+    let mut all = [one, other].concat();
+    all.sort();
+    all.dedup();
+    all
 }
 
 /// Both are sorted.

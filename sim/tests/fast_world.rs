@@ -1,0 +1,44 @@
+//! The fast world finds every injected bug that lies in the core.
+use std::process::Command;
+
+use clap::ValueEnum;
+use detcd_sim::injected_bugs::InjectedBug::{self, *};
+
+const SEEDS: &str = "1..200";
+
+/// The scenario that finds it. `None` if it is a bug of a disk, of the network, of a service, or of the simulator.
+fn scenario(bug: InjectedBug) -> Option<&'static str> {
+    match bug {
+        LyingDisk | SkippedFsync | UnsyncedSnapshot | DeafMember | SecondCluster => None,
+        MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
+        UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
+        // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.
+        Hang | MemoryLeak | GlobalCounter | AddressOrder => None,
+        BlockingCommand => Some("fast/long-commands"),
+        LostSnapshotReport => Some("fast/lost-snapshots"),
+        AbruptStop => Some("fast/leader-stops"),
+        _ => Some("fast/swarm"),
+    }
+}
+
+#[test]
+fn the_fast_world_finds_every_injected_bug_of_the_core() {
+    for bug in InjectedBug::value_variants() {
+        let Some(scenario) = scenario(*bug) else { continue };
+        let mut command = Command::new(env!("CARGO_BIN_EXE_detcd-sim"));
+        command.args([
+            "sweep",
+            scenario,
+            "--seeds",
+            SEEDS,
+            "--fail-fast",
+            "--jobs",
+            "1",
+            "--inject-bug",
+            &bug.to_string(),
+        ]);
+        let output = command.current_dir(env!("CARGO_TARGET_TMPDIR")).output().expect("it starts");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(1) && text.contains("VIOLATED"), "{bug}: {text}");
+    }
+}
