@@ -29,6 +29,8 @@ enum Command {
     Serve(serve::Args),
     Show(show::Args),
     Replay(replay::Args),
+    #[cfg(target_os = "linux")]
+    Real(crate::commands::real::Args),
     Sweep(sweep::Args),
     Merge(merge::Args),
     Shrink(shrink::Args),
@@ -64,6 +66,8 @@ pub fn main() -> ExitCode {
         Command::Run(args) => run::main(&args),
         Command::Serve(args) => serve::main(&args),
         Command::Show(args) => show::main(&args),
+        #[cfg(target_os = "linux")]
+        Command::Real(args) => crate::commands::real::main(&args),
         Command::Replay(args) => replay::main(&args),
         Command::Sweep(args) => sweep::main(&args),
         Command::Merge(args) => merge::main(&args),

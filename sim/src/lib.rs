@@ -8,6 +8,7 @@
 //!   against the `model` of the API. `report` shows the result, and `sweeps` adds up those of many runs.
 //! - `linearizability` checks any history of a register or a key-value store, also from a file.
 //! - `fast` is a second world, which has the core alone.
+//! - `real` runs a scenario against real processes.
 //! - `replay` steps the core through recordings of real members.
 //! - `spaces` visits every state of the core within small bounds.
 //! - `fuzz` gives damaged input to the readers of files and messages.
@@ -45,6 +46,8 @@ pub mod outcome;
 mod own_write;
 pub mod program;
 mod proven_recorder;
+#[cfg(all(feature = "commands", target_os = "linux"))]
+mod real;
 pub mod recording;
 pub mod release;
 pub mod replay;

@@ -3,6 +3,7 @@
 //! | binary | where |
 //! |---|---|
 //! | the daemon under test | `DETCD_BIN`; without it cargo builds `detcd` |
+//! | the simulator | `DETCD_SIM_BIN`; without it cargo builds `detcd-sim` |
 //! | the reference etcds | the directory `DETCD_REFERENCE_ETCD`, or else `tests/reference-etcd/bin` |
 //!
 //! The directory of the reference etcds has `3.6/{etcd,etcdctl,etcdutl,load,alerts}` and `3.5/{etcd,etcdctl}`.
@@ -48,18 +49,26 @@ impl Ctl {
 /// # Panics
 /// If the build fails.
 pub fn detcd() -> PathBuf {
-    static BINARY: LazyLock<PathBuf> =
-        LazyLock::new(|| env::var_os("DETCD_BIN").map_or_else(build_detcd, PathBuf::from));
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| named_or_built("DETCD_BIN", "detcd"));
     BINARY.clone()
 }
 
-/// Builds the daemon with the packages selected that a plain `cargo test` selects. Then its dependencies have the same
-/// features, so after `cargo test` only the daemon itself is left to compile.
-fn build_detcd() -> PathBuf {
+/// As [`detcd`], with `DETCD_SIM_BIN`.
+pub fn simulator() -> PathBuf {
+    static BINARY: LazyLock<PathBuf> = LazyLock::new(|| named_or_built("DETCD_SIM_BIN", "detcd-sim"));
+    BINARY.clone()
+}
+
+/// Builds a program with the packages selected that a plain `cargo test` selects. Then its dependencies have the same
+/// features, so after `cargo test` only the program itself is left to compile.
+fn named_or_built(variable: &str, program: &str) -> PathBuf {
+    if let Some(path) = env::var_os(variable) {
+        return path.into();
+    }
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace");
     let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    command.args(["build", "--bin", "detcd", "--profile", profile, "--message-format", "json-render-diagnostics"]);
+    command.args(["build", "--bin", program, "--profile", profile, "--message-format", "json-render-diagnostics"]);
     command.current_dir(workspace).stderr(Stdio::inherit());
     // Cargo describes the running test in these. Build scripts would see other values than before, and run again.
     for (name, _) in env::vars_os() {
@@ -67,11 +76,11 @@ fn build_detcd() -> PathBuf {
             command.env_remove(name);
         }
     }
-    let output = command.output().unwrap_or_else(|e| panic!("cargo does not start: {e}; set DETCD_BIN to a daemon"));
-    assert!(output.status.success(), "cargo cannot build the daemon, see above");
+    let output = command.output().unwrap_or_else(|e| panic!("cargo does not start: {e}; set {variable} to {program}"));
+    assert!(output.status.success(), "cargo cannot build {program}, see above");
     let messages = String::from_utf8_lossy(&output.stdout);
     let messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut binaries = messages.filter(|message| message["target"]["name"] == "detcd");
+    let mut binaries = messages.filter(|message| message["target"]["name"] == program);
     let binary = binaries.find_map(|message| Some(PathBuf::from(message["executable"].as_str()?)));
     binary.expect("cargo names the binary that it built")
 }

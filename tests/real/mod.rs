@@ -27,6 +27,7 @@ mod recordings;
 mod repair;
 mod restarts;
 mod runbook;
+mod scenarios;
 mod start_errors;
 mod takeover;
 mod tls;

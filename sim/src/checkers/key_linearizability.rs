@@ -39,6 +39,8 @@ const DELETED: Step = Step::Delete { existed: None, previous: None };
 
 #[derive(Default)]
 pub struct KeyLinearizability {
+    /// Whether nodes report no events. Then a write with an unknown outcome may take effect at any later time.
+    is_blind: bool,
     /// Calls that have not returned.
     calls: BTreeMap<OpId, Call>,
     /// Writes with an unknown outcome that no node has applied.
@@ -104,6 +106,9 @@ impl Checker for KeyLinearizability {
         for (op, call) in std::mem::take(&mut self.calls) {
             self.returned(u64::MAX, op, call, &Outcome::Unknown("the run ended first".into()));
         }
+        if self.is_blind {
+            std::mem::take(&mut self.lost_writes).values().for_each(|call| self.add(call, None, u64::MAX, u64::MAX));
+        }
         let (mut counts, mut undecided) = (NOTHING, None);
         for (key, history) in self.keys.iter().filter(|(key, _)| !self.contenders.contains(*key)) {
             match check_key(key, history) {
@@ -136,8 +141,18 @@ fn add_keys(
 }
 
 impl KeyLinearizability {
+    /// For members that report no events.
+    pub fn blind() -> KeyLinearizability {
+        KeyLinearizability { is_blind: true, ..KeyLinearizability::default() }
+    }
+
     fn returned(&mut self, event: u64, op: OpId, call: Call, outcome: &Outcome) {
         match (outcome, call.applied_at) {
+            (Outcome::Ok(answer), _) if self.is_blind => {
+                // A write comes before the reads of its revision.
+                let guess = 2 * answer.revision as u64 + u64::from(!call.request.writes());
+                self.add(&call, Some(&answer.body), event, guess);
+            }
             (Outcome::Ok(answer), at) => self.add(&call, Some(&answer.body), event, at.unwrap_or(0)),
             (Outcome::Unknown(_), Some(at)) => self.add(&call, None, at, at),
             (Outcome::Unknown(_), None) if call.request.writes() => drop(self.lost_writes.insert(op, call)),

@@ -7,6 +7,7 @@
 //!   `contests`, `answers`, `access`.
 //! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
 //!   `log_matching`, `election_safety`, `raft_rules`, `membership`, `own_writes`.
+//! - Against what other clients were told, if the members are real processes: `revisions`.
 //! - Against what is tried beside the cluster: `trials`, `copies`.
 //! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
 //!
@@ -29,6 +30,7 @@ mod membership;
 mod own_writes;
 mod raft_rules;
 mod recovery;
+mod revisions;
 mod serializable_reads;
 mod shared;
 mod state_machine_safety;
@@ -150,6 +152,14 @@ pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>
     const NAMES: [&str; 7] =
         ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
     all(config).into_iter().filter(|(name, _)| NAMES.contains(name)).collect()
+}
+
+/// Those that need only what clients see.
+pub fn of_clients() -> Vec<(&'static str, Box<dyn Checker>)> {
+    vec![
+        ("key_linearizability", Box::new(key_linearizability::KeyLinearizability::blind())),
+        ("revisions", Box::<revisions::Revisions>::default()),
+    ]
 }
 
 /// The one that needs no history from the first entry on.

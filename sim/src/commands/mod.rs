@@ -13,6 +13,8 @@ pub mod fuzz;
 mod luck;
 pub mod merge;
 pub mod power;
+#[cfg(target_os = "linux")]
+pub mod real;
 pub mod replay;
 mod repro;
 pub mod run;

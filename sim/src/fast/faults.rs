@@ -137,7 +137,7 @@ impl World {
             Effect::Drift { ppm } => machine.drift_ppm += if begins { ppm } else { -ppm },
             Effect::Latency(extra) => delay(&mut network.latency[node.0], extra),
             Effect::Loss { ppm } => count(&mut network.loss_ppm[node.0], ppm),
-            Effect::Cut | Effect::Transfer | Effect::Replace { .. } => {}
+            Effect::Cut | Effect::Transfer | Effect::Replace { .. } | Effect::FailedWrites => {}
         }
         match (effect, begins, self.process(node)) {
             (Effect::Crash { power_loss, is_torn }, true, _) => self.kill(node, power_loss, is_torn),

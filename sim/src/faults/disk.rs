@@ -159,6 +159,10 @@ impl Fault for IoError {
         DISABLING
     }
 
+    fn effect(&self) -> Option<Effect> {
+        (self.io == IoKind::Write).then_some(Effect::FailedWrites)
+    }
+
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let lasting = FaultSpan::Until(injection.end);
         injection.fail_until_end(self.files, |disk| disk.fail_io(self.io, lasting, Paths::under(self.files))).await
@@ -219,6 +223,10 @@ impl Fault for DiskFull {
 
     fn properties(&self) -> Properties {
         DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::FailedWrites)
     }
 
     /// If only some files are affected, it is as if they had a quota of their own.

@@ -1,4 +1,4 @@
-//! What a fault does in the fast world, which has neither files nor connections.
+//! What a fault does outside of the full world: to the core in the fast world, and to real processes.
 use std::time::Duration;
 
 use crate::fields::Span;
@@ -24,11 +24,23 @@ pub enum Effect {
     Drift {
         ppm: i64,
     },
+    /// Each write to a file fails.
+    FailedWrites,
     /// These two last until the operator is done.
     Transfer,
     Replace {
         is_learner: bool,
     },
+}
+
+impl Effect {
+    pub fn is_in_fast_world(self) -> bool {
+        self != Effect::FailedWrites
+    }
+
+    pub fn is_for_real_processes(self) -> bool {
+        matches!(self, Effect::Crash { .. } | Effect::Stop | Effect::Pause | Effect::Cut | Effect::FailedWrites)
+    }
 }
 
 /// A number of milliseconds that was drawn.

@@ -7,7 +7,7 @@
 //! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs` and
 //!   `trials/` are the families,
 //! - `fields.rs` reads, draws and lists the fields of a fault from one description,
-//! - `effect.rs` is what a fault does in the fast world,
+//! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
 //! - `partition.rs` says which links a partition cuts,
@@ -86,7 +86,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         true
     }
 
-    /// `None` if the fast world does not have it.
+    /// `None` if only the full world has it.
     fn effect(&self) -> Option<Effect> {
         None
     }

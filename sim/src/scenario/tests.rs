@@ -134,13 +134,13 @@ fn mistakes_of_one_field() {
     ];
     insta::assert_snapshot!(report(CLAIM, &texts, ""), @"
     colour = 'red'
-    x.toml:2: colour: unknown field; one of claim, found, swarm, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, faults, expect, bounds
+    x.toml:2: colour: unknown field; one of claim, found, swarm, world, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, faults, expect, bounds
 
 
     [cluster]
     nodes = 3
     node = 4
-    x.toml:5: cluster.node: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt
+    x.toml:5: cluster.node: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt, recorded_bytes
 
     cluster.nodes = 8
     x.toml:2: cluster.nodes = 8: expected a whole number from 1 to 7
@@ -413,7 +413,7 @@ fn all_mistakes_are_reported_together() {
     x.toml:2: claim = "Whatever": expected one sentence that ends with a full stop
     x.toml:3: run_ms = "long": expected a whole number from 1000 to 86400000
     x.toml:6: cluster.nodes = 9: expected a whole number from 1 to 7
-    x.toml:7: cluster.heart: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt
+    x.toml:7: cluster.heart: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt, recorded_bytes
     x.toml:11: faults.on = "everyone": unknown; one of leader, follower, any, all, rolling, learner, spare, n1, n2, n3, n4, n5, n6, n7
     x.toml:13: faults.duration_ms = 0: expected a whole number from 1 to 3600000, or [least, most]
     x.toml:16: faults.kind = "powerloss": unknown; one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal

@@ -1,6 +1,6 @@
 //! The world in which a scenario runs, and what each world lacks.
 use super::{Recovers, Scenario, Timing};
-use crate::{fields::Fields, history::Request};
+use crate::{faults::Effect, fields::Fields, history::Request};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum World {
@@ -52,7 +52,7 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
     let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());
     let faults = scenario.faults.iter().filter_map(|entry| match entry.timing {
         Timing::When { .. } => Some(format!("`when`, as in the fault {}", entry.name)),
-        _ if entry.fault.effect().is_none() => {
+        _ if !entry.fault.effect().is_some_and(Effect::is_in_fast_world) => {
             Some(format!("the fault {} ({})", entry.fault.kind(), entry.fault.details()))
         }
         _ => None,

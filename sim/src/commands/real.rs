@@ -1,0 +1,105 @@
+//! `real`: one scenario against real processes.
+use std::{
+    env, fs,
+    os::unix::process::CommandExt,
+    path::PathBuf,
+    process::{self, Command},
+    time::Instant,
+};
+
+use super::{
+    common::{load_scenario, usage_error},
+    run::Results,
+};
+use crate::{
+    program, real,
+    report::{RunResult, Summary},
+    runner::Plan,
+};
+
+/// Run one scenario against real processes of detcd or etcd, in real time
+///
+/// The members run in network namespaces of their own, which need no privileges, but ip, unshare, nsenter and prlimit. Their data and logs
+/// are in $TMPDIR, and stay there unless the run holds. The faults may be kill, stop, pause, partition, disk_full, io_error of writes, and
+/// power_loss, which only kills the process.
+#[derive(clap::Args)]
+#[command(after_help = "Exit codes:\n  \
+    0  the run holds\n  \
+    1  a checker found a violation, or a member ended by itself\n  \
+    2  undecided")]
+pub struct Args {
+    /// The scenario file, or the name of a built-in scenario
+    scenario: PathBuf,
+    /// The program that each member runs. It must have etcd's flags
+    #[arg(long, value_name = "PATH")]
+    binary: PathBuf,
+    /// Decides the faults and the calls. The members' own timing differs in each run
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    #[command(flatten)]
+    results: Results,
+    /// This process has its namespaces already
+    #[arg(long, hide = true)]
+    inside: bool,
+}
+
+pub fn main(args: &Args) -> u8 {
+    let plan = match load_scenario(&args.scenario) {
+        Ok(scenario) => Plan { bug: None, ..Plan::new(scenario, args.seed) },
+        Err(code) => return code,
+    };
+    run(args, &plan).unwrap_or_else(usage_error)
+}
+
+fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
+    let file = args.scenario.display().to_string();
+    let lacking = real::lacking(&plan.scenario);
+    if !lacking.is_empty() {
+        return Err(format!(
+            "{file}: only simulated members have {}; see real --help for the faults",
+            lacking.join(", ")
+        ));
+    }
+    let binary = fs::canonicalize(&args.binary).ok().filter(|path| path.is_file());
+    let binary = binary.ok_or_else(|| format!("--binary {}: there is no such file", args.binary.display()))?;
+    if !args.inside {
+        return Err(enter_namespaces());
+    }
+    let dir = env::temp_dir().join(format!("detcd-real-{}", process::id()));
+    fs::create_dir(&dir).map_err(|error| format!("cannot create {}: {error}; set TMPDIR", dir.display()))?;
+    let began = Instant::now();
+    let run = real::run(plan, &binary, &dir).map_err(|error| format!("cannot run the members: {error}"))?;
+    let command = format!("{} real {file} --binary {} --seed {}", program::name(), args.binary.display(), args.seed);
+    let mut summary = Summary {
+        command: Some(command),
+        options: " --real".into(),
+        ..Summary::new(&file, plan, &run, began.elapsed())
+    };
+    args.results.print_and_save(plan, &run, &mut summary);
+    if summary.result == RunResult::Holds {
+        let _ = fs::remove_dir_all(dir); // it is only a temporary directory
+    } else {
+        eprintln!("the members' data and logs are in {}", dir.display());
+    }
+    Ok(summary.result.exit_code())
+}
+
+/// Replaces this process by one in a network of its own, in which it is root. Returns only if that fails.
+fn enter_namespaces() -> String {
+    let unshare = || {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--net"]);
+        command
+    };
+    let advice = "it needs unshare, and a kernel that allows user namespaces";
+    match (unshare().arg("true").output(), env::current_exe()) {
+        (Ok(trial), Ok(program)) if trial.status.success() => {
+            let error = unshare().arg(program).args(env::args_os().skip(1)).arg("--inside").exec();
+            format!("cannot start in a network namespace: {error}")
+        }
+        (Ok(trial), Ok(_)) => {
+            format!("cannot create a network namespace: {}; {advice}", String::from_utf8_lossy(&trial.stderr).trim())
+        }
+        (Err(error), _) | (_, Err(error)) => format!("cannot create a network namespace: {error}; {advice}"),
+    }
+}

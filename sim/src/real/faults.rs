@@ -1,0 +1,118 @@
+//! Injects the faults of a schedule into real processes, each as its [`Effect`] says.
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+
+use futures::future::try_join_all;
+use parking_lot::Mutex;
+
+use super::machines::Machines;
+use crate::{
+    executor::{self, SimTime},
+    faults::{Effect, quorum::quorum_remains},
+    history::{Event, NodeNumber, Text},
+    injector::{self, FaultStats, FaultStatsMap, RETRY},
+    recording::Recorder,
+    schedule::{PlannedFault, Schedule},
+    target::{Candidates, numbers},
+};
+
+pub struct Injector {
+    pub machines: Arc<Mutex<Machines>>,
+    pub recorder: Recorder,
+    pub stats: FaultStatsMap,
+    /// What each fault does that is on, by its name.
+    pub on: Mutex<BTreeMap<Text, Harm>>,
+    pub nodes: usize,
+}
+
+#[derive(Clone)]
+pub struct Harm {
+    disabled: Vec<NodeNumber>,
+    cuts: Vec<(NodeNumber, NodeNumber)>,
+}
+
+impl Injector {
+    /// Ends when the last fault is over.
+    pub async fn inject_all(&self, schedule: &Schedule, end: Duration) -> io::Result<()> {
+        *self.stats.lock() = injector::count_planned(schedule);
+        try_join_all(schedule.faults.iter().map(|planned| self.inject(planned, end))).await.map(drop)
+    }
+
+    async fn inject(&self, planned: &PlannedFault, end: Duration) -> io::Result<()> {
+        let (time, end) = (SimTime::current(), end.min(planned.start.earliest() + planned.lasts));
+        time.sleep_until(planned.start.earliest()).await;
+        let (targets, harm) = loop {
+            match self.choose(planned) {
+                Ok(chosen) => break chosen,
+                Err(_) if time.now() + RETRY < end => executor::sleep(RETRY).await,
+                Err(obstacle) => {
+                    self.count(planned, |stats| *stats.obstacles.entry(obstacle).or_default() += 1);
+                    return Ok(());
+                }
+            }
+        };
+        let (name, effect): (Text, _) = (injector::name(planned, &targets).into(), planned.fault.effect());
+        self.on.lock().insert(name.clone(), harm.clone());
+        self.recorder.record(Event::Fault { fault: name.clone(), on: true, is_harmless: false });
+        self.machines.lock().cut(&harm.cuts, true)?;
+        targets.iter().try_for_each(|target| begin(effect, *target, &mut self.machines.lock()))?;
+        time.sleep_until(end).await;
+        self.machines.lock().cut(&harm.cuts, false)?;
+        targets.iter().try_for_each(|target| finish(effect, *target, &mut self.machines.lock()))?;
+        self.on.lock().remove(&name);
+        self.recorder.record(Event::Fault { fault: name, on: false, is_harmless: false });
+        self.count(planned, |stats| {
+            stats.injected += 1;
+            stats.effective += 1;
+            stats.effects += targets.len() as u64;
+        });
+        Ok(())
+    }
+
+    /// The targets and what the fault would do to them, or why it cannot be injected now.
+    fn choose(&self, planned: &PlannedFault) -> Result<(Vec<NodeNumber>, Harm), String> {
+        let (on, all) = (self.on.lock(), numbers(self.nodes));
+        let works =
+            |node: &NodeNumber| self.machines.lock().runs(*node) && !on.values().any(|it| it.disabled.contains(node));
+        let running = all.iter().copied().filter(works).collect();
+        let candidates = Candidates { running, leader: self.recorder.leader(), ..Candidates::default() };
+        let targets = planned.target.choose(&candidates, planned.order);
+        if targets.is_empty() {
+            return Err(format!("there was no target (on = {})", planned.target));
+        }
+        let harm = match planned.fault.cut() {
+            Some(cut) => Harm { disabled: Vec::new(), cuts: cut.between_nodes(&targets, self.nodes, planned.order) },
+            None => Harm { disabled: targets.clone(), cuts: Vec::new() },
+        };
+        let is_cut = |from, to| on.values().chain([&harm]).any(|it| it.cuts.contains(&(from, to)));
+        if planned.keep_quorum && !quorum_remains(&all, |node| works(&node) && !harm.disabled.contains(&node), is_cut) {
+            return Err("no quorum would have remained".into());
+        }
+        Ok((targets, harm))
+    }
+
+    fn count(&self, planned: &PlannedFault, count: impl FnOnce(&mut FaultStats)) {
+        count(self.stats.lock().get_mut(&planned.id.name).expect("every planned fault is counted"));
+    }
+}
+
+fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
+    match effect {
+        Some(Effect::Crash { .. }) => return machines.kill(node),
+        Some(Effect::FailedWrites) => return machines.fail_writes(node),
+        Some(Effect::Stop) => machines.signal(node, libc::SIGTERM),
+        Some(Effect::Pause) => machines.signal(node, libc::SIGSTOP),
+        _ => {}
+    }
+    Ok(())
+}
+
+fn finish(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
+    match effect {
+        Some(Effect::Crash { .. } | Effect::FailedWrites | Effect::Stop) => {
+            return machines.kill(node).and_then(|()| machines.start_member(node));
+        }
+        Some(Effect::Pause) => machines.signal(node, libc::SIGCONT),
+        _ => {}
+    }
+    Ok(())
+}
