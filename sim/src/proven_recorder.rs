@@ -48,15 +48,32 @@ impl ProvenRecorder {
         if player.header.is_masked {
             return Ok(());
         }
-        let mut replayed = Vec::new();
-        while let Some(played) = player.next_input()? {
-            replayed.clear();
-            player.step(played.input, &mut replayed)?;
-        }
-        assert_eq!(replayed.len(), outputs.len(), "a replay ends with other outputs");
+        assert_eq!(play(&mut player)?.len(), outputs.len(), "a replay ends with other outputs");
         let is_same = image::to_bytes(player.replica()) == image::to_bytes(self.recorded.replica());
         assert!(is_same, "a replay ends in another state");
-        Ok(())
+        play_beginning(&recording)
+    }
+}
+
+/// Returns the outputs of the last input.
+fn play(player: &mut Player<'_>) -> Result<Vec<Output>, RecordingError> {
+    let mut outputs = Vec::new();
+    while let Some(played) = player.next_input()? {
+        outputs.clear();
+        player.step(played.input, &mut outputs)?;
+    }
+    Ok(outputs)
+}
+
+/// A recording that ends at any byte is refused or replayed so far, even if its checksum is right. The fuzzer's states are less varied than
+/// those of a run.
+fn play_beginning(recording: &[u8]) -> Result<(), RecordingError> {
+    let random = u32::from_le_bytes(*recording.last_chunk().expect("it ends with its checksum"));
+    let beginning = &recording[..random as usize % recording.len()];
+    let sealed = [beginning, &crc32c::crc32c(beginning).to_le_bytes()].concat();
+    match Player::new(&sealed).and_then(|mut player| play(&mut player)) {
+        Ok(_) | Err(RecordingError::Invalid(_) | RecordingError::NoRecording | RecordingError::Checksum) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

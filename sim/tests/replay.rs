@@ -41,7 +41,7 @@ fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
     assert!(dir.join("runs/replay-m0/page.html").exists());
 
     let (code, text) = cargo_sim(&["run", "end.toml", "--runs", "runs"], &dir);
-    assert!(code != Some(1) && text.contains("(kill): 1 planned, 1 injected"), "{text}");
+    assert!(code == Some(0) && text.contains("(kill): 1 planned, 1 injected"), "{text}");
     let (code, text) = cargo_sim(&["shrink", "end.toml", "--inject-bug", "early-durable", "--time", "5s"], &dir);
     assert_eq!(code, Some(0), "{text}");
 }
@@ -63,4 +63,7 @@ fn a_wrong_file_is_named_with_what_to_do() {
         let (code, text) = cargo_sim(&["replay", "m1.recording", file], &dir);
         assert!(code == Some(64) && text.contains(words), "{file}: {text}");
     }
+    let (code, text) = cargo_sim(&["replay", "--scenario", "m1.recording", "m2.recording"], &dir);
+    assert!(code == Some(64) && text.contains("the file exists"), "{text}");
+    assert_eq!(fs::read(dir.join("m1.recording")).unwrap(), whole);
 }

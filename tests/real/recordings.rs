@@ -127,3 +127,11 @@ fn a_member_that_stops_with_an_error_writes_a_recording() {
     assert!(matches!(&replay.members[0].header.cause, Cause::Failure(error) if error.contains("removed")));
     assert_eq!(replay.members[0].end, End::Whole);
 }
+
+#[test]
+fn recordings_of_different_clusters_are_refused() {
+    let clusters: Vec<_> = (0..2).filter_map(|_| start(|_, _| {})).collect();
+    clusters.iter().for_each(|cluster| request(&cluster.members[0]));
+    let files: Vec<_> = clusters.iter().map(|cluster| recording(&cluster.members[0])).collect();
+    assert!(files.is_empty() || replay(&files, None).is_err_and(|error| error.contains("no member in common")));
+}

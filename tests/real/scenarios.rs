@@ -39,6 +39,15 @@ fn real_members_hold_under_each_kind_of_fault() {
 }
 
 #[test]
+fn a_real_member_that_fails_at_sigterm_is_found() {
+    let scenario = "cluster.nodes = 1\n\
+        faults = [{ kind = 'stop', on = 'n1', at_ms = [3_000], duration_ms = 5_000, keep_quorum = false }]";
+    let script = "trap 'echo panic: at the end; exit 2' TERM; sleep 100 & wait";
+    let Some((code, summary)) = run(scenario, script) else { return };
+    assert!(code == 1 && summary.to_string().contains("panic: at the end"), "{summary}");
+}
+
+#[test]
 fn a_real_member_that_forgets_its_data_is_found() {
     let scenario = "cluster.nodes = 1\n\
         faults = [{ kind = 'kill', on = 'n1', at_ms = [9_000], duration_ms = 500, keep_quorum = false }]";

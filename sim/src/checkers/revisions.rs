@@ -1,12 +1,13 @@
-//! Revisions give all clients one order, and a watch misses no write that was acknowledged.
+//! Revisions give all clients one order, and a watch misses no put that was acknowledged.
 //!
 //! How it checks, by what clients see alone:
 //! - A linearizable answer has at least the revision of each answer that returned before its call. A put has a later one.
-//! - A key has one version at a revision, in all answers and events.
+//! - A key has one version at a revision, in the answers to puts and ranges, and in all events.
 //! - The events of a watch are in order, and include each acknowledged put of its keys, from its start to its last event or notification.
 //! - After the faults a write succeeds.
 //!
-//! What it does not see: changes that no client has seen. The checkers that know the log of simulated members see those, too.
+//! What it does not see: changes that no client has seen, and a watch that misses deletions or the puts of transactions.
+//! The checkers that know the log of simulated members see those, too.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};

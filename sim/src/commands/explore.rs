@@ -11,7 +11,7 @@ use crate::{
 
 /// Visit every state that three members reach with a few timeouts, calls and crashes, in every order of events
 ///
-/// Prints a row for each space, or the shortest list of events that breaks a rule. The options change the bounds of the spaces. Each
+/// Prints a row for each space, or a short list of events that breaks a rule. The options change the bounds of the spaces. Each
 /// further event makes a space many times as large.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \

@@ -1,8 +1,8 @@
 //! `real`: one scenario against real processes.
 use std::{
     env, fs,
-    os::unix::process::CommandExt,
-    path::PathBuf,
+    os::unix::{fs::PermissionsExt, process::CommandExt},
+    path::{Path, PathBuf},
     process::{self, Command},
     time::Instant,
 };
@@ -44,11 +44,13 @@ pub struct Args {
 }
 
 pub fn main(args: &Args) -> u8 {
-    let plan = match load_scenario(&args.scenario) {
-        Ok(scenario) => Plan { bug: None, ..Plan::new(scenario, args.seed) },
+    let mut scenario = match load_scenario(&args.scenario) {
+        Ok(scenario) => scenario,
         Err(code) => return code,
     };
-    run(args, &plan).unwrap_or_else(usage_error)
+    // Real members report no events.
+    scenario.expect.must_observe.clear();
+    run(args, &Plan { bug: None, ..Plan::new(scenario, args.seed) }).unwrap_or_else(usage_error)
 }
 
 fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
@@ -56,12 +58,12 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     let lacking = real::lacking(&plan.scenario);
     if !lacking.is_empty() {
         return Err(format!(
-            "{file}: only simulated members have {}; see real --help for the faults",
+            "{file}: only simulated members have {}; remove that from a copy of the scenario",
             lacking.join(", ")
         ));
     }
-    let binary = fs::canonicalize(&args.binary).ok().filter(|path| path.is_file());
-    let binary = binary.ok_or_else(|| format!("--binary {}: there is no such file", args.binary.display()))?;
+    let binary = fs::canonicalize(&args.binary).ok().filter(|path| is_program(path));
+    let binary = binary.ok_or_else(|| format!("--binary {}: expected an executable file", args.binary.display()))?;
     if !args.inside {
         return Err(enter_namespaces());
     }
@@ -73,6 +75,7 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     let mut summary = Summary {
         command: Some(command),
         options: " --real".into(),
+        is_real: true,
         ..Summary::new(&file, plan, &run, began.elapsed())
     };
     args.results.print_and_save(plan, &run, &mut summary);
@@ -82,6 +85,10 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
         eprintln!("the members' data and logs are in {}", dir.display());
     }
     Ok(summary.result.exit_code())
+}
+
+fn is_program(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
 /// Replaces this process by one in a network of its own, in which it is root. Returns only if that fails.

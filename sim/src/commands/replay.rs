@@ -1,5 +1,11 @@
 //! `replay`: the flight recordings of real members.
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use super::common::{RUNS, parse_moment, usage_error};
 use crate::{
@@ -25,7 +31,7 @@ const CLAIM: &str = "The recorded members agree, and none of them stops.";
 pub struct Args {
     #[arg(required = true, value_name = "RECORDING")]
     recordings: Vec<PathBuf>,
-    /// Show and check the events from this moment on, such as 5.68s. The default is the end of the first recording with a fault
+    /// Show and check the events from this moment on, such as 5.68s. By default they are the last ones of the first recording with a fault
     ///
     /// All inputs are replayed in any case, but at most 240,000 events of each member are kept.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
@@ -33,10 +39,10 @@ pub struct Args {
     /// Print every member and message at this moment. The option can be repeated
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Vec<Duration>,
-    /// Write a scenario with the calls and faults of the last 20 election timeouts to this file
+    /// Write a scenario with the calls and faults of the last 20 election timeouts to this new file
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
-    /// The folder in which the page is saved, in a folder of its own
+    /// The folder in which the page is saved, in a folder named after the first recording
     #[arg(long, value_name = "DIR", default_value = RUNS)]
     runs: PathBuf,
 }
@@ -50,6 +56,9 @@ fn run(args: &Args) -> Result<u8, String> {
         let bytes = fs::read(path).map_err(|error| format!("{}: cannot be read: {error}", path.display()))?;
         Ok((path.display().to_string(), bytes))
     };
+    if let Some(path) = args.scenario.as_ref().filter(|path| path.exists()) {
+        return Err(format!("--scenario {}: the file exists; remove it, or name a new one", path.display()));
+    }
     let files = args.recordings.iter().map(read).collect::<Result<Vec<_>, String>>()?;
     let replay = replay::replay(&files, args.from)?;
     let text = replay.report();
@@ -60,13 +69,18 @@ fn run(args: &Args) -> Result<u8, String> {
     let has_failed = !symptoms(&replay.run).is_empty();
     println!("saved     {}", save(args, &replay, &text, has_failed)?.join("page.html").display());
     if let Some(path) = &args.scenario {
-        let written = fs::write(path, replay.scenario());
+        let written = write_private(path, &replay.scenario());
         written.map_err(|error| format!("--scenario {}: cannot write the file: {error}", path.display()))?;
         println!("scenario  {} sweep {}", program::name(), path.display());
     }
     args.at.iter().try_for_each(|at| show(&replay, Nanos(at.as_nanos() as u64)))?;
     let differs = replay.members.iter().any(|member| matches!(member.end, End::Differs(_)));
     Ok(if has_failed { 1 } else { 2 * u8::from(differs) })
+}
+
+/// It has the values of the recordings.
+fn write_private(path: &Path, text: &str) -> io::Result<()> {
+    File::options().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
 }
 
 fn save(args: &Args, replay: &Replay, text: &str, has_failed: bool) -> Result<PathBuf, String> {
@@ -82,7 +96,9 @@ fn save(args: &Args, replay: &Replay, text: &str, has_failed: bool) -> Result<Pa
     };
     let name = args.recordings[0].file_stem().unwrap_or_default().to_string_lossy();
     let dir = args.runs.join(format!("replay-{name}"));
-    let saved = report::save_events(&dir, &summary, text, CLAIM, &replay.run);
+    let created =
+        fs::create_dir_all(&args.runs).and_then(|()| DirBuilder::new().recursive(true).mode(0o700).create(&dir));
+    let saved = created.and_then(|()| report::save_events(&dir, &summary, text, CLAIM, &replay.run));
     saved.map_err(|error| {
         format!("cannot save the page in {}: {error}; name another folder with --runs", dir.display())
     })?;

@@ -97,11 +97,14 @@ impl Machine {
         self.process.is_some() && self.pauses == 0
     }
 
+    /// Drifts add up. A tick is planned only once, so a clock that almost stood still would not tick again.
+    fn rate_ppm(&self) -> i64 {
+        (MILLION + self.drift_ppm).max(MILLION / 2)
+    }
+
     /// Its clock's part of this true time.
     fn local(&self, time: Duration) -> Duration {
-        Duration::from_nanos(
-            (time.as_nanos() as i128 * i128::from(MILLION + self.drift_ppm) / i128::from(MILLION)) as u64,
-        )
+        Duration::from_nanos((time.as_nanos() as i128 * i128::from(self.rate_ppm()) / i128::from(MILLION)) as u64)
     }
 }
 
@@ -209,7 +212,7 @@ impl World {
         // After a pause there is one tick, not one for each interval that was missed.
         let is_due = !running.inbox.iter().any(|work| matches!(work, Work::Tick));
         let interval_ns = self.scenario.cluster.heartbeat_ms as i64 * MILLION;
-        let interval = interval_ns * MILLION / (MILLION + self.machine(process.node).drift_ppm);
+        let interval = interval_ns * MILLION / self.machine(process.node).rate_ppm();
         self.after(Duration::from_nanos(interval as u64), Due::Tick(process));
         if is_due {
             self.push(process, Work::Tick);

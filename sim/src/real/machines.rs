@@ -1,11 +1,12 @@
 //! The members as processes, each in a network namespace with the address of its simulated machine. The namespace of this process routes
 //! between them, and drops the packets of links that are cut.
 use std::{
+    env,
     fs::{self, File},
     io,
-    os::unix::process::CommandExt,
+    os::unix::process::{CommandExt, ExitStatusExt},
     path::PathBuf,
-    process::{Child, Command, Stdio},
+    process::{Child, Command, ExitStatus, Stdio},
 };
 
 use detcd_core::state_machine::membership::Member;
@@ -38,13 +39,35 @@ struct Machine {
     /// Keeps the namespace while no member runs.
     holder: Child,
     process: Option<Child>,
-    /// Whether a fault may make the process end.
-    may_exit: bool,
+    excuse: Excuse,
 }
 
-/// A child process that ends with this thread at the latest.
+/// Why a process may end.
+#[derive(Clone, Copy)]
+enum Excuse {
+    None,
+    Sigterm,
+    FailedWrites,
+}
+
+impl Excuse {
+    fn covers(self, status: ExitStatus) -> bool {
+        match self {
+            Excuse::None => false,
+            Excuse::Sigterm => status.success() || status.signal() == Some(libc::SIGTERM),
+            Excuse::FailedWrites => true,
+        }
+    }
+}
+
+/// A child process in a group of its own, which ends with this thread at the latest. The caller's `ETCD_...` would lead it to other data.
 fn child(program: &str) -> Command {
     let mut command = Command::new(program);
+    let is_passed_on = |name: &str| ["PATH", "TMPDIR"].contains(&name);
+    command
+        .process_group(0)
+        .env_clear()
+        .envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed_on)));
     // SAFETY: both calls are safe between fork and exec. Without SIGXFSZ, a write beyond the limit on files returns an error.
     unsafe {
         command.stdin(Stdio::null()).pre_exec(|| {
@@ -54,6 +77,12 @@ fn child(program: &str) -> Command {
         })
     };
     command
+}
+
+/// To the whole group, because a member may be started by a script.
+fn send_signal(process: &Child, signal: i32) {
+    // SAFETY: the process is a child that was not waited for, so the id of its group is still its own.
+    unsafe { libc::kill(-(process.id() as i32), signal) };
 }
 
 fn shell(script: &str) -> io::Result<()> {
@@ -78,14 +107,16 @@ impl Machine {
              ip link set dev {node} up; nsenter --target {id} --net sh -ec 'ip link set dev lo up; \
              ip address add {ip} peer {ROUTER} dev eth0; ip link set dev eth0 up; ip route add default via {ROUTER}'"
         ))?;
-        Ok(Machine { holder, process: None, may_exit: false })
+        Ok(Machine { holder, process: None, excuse: Excuse::None })
     }
 }
 
 impl Machines {
     pub fn start(cluster: &Cluster, binary: PathBuf, dir: PathBuf, recorder: Recorder) -> io::Result<Machines> {
         // Routes and rules must never be those of the machine. A new namespace has no address.
-        shell("test -z \"$(ip -oneline address)\" || { echo the network is not a new one >&2; exit 1; }")?;
+        shell(
+            "found=$(ip -oneline address); test -z \"$found\" || { echo the network is not a new one >&2; exit 1; }",
+        )?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let nodes = numbers(cluster.nodes);
         let members: Vec<_> = nodes.iter().map(|node| format!("{node}={}", peer_url(*node))).collect();
@@ -111,7 +142,7 @@ impl Machines {
     /// Does nothing if it runs.
     pub fn start_member(&mut self, node: NodeNumber) -> io::Result<()> {
         self.notice_exit(node);
-        self.all[node.0 - 1].may_exit = false;
+        self.all[node.0 - 1].excuse = Excuse::None;
         if self.runs(node) {
             return Ok(());
         }
@@ -138,22 +169,22 @@ impl Machines {
         self.notice_exit(node);
         let Some(mut process) = self.all[node.0 - 1].process.take() else { return Ok(()) };
         self.recorder.record(Event::Killed { node, power_loss: false });
-        process.kill().and_then(|()| process.wait()).map(drop)
+        send_signal(&process, libc::SIGKILL);
+        process.wait().map(drop)
     }
 
     pub fn signal(&mut self, node: NodeNumber, signal: i32) {
         let machine = &mut self.all[node.0 - 1];
-        machine.may_exit |= signal == libc::SIGTERM;
-        if let Some(process) = &machine.process {
-            // SAFETY: the process is a child that was not waited for, so its id is still its own.
-            unsafe { libc::kill(process.id() as i32, signal) };
+        if let (libc::SIGTERM, Excuse::None) = (signal, machine.excuse) {
+            machine.excuse = Excuse::Sigterm;
         }
+        machine.process.iter().for_each(|process| send_signal(process, signal));
     }
 
     /// From now on each write of the process to a file fails.
     pub fn fail_writes(&mut self, node: NodeNumber) -> io::Result<()> {
         let machine = &mut self.all[node.0 - 1];
-        machine.may_exit = true;
+        machine.excuse = Excuse::FailedWrites;
         machine.process.as_ref().map_or(Ok(()), |process| shell(&format!("prlimit --pid {} --fsize=0", process.id())))
     }
 
@@ -171,7 +202,7 @@ impl Machines {
         let Some(status) = machine.process.as_mut().and_then(|process| process.try_wait().ok()?) else { return };
         machine.process = None;
         self.recorder.record(Event::Exited { node, kind: ExitKind::Other });
-        if !machine.may_exit {
+        if !machine.excuse.covers(status) {
             let log = String::from_utf8_lossy(&fs::read(self.log(node)).unwrap_or_default()).into_owned();
             let words = log.lines().rfind(|line| line.starts_with("panic")).or(log.lines().last()).unwrap_or_default();
             self.exits.push((node, format!("{status}: {words:.300}; see {}", self.log(node).display())));
@@ -181,7 +212,8 @@ impl Machines {
     /// Ends all processes. Returns those that had ended by themselves without a reason.
     pub fn end(&mut self) -> Vec<(NodeNumber, String)> {
         for process in self.all.iter_mut().flat_map(|machine| machine.process.iter_mut().chain([&mut machine.holder])) {
-            let _ = process.kill().and_then(|()| process.wait()); // it may have ended
+            send_signal(process, libc::SIGKILL);
+            let _ = process.wait(); // the run is over in any case
         }
         std::mem::take(&mut self.exits)
     }

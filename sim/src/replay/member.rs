@@ -1,6 +1,6 @@
 //! Steps the core through the recording of one member, and keeps the events of a part of it.
 use std::{
-    collections::VecDeque,
+    collections::{BTreeSet, VecDeque},
     panic::{AssertUnwindSafe, catch_unwind},
     time::Duration,
 };
@@ -10,7 +10,7 @@ use detcd_core::{
     flight::{Cause, Header, Mark, Played, Player, RecordingError},
     replica::{Config, Input, Output},
     state_machine::command::{Command, Header as CommandHeader, LoggedCommand},
-    types::Digest,
+    types::{Digest, MemberId},
 };
 
 use crate::history::NodeNumber;
@@ -32,6 +32,8 @@ pub struct Member {
     /// The last state of the member that the replay has reached.
     pub mark: Mark,
     pub end: End,
+    /// The voters and learners that it knew at its last input.
+    pub cluster: BTreeSet<MemberId>,
     pub events: Vec<(Duration, Seen)>,
 }
 
@@ -108,7 +110,9 @@ impl<'a> Opening<'a> {
             Err(error) => End::Differs(error.to_string()),
         };
         let (node, mark, events) = (NodeNumber(0), player.mark(), window.into_events());
-        Member { file, node, config, header, begins, ends, last_input, mark, end, events }
+        let known = player.replica().state_machine().membership.configuration();
+        let cluster = known.voters.into_iter().chain(known.learners).collect();
+        Member { file, node, config, header, begins, ends, last_input, mark, end, cluster, events }
     }
 }
 
@@ -234,6 +238,11 @@ impl Window {
 impl Member {
     pub fn overlaps(&self, other: &Member) -> bool {
         self.config.id == other.config.id && self.begins <= other.ends && other.begins <= self.ends
+    }
+
+    /// Whether both know members, and none of them is the same.
+    pub fn is_stranger_to(&self, other: &Member) -> bool {
+        !self.cluster.is_empty() && !other.cluster.is_empty() && self.cluster.is_disjoint(&other.cluster)
     }
 
     /// Whether its events reach to the end of the recording.

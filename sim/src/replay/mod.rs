@@ -34,7 +34,7 @@ pub struct Replay {
 /// Replays files, each with its name. The events are kept from the moment `from` on, by default those before the first fault.
 ///
 /// # Errors
-/// A file is not a recording of this version, or two are of the same member at the same time.
+/// A file is not a recording of this version, two are of the same member at the same time, or they are of different clusters.
 pub fn replay(files: &[(String, Vec<u8>)], from: Option<Duration>) -> Result<Replay, String> {
     let mut openings = Vec::new();
     for (name, bytes) in files {
@@ -50,8 +50,14 @@ pub fn replay(files: &[(String, Vec<u8>)], from: Option<Duration>) -> Result<Rep
         from = from.or(member.events.first().map(|(at, _)| *at));
         if let Some(other) = members.iter().find(|other| member.overlaps(other)) {
             return Err(format!(
-                "{} and {} are of one member at the same time; give only one",
+                "{} and {} are of one member at the same time; give only one, mostly the later one",
                 other.file, member.file
+            ));
+        }
+        if let Some(first) = members.first().filter(|_| members.iter().all(|other| member.is_stranger_to(other))) {
+            return Err(format!(
+                "{} and {} have no member in common; give the recordings of one cluster",
+                first.file, member.file
             ));
         }
         members.push(member);
@@ -98,13 +104,18 @@ impl Replay {
             writeln!(out, "{:<9} {:?} ({}), from {file}{values}", node.to_string(), config.name, config.id)?;
             let first = header.inputs_before + 1;
             writeln!(out, "  inputs  {first} to {last_input}, from {} to {}", moment(*begins), moment(*ends))?;
+            match &member.events[..] {
+                [(first, _), .., (last, _)] => writeln!(out, "  shown   from {} to {}", moment(*first), moment(*last))?,
+                _ => writeln!(out, "  shown   NOTHING, so nothing is checked; --from chooses another time")?,
+            }
             match &header.cause {
-                Cause::Request => writeln!(out, "  member  went on")?,
+                Cause::Request => writeln!(out, "  member  was asked for the recording, and went on")?,
                 Cause::Failure(error) => writeln!(out, "  member  stopped: {error}")?,
                 Cause::Panic { message, .. } => writeln!(out, "  member  panicked: {message}")?,
             }
             let digest = if header.is_masked { String::new() } else { format!(", digest {}", mark.digest) };
-            let state = format!("term {}, entry {} applied{digest}", mark.term, mark.applied);
+            let state =
+                format!("term {}, entry {} applied, revision {}{digest}", mark.term, mark.applied, mark.revision);
             match &member.end {
                 End::Whole => writeln!(out, "  replay  ends in the member's state: {state}")?,
                 End::Stops(_) => writeln!(out, "  replay  STOPS at the same input, in the member's state: {state}")?,

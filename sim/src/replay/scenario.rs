@@ -28,6 +28,8 @@ const CALLS_MAX: usize = 1_000;
 const CLIENTS: u64 = 8;
 /// The key of reads, because the core does not see which key a read is for.
 const READ_KEY: &str = "k0";
+const ISOLATION: &str = "kind = 'partition', shape = 'isolate'";
+const STALL: &str = "kind = 'slow_fsync', stalled = true";
 
 /// Something that has disturbed a member, from and to these times.
 struct Trouble {
@@ -41,12 +43,8 @@ pub fn of(members: &[Member]) -> String {
     let config = &members[0].config;
     let heartbeat_ms = config.heartbeat_ms.clamp(10, 10_000);
     let election_ms = config.election_ms.clamp(5 * heartbeat_ms, 50_000);
-    let voters = members[0].node_events().find_map(|(_, event)| match event {
-        NodeEvent::Recovered { members, .. } => Some(members.voters.len()),
-        _ => None,
-    });
     let known = members.iter().map(|member| member.node.0).max();
-    let nodes = voters.max(known).unwrap_or(1).clamp(1, NODES_MAX);
+    let nodes = members[0].cluster.len().max(known.unwrap_or(1)).clamp(1, NODES_MAX);
     let (first, end) = match &members[0].events[..] {
         [(first, _), .., (last, _)] => (*first, *last),
         _ => (members[0].ends, members[0].ends),
@@ -90,12 +88,13 @@ fn request(seen: &Seen) -> Option<Request> {
     }
 }
 
-/// The field `calls`. Before the requests their leases are granted, and after the faults each node must take writes.
+/// The field `calls`. Before the requests their leases are granted. So that each checker has work, one more lease expires, and after the
+/// faults each node must take writes and reads.
 fn calls(requests: Vec<(u64, usize, Request)>, nodes: usize, election_us: u64, run_us: u64) -> String {
     let lease = |(.., request): &(u64, usize, Request)| if let Request::Put(put) = request { put.lease } else { 0 };
     let leases: BTreeSet<_> = requests.iter().map(lease).filter(|lease| *lease != 0).collect();
-    let grants =
-        leases.into_iter().map(|lease| ((LEAD_IN - 1) * election_us, 1, Request::Grant(Grant { lease, ttl: 60 })));
+    let grants = leases.into_iter().map(|lease| Grant { lease, ttl: 60 }).chain([Grant { lease: i64::MAX, ttl: 1 }]);
+    let grants = grants.map(|grant| ((LEAD_IN - 1) * election_us, 1, Request::Grant(grant)));
     let later = (0..RECOVERY * 4).flat_map(|round| {
         let (at, node) = (run_us + round * election_us / 4, round as usize % nodes + 1);
         let put = Put { key: READ_KEY.into(), value: Some(format!("later-{round}").into()), ..Put::default() };
@@ -133,18 +132,25 @@ fn troubles(member: &Member) -> Vec<Trouble> {
             Seen::Node(NodeEvent::Received { .. })
                 if ticked.is_some_and(|(tick, _)| at.saturating_sub(tick) <= pause) =>
             {
-                note("kind = 'partition', shape = 'isolate'", heard.replace(now), 2 * election);
+                note(ISOLATION, heard.replace(now), 2 * election);
             }
             Seen::Node(NodeEvent::PersistStarted { persist, last: Some(_), .. }) => writing.extend([(persist.0, now)]),
             Seen::Node(NodeEvent::Persisted { persist }) => {
                 let oldest = writing.extract_if(..=persist.0, |_, _| true).map(|(_, since)| since).min();
                 if ticked.is_some_and(|(tick, _)| at.saturating_sub(tick) <= pause) {
-                    note("kind = 'slow_fsync', stalled = true", oldest, pause);
+                    note(STALL, oldest, pause);
                 }
             }
             Seen::Node(NodeEvent::RoleChanged { role, .. }) => is_of_leader = *role == Role::Leader,
             _ => {}
         }
+    }
+    // What has not ended is the likely cause of a fault.
+    let last = member.events.last().map_or(member.ends, |(at, _)| *at);
+    let heard = heard.filter(|_| member.cluster.len() > 1);
+    for (kind, since, longest) in [(ISOLATION, heard, 2 * election), (STALL, writing.into_values().min(), pause)] {
+        let open = since.filter(|(from, _)| last.saturating_sub(*from) > longest);
+        troubles.extend(open.map(|(from, is_of_leader)| Trouble { kind, is_of_leader, from, to: last }));
     }
     if member.header.cause != Cause::Request && member.is_end_kept() {
         troubles.push(Trouble { kind: "kind = 'kill'", is_of_leader, from: member.ends, to: member.ends + election });

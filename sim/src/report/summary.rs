@@ -62,6 +62,9 @@ pub struct Summary {
     /// The clients were programs outside of the simulator.
     #[serde(default)]
     pub is_served: bool,
+    /// The members were real processes.
+    #[serde(skip)]
+    pub is_real: bool,
     /// The scenario is a repro file, and has this seed.
     #[serde(default)]
     pub is_repro: bool,
@@ -113,6 +116,7 @@ impl Summary {
             options: options(plan),
             command: None,
             is_served: false,
+            is_real: false,
             is_repro: plan.scenario.found.as_ref().is_some_and(|found| found.seed == plan.seed),
             result,
             why,

@@ -27,7 +27,8 @@ fn render(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::f
         let by = if summary.is_bug_of_file { "as the file says" } else { "by --inject-bug" };
         writeln!(out, "bug       {bug}, injected {by}")?;
     }
-    writeln!(out, "time      {simulated:.1} s simulated in {real:.1} s")?;
+    let simulated = if summary.is_real { String::new() } else { format!("{simulated:.1} s simulated in ") };
+    writeln!(out, "time      {simulated}{real:.1} s")?;
     for FaultStats { name, kind, planned, injected, effective, .. } in &summary.faults {
         let kind = if name == kind { String::new() } else { format!(" ({kind})") };
         writeln!(out, "fault     {name}{kind}: {planned} planned, {injected} injected, {effective} took effect")?;
@@ -50,9 +51,13 @@ fn render(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::f
             Verdict::Undecided { why } => writeln!(out, "checker   {name}: UNDECIDED: {why}")?,
         }
     }
-    // Two runs with the same hash did the same.
-    writeln!(out, "hash      {} over {} events", summary.hash, summary.events)?;
-    writeln!(out, "replay    {}", summary.replay())?;
+    if summary.is_real {
+        writeln!(out, "try again {}", summary.replay())?;
+    } else {
+        // Two runs with the same hash did the same.
+        writeln!(out, "hash      {} over {} events", summary.hash, summary.events)?;
+        writeln!(out, "replay    {}", summary.replay())?;
+    }
     match summary.result {
         RunResult::Holds => writeln!(out, "verdict   holds: no checker found a violation")?,
         RunResult::Undecided => {

@@ -22,12 +22,13 @@ impl World {
 /// Reports what the scenario needs and its world does not have.
 pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
     if scenario.world == World::Fast {
-        for lacking in lacking_in_fast_world(scenario) {
-            fields.wrong("world", format!("the fast world does not have {lacking}; expected full"));
+        let lacking = lacking_in_fast_world(scenario).join("; ");
+        if !lacking.is_empty() {
+            fields
+                .wrong("world", format!("the fast world does not have {lacking}; remove that, or set world = 'full'"));
         }
     } else if scenario.network.doubled_ppm > 0 {
-        fields
-            .wrong("network", "no connection delivers a message twice; expected no doubled_percent, or world = 'fast'");
+        fields.wrong("world", "only the fast world has network.doubled_percent; remove that, or set world = 'fast'");
     }
 }
 
@@ -40,7 +41,14 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
         (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
         (cluster.spares > 0, "cluster.spares"),
         (cluster.upkeep != Default::default(), "cluster.upkeep"),
-        (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent, but the fault loss"),
+        (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent (it has the fault loss)"),
+        (cluster.signs_tokens, "cluster.jwt"),
+        (cluster.is_monitored, "cluster.monitored"),
+        (cluster.recorded_bytes > 0, "cluster.recorded_bytes"),
+        (workload.require_leader_percent > 0, "workload.require_leader_percent"),
+        (workload.fragment_percent > 0, "workload.fragment_percent"),
+        (workload.range_stream_percent > 0, "workload.range_stream_percent"),
+        (workload.late_rate_percent != 100, "workload.late_rate_percent"),
         (workload.users > 0, "workload.users"),
         (workload.gateway_percent > 0, "workload.gateway_percent"),
         (
@@ -58,4 +66,18 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
         _ => None,
     });
     settings.chain(faults).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_that_a_world_lacks_is_named_at_once() {
+        let error =
+            |text: &str| Scenario::parse("x.toml", &format!("claim = 'Nothing.'\n{text}")).unwrap_err().to_string();
+        let text = error("world = 'fast'\ncluster.jwt = true\nworkload = { users = 1, fragment_percent = 5 }");
+        assert!(text.contains("cluster.jwt; workload.fragment_percent; workload.users; remove that"), "{text}");
+        assert!(error("network.doubled_percent = 1").contains("only the fast world has network.doubled_percent"));
+    }
 }

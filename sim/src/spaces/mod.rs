@@ -1,6 +1,6 @@
 //! Small spaces: every state that three members reach with a few timeouts, calls and crashes, in every order of events.
 //!
-//! The members are the shipped core. Messages arrive in any order, more than once, or never.
+//! The members are the shipped core. Messages arrive in any order, more than once, or never. Each is an iteration of the driver.
 //!
 //! - `member.rs` has what one member does at an event, and the rules that it must keep by itself.
 //! - `facts.rs` has the rules that concern several members.
@@ -103,11 +103,11 @@ impl Space {
         3 + usize::from(self.calls.iter().any(|call| call.what == Request::Add))
     }
 
-    /// Whether n2 and n3 have the same part in it.
+    /// Whether n2 and n3 have the same part in it. A leader that is removed chooses its successor by the ids.
     fn is_symmetric(&self) -> bool {
         let is_for_both = |call: &Call| call.at.contains(&1) == call.at.contains(&2);
         self.slow_disks.contains(&1) == self.slow_disks.contains(&2)
-            && self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(1 | 2)))
+            && self.calls.iter().all(|call| is_for_both(call) && !matches!(call.what, Request::Remove(_)))
     }
 
     /// What may happen, in words.

@@ -3,11 +3,11 @@
 //! A state is the members, what is left of the space's bounds, and a set of items: the messages that were sent, and the facts. Members
 //! and items get numbers, and the core is stepped only once for each member and event.
 //!
-//! Two rules leave out states, and neither can hide a violation:
+//! Two rules leave out states that show nothing new:
 //! - A message need never arrive, and more facts only make the checks stricter. So a state is covered by one that differs from it only
 //!   by further items.
 //! - If n2 and n3 have the same part in the space, each order of events has a mirror image. So the first timeout, crash or call at either
-//!   of them is at n2.
+//!   of them is at n2. The two differ only in their ids, and in the timeouts that they draw.
 //!
 //! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That allows more than
 //! can happen, so if it finds no violation there is none. Otherwise a second search, which joins nothing, decides.

@@ -22,7 +22,7 @@ use crate::{
     image,
     image::{Image, ImageError, Reader, Writer, image_by},
     replica::{Input, Replica},
-    types::{Digest, Index, Term},
+    types::{Digest, Index, Revision, Term},
 };
 
 /// A version opens only the recordings of its own format.
@@ -62,17 +62,19 @@ pub struct Mark {
     pub term: Term,
     pub committed: Index,
     pub applied: Index,
+    pub revision: Revision,
     /// 0 if values were left out.
     pub digest: Digest,
 }
 
-image!(Mark { term, committed, applied, digest });
+image!(Mark { term, committed, applied, revision, digest });
 
 impl Mark {
     pub fn of(replica: &Replica) -> Mark {
         let (term, committed) = replica.term_and_commit();
         let state_machine = replica.state_machine();
-        Mark { term, committed, applied: state_machine.applied(), digest: state_machine.digest() }
+        let revision = state_machine.store.revision();
+        Mark { term, committed, applied: state_machine.applied(), revision, digest: state_machine.digest() }
     }
 }
 
