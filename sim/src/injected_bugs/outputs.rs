@@ -110,18 +110,3 @@ impl<R: Step> Broken<R> {
         out.push(output);
     }
 }
-
-/// A batch with entries and without an fsync ends before a second conf change, with the commit index for the first one. Its entries
-/// move to the next batch, and so that commit index comes after both.
-pub fn join_split_batches(outputs: &mut Vec<Output>) {
-    let is_split =
-        |output: &Output| matches!(output, Output::Persist(batch) if !batch.sync && !batch.entries.is_empty());
-    while let Some(at) = outputs.iter().position(is_split) {
-        // The event of a batch comes right before it.
-        let Some(Output::Persist(first)) = outputs.drain(at - 1..=at).next_back() else { unreachable!("it was found") };
-        if let Some(Output::Persist(next)) = outputs.get_mut(at) {
-            next.entries.splice(..0, first.entries);
-            next.hard_state = next.hard_state.or(first.hard_state);
-        }
-    }
-}

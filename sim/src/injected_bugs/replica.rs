@@ -12,7 +12,7 @@ use detcd_core::{
 };
 use detcd_node::driver::Step;
 
-use super::{InjectedBug, outputs};
+use super::InjectedBug;
 use crate::{history::NodeNumber, seed::Seed};
 
 /// Shared by all runs of the process, so that no simulated node may depend on it.
@@ -137,7 +137,7 @@ impl<R: Step> Step for Broken<R> {
             self.blocked = Some(Vec::new());
         }
         if self.bug == InjectedBug::LateCommitIndex && strikes {
-            outputs::join_split_batches(&mut outputs);
+            join_split_batches(&mut outputs);
         }
         if self.bug == InjectedBug::AddressOrder {
             by_address(&mut outputs);
@@ -184,5 +184,20 @@ fn by_address(outputs: &mut [Output]) {
     }
     for (place, message) in places.into_iter().zip(sends.into_values()) {
         outputs[place] = Output::Send(message);
+    }
+}
+
+/// A batch with entries and without an fsync ends before a second conf change, with the commit index for the first one. Its entries
+/// move to the next batch, and so that commit index comes after both.
+fn join_split_batches(outputs: &mut Vec<Output>) {
+    let is_split =
+        |output: &Output| matches!(output, Output::Persist(batch) if !batch.sync && !batch.entries.is_empty());
+    while let Some(at) = outputs.iter().position(is_split) {
+        // The event of a batch comes right before it.
+        let Some(Output::Persist(first)) = outputs.drain(at - 1..=at).next_back() else { unreachable!("it was found") };
+        if let Some(Output::Persist(next)) = outputs.get_mut(at) {
+            next.entries.splice(..0, first.entries);
+            next.hard_state = next.hard_state.or(first.hard_state);
+        }
     }
 }

@@ -3,10 +3,11 @@
 //! The members are the shipped core. Messages arrive in any order, more than once, or never. Each is an iteration of the driver.
 //!
 //! - `member.rs` has what one member does at an event, and the rules that it must keep by itself.
-//! - `facts.rs` has the rules that concern several members.
+//! - `facts.rs` has what members have done, and `rules.rs` the rules that concern several of them.
 //! - `search.rs` visits the states.
 mod facts;
 mod member;
+mod rules;
 mod search;
 
 use std::{fmt, ops::Range};

@@ -22,8 +22,9 @@ use detcd_core::{consensus::Message, image, types::Index};
 
 use super::{
     Request, Space,
-    facts::{self, Fact},
+    facts::Fact,
     member::{Deeds, Happening, Member, Setting},
+    rules,
 };
 use crate::{batch_disk::Survivors, injected_bugs::InjectedBug};
 
@@ -352,8 +353,8 @@ impl<'a> Search<'a> {
         }
         let members = key.members.map(|member| &self.members[member as usize]);
         let members = &members[..self.space.members()];
-        self.facts(&new).try_for_each(|fact| facts::check_new(fact, self.facts(&after), members))?;
-        facts::check_leaders(self.facts(&after), members)?;
+        self.facts(&new).try_for_each(|fact| rules::check_new(fact, self.facts(&after), members))?;
+        rules::check_leaders(self.facts(&after), members)?;
         self.add(key, &after, Some((from as u32, place, event)));
         Ok(())
     }

@@ -13,7 +13,7 @@ use raft::{
     raw_node::is_local_msg,
 };
 
-use super::{log::Log, members};
+use super::{conf_state, log::Log};
 use crate::{
     image,
     image::{Image, ImageError, Reader, Writer},
@@ -196,7 +196,7 @@ impl State {
                 append_bytes_max: raft.max_msg_size,
                 appends_in_flight_max: raft.max_inflight,
             },
-            configuration: members::conf_state(&members::configuration(&raft.prs().conf().to_conf_state())),
+            configuration: conf_state::of(&conf_state::configuration(&raft.prs().conf().to_conf_state())),
             log: log.store.clone(),
             committed: log.committed,
             persisted: log.persisted,
@@ -229,14 +229,14 @@ impl State {
     fn restore(self) -> Option<Raft<Log>> {
         let Settings { id, election_timeout, appends_in_flight_max, .. } = self.settings;
         let is_bounded = election_timeout.max(appends_in_flight_max) <= SETTING_MAX;
-        let configuration = members::configuration(&self.configuration);
+        let configuration = conf_state::configuration(&self.configuration);
         let ids = sorted(configuration.voters.iter().chain(&configuration.learners).map(|id| id.0), |id| *id);
         let has_members = ids.is_sorted_by(|one, next| one < next) && ids.first() != Some(&0);
         if !is_bounded || !has_members || !(election_timeout..2 * election_timeout).contains(&self.timeout) {
             return None;
         }
         let mut empty = Log::default();
-        empty.conf_state = members::conf_state(&configuration);
+        empty.conf_state = conf_state::of(&configuration);
         let mut raft = self.settings.start(empty).ok()?;
         let log = &mut raft.raft_log;
         log.store = self.log;

@@ -4,10 +4,10 @@ use raft::{
     eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, MessageType},
 };
 
-use super::{Consensus, ready::PendingEvent};
+use super::{Consensus, conf_state, ready::PendingEvent};
 use crate::{
     event::Role,
-    state_machine::membership::{ConfChange, Configuration, Member},
+    state_machine::membership::{ConfChange, Member},
     types::{Index, MemberId},
 };
 
@@ -64,7 +64,7 @@ impl Consensus {
         changes.mut_changes().push(change);
         let state: ConfState = self.raft.apply_conf_change(&changes).expect("a single change of a valid configuration");
         // Sort the ids, because raft-rs keeps them in hash sets and they are sent with snapshots.
-        self.raft.mut_store().conf_state = conf_state(&configuration(&state));
+        self.raft.mut_store().conf_state = conf_state::of(&conf_state::configuration(&state));
         self.update_soft_state();
         self.step_down_if_removed();
     }
@@ -85,20 +85,4 @@ impl Consensus {
             self.step_down();
         }
     }
-}
-
-pub(super) fn conf_state(configuration: &Configuration) -> ConfState {
-    let ids = |ids: &[MemberId]| ids.iter().map(|id| id.0).collect();
-    let mut state = ConfState::default();
-    (state.voters, state.learners) = (ids(&configuration.voters), ids(&configuration.learners));
-    state
-}
-
-pub(super) fn configuration(state: &ConfState) -> Configuration {
-    let ids = |ids: &[u64]| {
-        let mut ids: Vec<_> = ids.iter().map(|id| MemberId(*id)).collect();
-        ids.sort();
-        ids
-    };
-    Configuration { voters: ids(&state.voters), learners: ids(&state.learners) }
 }

@@ -6,7 +6,7 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
 
-use super::members;
+use super::conf_state;
 use crate::{
     event::NodeEvent,
     limits::SNAPSHOT_MESSAGE_BYTES_MAX,
@@ -66,7 +66,9 @@ impl Message {
     pub fn is_snapshot_of(&self, index: Index, term: Term, configuration: &Configuration) -> bool {
         let state = self.0.get_snapshot().get_metadata().get_conf_state();
         let is_joint = !state.voters_outgoing.is_empty() || !state.learners_next.is_empty() || state.auto_leave;
-        self.snapshot_position() == Some((index, term)) && !is_joint && members::configuration(state) == *configuration
+        self.snapshot_position() == Some((index, term))
+            && !is_joint
+            && conf_state::configuration(state) == *configuration
     }
 
     /// Whether it forwards proposals.

@@ -23,6 +23,7 @@
 mod acknowledgements;
 mod algorithm;
 mod appends;
+mod conf_state;
 mod effect;
 mod election;
 mod log;
@@ -208,7 +209,7 @@ impl Consensus {
         // The state machine may be ahead of the durable commit index. Applied entries are always committed.
         let commit = state.commit.max(applied.0);
         (log.hard_state.term, log.hard_state.vote, log.hard_state.commit) = (state.term.0, state.vote.0, commit.0);
-        log.conf_state = members::conf_state(&configuration);
+        log.conf_state = conf_state::of(&configuration);
         log.applied = (applied.0.0, applied.1.0);
         let raft = Algorithm::new(Settings::new(id, timing.election, &limits), log);
         let mut consensus = Consensus {

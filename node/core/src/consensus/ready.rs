@@ -5,8 +5,8 @@ use raft::eraftpb::{self, MessageType, SnapshotMetadata};
 
 use super::{
     Consensus, Effect, Entry, Message, Persist, SnapshotRecord, appends,
+    conf_state::configuration,
     log::entry_bytes,
-    members::configuration,
     proposals::is_conf_change,
     reads::{parse_id, remove_sequence},
 };

@@ -12,7 +12,7 @@ mod tape;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use core::time::Duration;
 
 pub use self::{
     player::{Played, Player, RecordingError},

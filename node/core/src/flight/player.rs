@@ -1,5 +1,5 @@
 //! Reads a recording, and steps a replica through it.
-use std::time::Duration;
+use core::time::Duration;
 
 use super::{FIRST_WORDS, FORMAT, Header, Item, Mark, load_item};
 use crate::{

@@ -2,7 +2,8 @@
 //!
 //! The tape has two segments, each with a clone of the replica and the inputs since. When the newer one has reached half of the bounds,
 //! the older one goes. A clone shares its records with the replica, and becomes bytes only when a recording is written.
-use std::{mem::take, sync::Arc, time::Duration};
+use core::time::Duration;
+use std::{mem::take, sync::Arc};
 
 use bytes::Bytes;
 
