@@ -4,6 +4,7 @@ use std::process::Command;
 use clap::ValueEnum;
 use detcd_sim::injected_bugs::InjectedBug::{self, *};
 
+const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
 /// The scenario that finds it. `None` if it is a bug of a disk, of the network, of a service, or of the simulator.
@@ -26,17 +27,8 @@ fn the_fast_world_finds_every_injected_bug_of_the_core() {
     for bug in InjectedBug::value_variants() {
         let Some(scenario) = scenario(*bug) else { continue };
         let mut command = Command::new(env!("CARGO_BIN_EXE_detcd-sim"));
-        command.args([
-            "sweep",
-            scenario,
-            "--seeds",
-            SEEDS,
-            "--fail-fast",
-            "--jobs",
-            "1",
-            "--inject-bug",
-            &bug.to_string(),
-        ]);
+        command.args(["sweep", &format!("{SCENARIOS}/{scenario}.toml"), "--seeds", SEEDS]);
+        command.args(["--fail-fast", "--jobs", "1", "--inject-bug", &bug.to_string()]);
         let output = command.current_dir(env!("CARGO_TARGET_TMPDIR")).output().expect("it starts");
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.code() == Some(1) && text.contains("VIOLATED"), "{bug}: {text}");

@@ -2,7 +2,7 @@
 //!
 //! How it checks, by what clients see alone:
 //! - A linearizable answer has at least the revision of each answer that returned before its call. A put has a later one.
-//! - A key has one version at a revision, in the answers to puts and ranges, and in all events.
+//! - A key has one version at a revision, in the answers to puts and ranges, and in the events of watches without a filter.
 //! - The events of a watch are in order, and include each acknowledged put of its keys, from its start to its last event or notification.
 //! - After the faults a write succeeds.
 //!
@@ -134,7 +134,10 @@ impl Revisions {
                 }
                 seen.next = revisions().max().map_or(seen.next, |last| last + 1);
                 seen.events.extend(events.iter().map(|event| (event.kv.modified, event.kv.key.clone())));
-                // A transaction may delete a key and put it again, so only its last event counts.
+                // A transaction may delete a key and put it again, so only its last event counts. A filter may hide that one.
+                if seen.watch.no_puts || seen.watch.no_deletes {
+                    return Ok(NOTHING);
+                }
                 let last: BTreeMap<_, _> =
                     events.iter().map(|event| ((event.kv.modified, &event.kv.key), event)).collect();
                 return last.into_iter().try_fold(NOTHING, |counts, ((revision, key), event)| {

@@ -489,7 +489,7 @@ mod tests {
             assert!(!is_small || down.sum::<i64>() <= 500, "seed {seed}: {:#?}", drawn["faults"]);
 
             let occurrences = faults.map(|fault| number(&drawn["run_ms"]) / number(&fault["every_ms"]));
-            let rests = number(&drawn["workload"]["rest_ms"]) > 0;
+            let rests = drawn["workload"].get("rest_ms").is_some_and(|ms| number(ms) > 0);
             assert!(!rests || occurrences.sum::<i64>() >= 10, "seed {seed}: {:#?}", drawn["faults"]);
         }
     }

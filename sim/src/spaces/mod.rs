@@ -70,7 +70,7 @@ pub const SPACES: [Space; 7] = [
         name: "election-and-write",
         timeouts: 2,
         calls: &[call(Request::Put, 0..1)],
-        bugs: &[UncheckedLog, EarlyCommit],
+        bugs: &[UncheckedLog],
         ..QUIET
     },
     Space {

@@ -151,7 +151,9 @@ struct Slot {
     kind: EntryType,
 }
 
-image_by!(for Slot, |slot, out| slot.entry(0).save(out), |bytes| bytes.load::<Entry>().map(Slot::from));
+image_by!(for Slot, |slot, out| slot.entry(0).save(out), |bytes| {
+    bytes.load().map(|Entry { term, data, entry_type, .. }| Slot { term, data, kind: entry_type })
+});
 
 impl From<Entry> for Slot {
     fn from(entry: Entry) -> Slot {

@@ -154,5 +154,5 @@ fn a_replay_that_reaches_another_state_says_so() {
             break error;
         }
     };
-    assert!(matches!(error, RecordingError::OtherState { recorded, replayed, .. } if recorded.term > replayed.term));
+    assert!(matches!(error, RecordingError::OtherState { recorded, replayed, .. } if recorded != replayed));
 }

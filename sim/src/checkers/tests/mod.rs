@@ -92,7 +92,8 @@ fn each_checker_has_a_file_of_its_name() {
     let files = files.filter(|path| path.is_file() && !path.ends_with("mod.rs"));
     let files: BTreeSet<_> =
         files.map(|path| path.file_stem().expect("a name").to_string_lossy().into_owned()).collect();
-    assert_eq!(files, CHECKERS.iter().map(|(name, _)| (*name).to_owned()).collect());
+    let of_clients = crate::checkers::of_clients().into_iter().map(|(name, _)| name);
+    assert_eq!(files, CHECKERS.iter().map(|(name, _)| *name).chain(of_clients).map(str::to_owned).collect());
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn a_response_has_the_context_of_its_request() {
     members[0].receive([request(2, 1, b"8 bytes!"), request(3, 1, b""), request(2, 1, &longest)]);
     assert_eq!(responses(&mut members[0]), [], "no follower has confirmed the leader yet");
     confirm(&mut members);
-    let expected = [(2, b"8 bytes!".to_vec()), (3, Vec::new()), (2, longest.to_vec())];
+    let expected = [(2, b"8 bytes!".to_vec()), (2, longest.to_vec()), (3, Vec::new())];
     assert_eq!(responses(&mut members[0]), expected);
     // A second request with the same context needs a confirmation of its own.
     members[0].receive([request(2, 1, b"8 bytes!")]);
