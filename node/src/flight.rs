@@ -36,7 +36,7 @@ impl FlightRecorder {
         Recorded { replica, recorder: self.clone() }
     }
 
-    /// What the tape has now. `cause` is told whether a step is under way. `None` if nothing was recorded.
+    /// What the tape has now. `cause` is told whether a step is under way. `None` if the member has not started, or if the tape stays locked.
     pub fn excerpt(&self, cause: impl FnOnce(bool) -> Cause) -> Option<Excerpt> {
         let origin = self.clock.wall().saturating_sub(self.clock.now());
         let tape = self.tape.try_lock().or_else(|| self.tape.try_lock_for(LOCK_TIMEOUT))?;

@@ -21,7 +21,7 @@ use crate::{
 /// Steps between two replays.
 const STEPS: u64 = 499;
 const TIME: Duration = Duration::from_secs(2);
-/// The recordings of this node have no values.
+/// The recordings of this node have no values. They are only opened.
 const MASKED: NodeNumber = NodeNumber(3);
 
 pub struct ProvenRecorder {
@@ -44,7 +44,7 @@ impl ProvenRecorder {
         let excerpt = self.recorder.excerpt(|_| Cause::Request).expect("the member has started");
         excerpt.write(&mut |bytes| recording.extend_from_slice(bytes));
         let mut player = Player::new(&recording)?;
-        // Without values, a compare may have another result.
+        // A replay could differ, because without values a compare may have another result.
         if player.header.is_masked {
             return Ok(());
         }

@@ -125,7 +125,9 @@ impl Recordings {
 
     fn write(&self, kind: &str, cause: impl FnOnce(bool) -> Cause) {
         let Some(excerpt) = self.recorder.excerpt(cause) else {
-            return tracing::warn!("there is no flight recording, because the member has not started");
+            return tracing::warn!(
+                "there is no flight recording, because the member has not started, or the recorder has failed"
+            );
         };
         let _writing = self.writing.lock();
         let millis = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();

@@ -51,20 +51,12 @@ fn command(request: &Request) -> Result<Command, RequestError> {
     })
 }
 
-fn is_serializable(request: &Request) -> bool {
-    match request {
-        Request::Range(range) => range.serializable,
-        Request::Txn(txn) => !request.writes() && txn.success.iter().chain(&txn.failure).all(is_serializable),
-        _ => *request == Request::Leases,
-    }
-}
-
 impl World {
     pub(super) fn serve(&mut self, process: Process, op: OpId) {
         let Some(request) = self.clients.request(op) else { return };
         let (ticket, status) = (Ticket(op.0), self.status(process.node).expect("the process runs"));
         let command = match command(&request) {
-            Ok(_) if status.is_learner && !is_serializable(&request) => Err(RequestError::NotForLearners),
+            Ok(_) if status.is_learner && !request.is_for_learners() => Err(RequestError::NotForLearners),
             command => command,
         };
         match (command, &*request) {
@@ -78,7 +70,7 @@ impl World {
                 let (trace, caller, command) = (TraceId(op.0), Caller::default(), command.encode());
                 self.step(process, Input::Propose(Proposal { ticket, trace, caller, command }));
             }
-            _ if is_serializable(&request) => self.read_is_ready(process, ticket, Ok(())),
+            _ if request.is_serializable() => self.read_is_ready(process, ticket, Ok(())),
             _ => self.step(process, Input::Read { ticket }),
         }
     }

@@ -27,7 +27,7 @@ struct Job {
     /// The place of its fault in the schedule.
     fault: usize,
     target: NodeNumber,
-    /// Each is repeated until it is done.
+    /// A conf change is repeated until it is done. A transfer is tried once.
     steps: VecDeque<Step>,
     /// Set while a call is open.
     waits_until: Option<Duration>,
@@ -116,7 +116,7 @@ impl World {
             Err(error) => Err(OperatorError { definite: error.is_definite(), why: error.to_string().into() }),
         };
         self.recorder.record(Event::OperatorReturn { change: self.operator.calls, outcome });
-        // These errors say that an earlier attempt has succeeded.
+        // A transfer is tried once. The errors of the conf changes say that an earlier attempt has succeeded.
         let is_done = matches!(
             (&job.steps[0], result),
             (_, Ok(_))

@@ -88,11 +88,18 @@ fn request(seen: &Seen) -> Option<Request> {
     }
 }
 
+fn leases_of(request: &Request) -> Vec<i64> {
+    match request {
+        Request::Put(put) if put.lease != 0 => vec![put.lease],
+        Request::Txn(txn) => txn.success.iter().chain(&txn.failure).flat_map(leases_of).collect(),
+        _ => Vec::new(),
+    }
+}
+
 /// The field `calls`. Before the requests their leases are granted. So that each checker has work, one more lease expires, and after the
 /// faults each node must take writes and reads.
 fn calls(requests: Vec<(u64, usize, Request)>, nodes: usize, election_us: u64, run_us: u64) -> String {
-    let lease = |(.., request): &(u64, usize, Request)| if let Request::Put(put) = request { put.lease } else { 0 };
-    let leases: BTreeSet<_> = requests.iter().map(lease).filter(|lease| *lease != 0).collect();
+    let leases: BTreeSet<_> = requests.iter().flat_map(|(.., request)| leases_of(request)).collect();
     let grants = leases.into_iter().map(|lease| Grant { lease, ttl: 60 }).chain([Grant { lease: i64::MAX, ttl: 1 }]);
     let grants = grants.map(|grant| ((LEAD_IN - 1) * election_us, 1, Request::Grant(grant)));
     let later = (0..RECOVERY * 4).flat_map(|round| {
@@ -153,7 +160,7 @@ fn troubles(member: &Member) -> Vec<Trouble> {
         troubles.extend(open.map(|(from, is_of_leader)| Trouble { kind, is_of_leader, from, to: last }));
     }
     if member.header.cause != Cause::Request && member.is_end_kept() {
-        troubles.push(Trouble { kind: "kind = 'kill'", is_of_leader, from: member.ends, to: member.ends + election });
+        troubles.push(Trouble { kind: "kind = 'kill'", is_of_leader, from: last, to: last + election });
     }
     troubles
 }

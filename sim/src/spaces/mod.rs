@@ -158,15 +158,4 @@ mod tests {
             assert_eq!(explore(&space, None, 20_000, &|_| {}).violation, None, "{}", space.name);
         }
     }
-
-    /// A put is at the leader, and then each follower has nothing, the entry, or knows that it is committed.
-    #[test]
-    fn the_states_of_one_put_are_those_that_can_be_counted_by_hand() {
-        const PUT: &[Call] = &[call(Request::Put, 0..1)];
-        let Explored { is_complete, violation, members, .. } =
-            explore(&Space { calls: PUT, ..QUIET }, None, usize::MAX, &|_| {});
-        assert!(is_complete && violation.is_none());
-        // The leader: before the put, and with each set of acknowledgements.
-        assert_eq!(members, (1 + 4) + 3 + 3);
-    }
 }

@@ -463,3 +463,44 @@ impl Hasher for Mix {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use super::*;
+    use crate::spaces::{Call, QUIET, call};
+
+    /// The states of single members after a put, by a search that leaves nothing out.
+    fn members_of_plain_search() -> usize {
+        let setting = Setting { bug: None, slow_disks: &[] };
+        let (quiet, _) = quiet_cluster(3);
+        let mut found: BTreeSet<_> = quiet.iter().map(Member::hash).collect();
+        let mut visited = BTreeSet::new();
+        let mut open = vec![(quiet, BTreeMap::new(), 0, Happening::Call(Request::Put, Index(0)))];
+        while let Some((mut members, mut sent, place, happening)) = open.pop() {
+            let (member, deeds) = Member::after(&members[place], &happening, setting).unwrap();
+            found.insert(member.hash());
+            members[place] = member;
+            sent.extend(deeds.sent.into_iter().map(|message| (image::to_bytes(&message), message)));
+            let state = (Vec::from_iter(members.iter().map(Member::hash)), Vec::from_iter(sent.keys().cloned()));
+            if !visited.insert(state) {
+                continue;
+            }
+            for message in sent.values() {
+                let place = message.to().0 as usize - 1;
+                open.push((members.clone(), sent.clone(), place, Happening::Receive(message.clone())));
+            }
+        }
+        found.len()
+    }
+
+    #[test]
+    fn neither_covering_nor_joining_loses_a_state_of_a_member() {
+        const PUT: &[Call] = &[call(Request::Put, 0..1)];
+        let space = Space { calls: PUT, ..QUIET };
+        let members = |joins| run(Search::new(&space, None, joins), usize::MAX, &|_| {}).members;
+        assert_eq!(members(false), members_of_plain_search());
+        assert!(members(true) >= members(false));
+    }
+}

@@ -38,6 +38,7 @@ impl Part {
     fn field(self, number: u32) -> Option<Part> {
         use Part::*;
         Some(match (self, number) {
+            (Request, 2) => OldRequest,
             (Request, 4) | (Operation, 2) => Put,
             (Request, 6) | (Operation, 4) => Txn,
             (Request, 1012) => LogIn,
