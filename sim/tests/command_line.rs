@@ -330,7 +330,7 @@ fn no_reader_fails_on_damaged_input() {
     let output = cargo_sim(&["fuzz", "--seed", "1", "--inputs", "5000"]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(text.matches("holds for 5000 inputs").count(), 7, "{text}");
+    assert_eq!(text.matches("holds for 5000 inputs").count(), 8, "{text}");
     assert!(
         !text.contains("accepts 0;") && !text.contains("accepts 5000;"),
         "some inputs are valid, and some not: {text}"

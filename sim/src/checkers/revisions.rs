@@ -170,7 +170,7 @@ mod tests {
 
     /// Those of the checkers for real processes that report a violation, if they see only the clients of a simulated run.
     fn violated(bug: Option<InjectedBug>) -> Vec<&'static str> {
-        let plan = Plan { bug, ..Plan::new(Scenario::parse("test", SCENARIO).unwrap(), 1) };
+        let plan = Plan { bug, ..Plan::new(Scenario::parse("test", SCENARIO).unwrap(), 2) };
         let mut checkers = Checkers::new(checkers::of_clients());
         let history = runner::run(&plan, &|_: Duration| {}).history;
         history.iter().filter(|it| !matches!(it.event, Event::Node { .. })).for_each(|event| checkers.observe(event));
