@@ -135,3 +135,13 @@ fn recordings_of_different_clusters_are_refused() {
     let files: Vec<_> = clusters.iter().map(|cluster| recording(&cluster.members[0])).collect();
     assert!(files.is_empty() || replay(&files, None).is_err_and(|error| error.contains("no member in common")));
 }
+
+#[test]
+fn a_member_that_does_not_record_survives_the_signal() {
+    let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
+    cluster.start_all();
+    // SAFETY: the process is a child of this one, and runs.
+    unsafe { libc::kill(cluster.members[0].process_id() as i32, libc::SIGUSR1) };
+    runtime().block_on(conf_changes::put(&cluster.members[0].site(), "key", b"value".to_vec())).expect("a put");
+    assert!(cluster.members[0].wait_ended(Duration::ZERO).is_none());
+}

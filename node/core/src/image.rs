@@ -122,7 +122,7 @@ impl<'a> Reader<'a> {
         self.rest.split_off(..len).ok_or(ImageError("bytes are cut off"))
     }
 
-    /// Allocates only for items that are there, whatever the length says.
+    /// The list grows with each item that is read, so a damaged length allocates nothing.
     pub fn list<T: Image, L: FromIterator<T>>(&mut self) -> Result<L, ImageError> {
         (0..self.number()?).map(|_| self.load()).collect()
     }

@@ -146,6 +146,12 @@ impl Recordings {
     }
 }
 
+/// Until a recorder starts. The default would end a member that does not record, and etcd survives this signal.
+pub fn ignore_signal() {
+    // SAFETY: no handler runs.
+    unsafe { libc::signal(libc::SIGUSR1, libc::SIG_IGN) };
+}
+
 fn listen_for_signal() {
     extern "C" fn note(_: libc::c_int) {
         HAS_SIGNAL.store(true, Relaxed);

@@ -50,6 +50,7 @@ const FILES_MAX_FALLBACK: u64 = 1_024;
 const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
 fn main() -> ExitCode {
+    flight::ignore_signal();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     net::resolve_without_modules();
     let line: Vec<_> = std::env::args_os().collect();
