@@ -86,7 +86,7 @@ pub enum Attack {
     NestedTxns,
     /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
     LargestTxns,
-    /// 16 clients copy 20 values of 1.4 MB in each transaction, by puts that keep the value
+    /// 16 clients write 180 MB with one transaction each, by puts that keep the value
     KeptValues,
     /// 16 clients list the 300,000 keys of a lease
     LeaseKeys,
@@ -215,7 +215,7 @@ impl Attacker {
             Attack::WriteAndReadAll => self.repeat(COPIES, calls::write_and_read_all).await,
             Attack::NestedTxns => self.repeat(COPIES, calls::nested_txn).await,
             Attack::LargestTxns => self.repeat(COPIES, calls::largest_txn).await,
-            Attack::KeptValues => self.repeat(COPIES, calls::kept_values).await,
+            Attack::KeptValues => self.once(calls::kept_values).await,
             Attack::LeaseKeys => self.repeat(COPIES, |_| Call::LeaseKeys(LEASE)).await,
             Attack::RevokeLarge => self.once(|| Call::Revoke(LEASE)).await,
             Attack::Compaction => self.compaction().await,

@@ -36,6 +36,11 @@ impl FlightRecorder {
         Recorded { replica, recorder: self.clone() }
     }
 
+    /// See [`Tape::reserve`]. To be called after [`FlightRecorder::wrap`].
+    pub fn reserve(&self) {
+        self.with_tape(Tape::reserve);
+    }
+
     /// What the tape has now. `cause` is told whether a step is under way. `None` if the member has not started, or if the tape stays locked.
     pub fn excerpt(&self, cause: impl FnOnce(bool) -> Cause) -> Option<Excerpt> {
         let origin = self.clock.wall().saturating_sub(self.clock.now());

@@ -1,7 +1,6 @@
 //! The driver's inbox, and the [`Handle`] through which all other tasks use the driver.
 use std::{collections::VecDeque, io, ops::Deref, sync::Arc, task::Context};
 
-use bytes::{Bytes, BytesMut};
 use detcd_core::{
     consensus::Message,
     error::RequestError,
@@ -20,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::{
-    background, error::Failure, host::Threads, offered_view::OfferedView, overview::Overview,
+    background, error::Failure, host::Threads, lease_keys::LeaseKeys, offered_view::OfferedView, overview::Overview,
     repair_order::RepairOrder, storage::snapshots::Written, watch_queue::WatchQueue,
 };
 
@@ -111,7 +110,7 @@ pub struct LeaseState {
     pub granted_ttl: i64,
     /// The whole seconds that are left.
     pub ttl_left: i64,
-    pub keys: Vec<Bytes>,
+    pub keys: LeaseKeys,
 }
 
 #[derive(Default)]
@@ -196,7 +195,12 @@ impl Handle {
     }
 
     /// Asks this member, which must be the leader.
-    pub async fn call_lease(&self, id: LeaseId, call: LeaseCall) -> Result<LeaseState, RequestError> {
+    pub async fn call_lease(
+        &self,
+        threads: &dyn Threads,
+        id: LeaseId,
+        call: LeaseCall,
+    ) -> Result<LeaseState, RequestError> {
         let (reply, answer) = oneshot::channel();
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
@@ -206,24 +210,25 @@ impl Handle {
             Response::LeaseTime { ttl, left_ms } => (ttl, (left_ms / 1_000) as i64),
             other => unreachable!("a request about a lease returns its time, not {other:?}"),
         };
-        let keys = if call == (LeaseCall::TimeToLive { keys: true }) { self.keys_of(id).await? } else { Vec::new() };
+        let keys = if call == (LeaseCall::TimeToLive { keys: true }) {
+            self.keys_of(threads, id).await?
+        } else {
+            LeaseKeys::default()
+        };
         Ok(LeaseState { granted_ttl, ttl_left, keys })
     }
 
-    async fn keys_of(&self, id: LeaseId) -> Result<Vec<Bytes>, RequestError> {
+    async fn keys_of(&self, threads: &dyn Threads, id: LeaseId) -> Result<LeaseKeys, RequestError> {
         let view = self.view().await?;
         let keys = view.leases.get(id).ok_or(RequestError::LeaseNotFound)?.keys.clone();
         drop(view);
-        let is_long = keys.len() > self.limits.inline_range_keys_max;
-        let _turn = if is_long { Some(self.inbox.listing.lock().await) } else { None };
-        // In one buffer, because the thread that serves the client frees them.
-        let list = move || {
-            let mut all = BytesMut::new();
-            keys.iter().for_each(|key| all.extend_from_slice(key));
-            let mut all = all.freeze();
-            keys.iter().map(|key| all.split_to(key.len())).collect()
-        };
-        Ok(background::run(list).await)
+        let is_short = keys.len() <= self.limits.inline_range_keys_max;
+        let list = move || keys.iter().map(|key| &**key).collect();
+        if is_short {
+            return Ok(list());
+        }
+        let _turn = self.inbox.listing.lock().await;
+        background::read(threads, list).await.ok_or(RequestError::Stopped)
     }
 
     /// Hashes this member's history up to `revision` on another thread; 0 is the present revision.

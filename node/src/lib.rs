@@ -20,6 +20,7 @@ mod gate;
 pub mod host;
 mod http;
 mod inbox;
+mod lease_keys;
 mod metrics;
 pub mod move_check;
 mod offered_view;

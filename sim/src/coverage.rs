@@ -30,7 +30,9 @@ impl Coverage {
             })
         };
         let is_elected = |event: &&NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. });
-        let names: BTreeSet<_> = events().map(NodeEvent::name).collect();
+        // `collect` would sort the names of all events first.
+        let mut names = BTreeSet::new();
+        names.extend(events().map(NodeEvent::name));
         let rare = Rare::ALL.iter().filter(|branch| rare::count(**branch) > 0).map(|branch| format!("{branch:?}"));
         Coverage {
             elections: events().filter(is_elected).count() as u64,

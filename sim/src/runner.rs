@@ -323,7 +323,17 @@ async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let (scenario, seed, timing) = (plan.scenario.clone(), Seed(plan.seed), Seed(plan.executor_seed()));
     let (schedule, fork) = (plan.schedule(), plan.fork.filter(|fork| fork.latencies > 0));
     let fork = fork.map(|fork| (fork.at, Seed(fork.latencies)));
-    let setup = fast::Setup { scenario, schedule, seed, timing, fork, recorder: recorder.clone(), wrap, fault_stats };
+    let setup = fast::Setup {
+        scenario,
+        schedule,
+        seed,
+        timing,
+        fork,
+        recorder: recorder.clone(),
+        wrap,
+        bug: plan.bug,
+        fault_stats,
+    };
     let fast::Troubles { exits, incomplete } = fast::simulate(setup);
     recorder.flush();
     let mut shared = shared.lock();

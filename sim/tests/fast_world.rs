@@ -1,4 +1,4 @@
-//! The fast world finds every injected bug that lies in the core.
+//! The fast world finds every injected bug that lies in the core or in its storage.
 use std::process::Command;
 
 use clap::ValueEnum;
@@ -7,10 +7,10 @@ use detcd_sim::injected_bugs::InjectedBug::{self, *};
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
-/// The scenario that finds it. `None` if it is a bug of a disk, of the network, of a service, or of the simulator.
+/// The scenario that finds it. `None` if it is a bug of the network, of a service, or of the simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
-        LyingDisk | SkippedFsync | UnsyncedSnapshot | DeafMember | SecondCluster => None,
+        DeafMember | SecondCluster => None,
         MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.

@@ -21,7 +21,7 @@ pub const BULK: &str = "bulk/";
 pub const LEASE: i64 = 1 << 40;
 pub const LEASED: &str = "leased/";
 /// Keys that get large values.
-pub const LARGE_KEYS: u64 = 20;
+pub const LARGE_KEYS: u64 = TXN_OPS as u64;
 
 pub fn range_of(start: &str) -> RangeRequest {
     let (key, range_end) = prefix(start);
@@ -105,7 +105,7 @@ pub fn large_put(number: u64) -> PutRequest {
     PutRequest { value: vec![7; 1_400_000].into(), ..large_key(number) }
 }
 
-pub fn kept_values(_: u64) -> Call {
+pub fn kept_values() -> Call {
     let puts = (0..LARGE_KEYS).map(|number| PutRequest { ignore_value: true, ..large_key(number) });
     Call::Txn(TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() })
 }

@@ -211,10 +211,12 @@ pub const STEP_WORK_MAX: usize = 1_500;
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest pause of the leader between two such writes, in ticks.
 pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 5;
+/// The operations of a transaction that a member with a third of a core applies in a millisecond. The leader leaves its followers that time.
+pub const SLOW_OPERATIONS_PER_MS: usize = 400;
 /// A write with more bytes is large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.
-pub const LARGE_WRITES_BYTES_MAX: usize = 3 << 20;
+pub const LARGE_WRITES_BYTES_MAX: usize = 2 << 20;
 /// Bytes of memory of the long and large writes that wait in one member. One more fails with "too many requests".
 pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
 /// Records in one answer to a transaction. With more it fails, or says only that the transaction was applied.

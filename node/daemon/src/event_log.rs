@@ -8,7 +8,7 @@ use detcd_node::{
 use sd_notify::NotifyState;
 use tracing::{error, info, warn};
 
-use crate::{memory_limits, process_stats};
+use crate::{memory, memory_limits, process_stats};
 
 #[derive(Default)]
 pub struct EventLog(std::sync::Mutex<Quorum>);
@@ -38,6 +38,7 @@ impl Probe for EventLog {
                 error!(stalled_ms, "the disk does not respond; gave up leadership")
             }
             NodeEvent::Serving => {
+                memory::end_huge_pages();
                 info!("ready to serve client requests");
                 // systemd then starts the units that depend on this member. If systemd did not start the member, this does nothing.
                 if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {

@@ -30,6 +30,8 @@ use std::{
 use detcd_node::host::{BoxFuture, Disk, File, Lock, Open, is_full};
 use tokio::sync::oneshot;
 
+use crate::memory;
+
 /// Writes of at least so many bytes belong to a large file, see [`write_behind`].
 const WRITE_BEHIND_BYTES_MIN: usize = 128 << 10;
 /// Bytes of a large file that may wait to be written by the kernel. The log's next fsync may have to wait for them.
@@ -116,7 +118,9 @@ impl Disk for Files {
             if how != Open::Read {
                 lock(&file)?;
             }
-            let reserved = AtomicU64::new(file.metadata()?.len());
+            let len = file.metadata()?.len();
+            memory::expect_file(len);
+            let reserved = AtomicU64::new(len);
             let written = AtomicU64::new(if how == Open::Create { 0 } else { u64::MAX });
             Ok(Arc::new(OpenFile { file: Arc::new(file), log, reserved: Arc::new(reserved), written, is_stopping })
                 as Arc<dyn File>)

@@ -83,6 +83,7 @@ impl Recordings {
             tracing::error!(dir = %self.dir.display(), %error, "cannot create the directory of --flight-recorder-dir");
         }
         let recorded = Box::new(self.recorder.wrap(replica));
+        self.recorder.reserve();
         #[cfg(debug_assertions)]
         let recorded = injected_bug::wrap(recorded);
         recorded

@@ -2,7 +2,19 @@
 //!
 //! To return some hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it, and that is often the one
 //! that runs the node: then everybody waits. jemalloc has threads of its own for that.
-use std::ffi::c_char;
+//!
+//! A member that loads much data spends most of its start in page faults, so it has huge pages until it serves. At other times it has
+//! none: they would round up its memory, and a fault could wait until the kernel has made room for one.
+use std::{
+    ffi::{c_char, c_ulong},
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+/// A file of this size is a snapshot whose data is worth huge pages.
+const LARGE_FILE_BYTES: u64 = 256 << 20;
+
+/// Whether the process was started with the right to huge pages, and does not serve yet.
+static MAY_USE_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -11,13 +23,56 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 ///
 /// - `dirty_decay_ms`, `muzzy_decay_ms`: freed memory is returned over this time.
 /// - `oversize_threshold`: by default, blocks of 8 MB or more are returned at once, by the thread that frees them.
-/// - `thp`: huge pages would round up the resident memory.
+/// - `thp`: all memory asks for huge pages. [`allow_huge_pages`] decides whether it gets them.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static CONFIG: Option<&'static c_char> = {
-    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,thp:never";
+    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,thp:always";
     // SAFETY: the text is static and ends with a zero.
     Some(unsafe { &*text.as_ptr() })
 };
+
+/// Runs before the allocator's own start, which is before `main`.
+#[used]
+#[unsafe(link_section = ".init_array.00200")]
+static AT_START: extern "C" fn() = {
+    extern "C" fn at_start() {
+        MAY_USE_HUGE_PAGES.store(has_huge_pages(), Relaxed);
+        allow_huge_pages(false);
+    }
+    at_start
+};
+
+/// The member is about to read a file of this size.
+pub fn expect_file(bytes: u64) {
+    if bytes >= LARGE_FILE_BYTES {
+        restore_huge_pages();
+    }
+}
+
+/// Also to be called before another program is started, because that inherits the setting.
+pub fn restore_huge_pages() {
+    allow_huge_pages(MAY_USE_HUGE_PAGES.load(Relaxed));
+}
+
+/// The member serves. The pages that it has stay huge.
+pub fn end_huge_pages() {
+    MAY_USE_HUGE_PAGES.store(false, Relaxed);
+    allow_huge_pages(false);
+}
+
+fn has_huge_pages() -> bool {
+    prctl(libc::PR_GET_THP_DISABLE, 0) == 0
+}
+
+fn allow_huge_pages(allows: bool) {
+    prctl(libc::PR_SET_THP_DISABLE, c_ulong::from(!allows));
+}
+
+fn prctl(option: libc::c_int, value: c_ulong) -> libc::c_int {
+    let unused: c_ulong = 0;
+    // SAFETY: both options take only numbers.
+    unsafe { libc::prctl(option, value, unused, unused, unused) }
+}
 
 #[cfg(test)]
 mod tests {
@@ -33,6 +88,19 @@ mod tests {
         let error = unsafe { mallctl(option.as_ptr(), (&raw mut value).cast(), &raw mut len, null_mut(), 0) };
         assert_eq!((error, len), (0, size_of::<T>()), "{option:?}");
         value
+    }
+
+    #[test]
+    fn huge_pages_are_used_only_for_a_large_file_before_the_member_serves() {
+        let may = super::MAY_USE_HUGE_PAGES.load(super::Relaxed);
+        let after_file = |bytes| {
+            super::expect_file(bytes);
+            super::has_huge_pages()
+        };
+        assert!(!super::has_huge_pages());
+        assert_eq!([1 << 20, 1 << 30].map(after_file), [false, may]);
+        super::end_huge_pages();
+        assert!(!super::has_huge_pages() && !after_file(1 << 30));
     }
 
     #[test]

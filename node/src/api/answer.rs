@@ -4,6 +4,7 @@
 //! a client that reads slowly costs little memory, and encoding never keeps a thread from other clients for long.
 use std::{collections::VecDeque, vec};
 
+use bytes::Bytes;
 use detcd_core::{
     mvcc::{Fields, RangeResult, Record},
     state_machine::{OpResponse, Response},
@@ -34,6 +35,8 @@ pub struct Answer {
 
 enum Part {
     Bytes(Vec<u8>),
+    /// Fields that another thread has encoded, which may be long.
+    Fields(Bytes),
     Records(Records),
 }
 
@@ -118,6 +121,11 @@ impl Answer {
         Answer { parts: [Part::Bytes(message)].into(), is_stream: false }
     }
 
+    pub fn followed_by(mut self, fields: Bytes) -> Answer {
+        self.parts.push_back(Part::Fields(fields));
+        self
+    }
+
     /// The answer to a write or a transaction.
     pub fn of(header: &ResponseHeader, outcome: Response) -> Answer {
         match outcome {
@@ -145,8 +153,21 @@ impl Answer {
     pub fn txn(header: &ResponseHeader, succeeded: bool, responses: Vec<OpResponse>) -> Answer {
         let mut answer = Answer::with_header(header);
         answer.number(2, u64::from(succeeded));
-        responses.into_iter().for_each(|response| answer.nested(3, Answer::op(response)));
+        for response in responses {
+            match response.response {
+                Response::Put { previous: None } => answer.put_in_txn(response.revision.0),
+                _ => answer.nested(3, Answer::op(response)),
+            }
+        }
         answer
+    }
+
+    /// Adds what [`Answer::op`] makes of a put without a previous version, and allocates nothing. There may be 160,000.
+    fn put_in_txn(&mut self, revision: i64) {
+        let header = ResponseHeader { revision, ..ResponseHeader::default() };
+        let (len, bytes) = (header.encoded_len(), self.bytes());
+        [(3, len + 4), (2, len + 2), (1, len)].into_iter().for_each(|(field, len)| put_prefix(field, len, bytes));
+        header.encode_raw(bytes);
     }
 
     /// The response of one operation in a transaction. Its header has a revision and nothing else. That of an inner transaction is
@@ -218,6 +239,7 @@ impl Answer {
     pub fn len(&self) -> usize {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),
+            Part::Fields(fields) => fields.len(),
             Part::Records(records) => records.len,
         };
         self.parts.iter().map(len).sum()
@@ -229,6 +251,7 @@ impl Answer {
         for part in &self.parts {
             match part {
                 Part::Bytes(bytes) => parts += bytes.len(),
+                Part::Fields(fields) => parts += fields.len(),
                 Part::Records(records) => {
                     parts += memory_of(records.rest.len());
                     longest = longest.max(records.longest);
@@ -250,6 +273,12 @@ impl Answer {
                     chunk.extend_from_slice(bytes);
                     self.parts.pop_front();
                 }
+                Some(Part::Fields(fields)) => {
+                    chunk.extend_from_slice(&fields.split_to(fields.len().min(CHUNK_BYTES - chunk.len())));
+                    if fields.is_empty() {
+                        self.parts.pop_front();
+                    }
+                }
                 Some(Part::Records(records)) => match records.rest.next() {
                     Some(record) => {
                         let before = chunk.len();
@@ -270,11 +299,20 @@ impl Answer {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use detcd_core::{mvcc::Store, types::LeaseId};
 
     use super::*;
     use crate::proto::etcdserverpb as pb;
+
+    #[test]
+    fn long_fields_leave_in_chunks() {
+        let fields: Vec<u8> = (0..2 * CHUNK_BYTES).map(|at| (at % 251) as u8).collect();
+        let mut answer = Answer::encoded(vec![1, 2]).followed_by(fields.clone().into());
+        assert_eq!(answer.len(), 2 + fields.len());
+        let chunks: Vec<_> = std::iter::from_fn(|| answer.next_chunk(&[])).collect();
+        assert_eq!(chunks.iter().map(Vec::len).collect::<Vec<_>>(), [CHUNK_BYTES, CHUNK_BYTES, 2]);
+        assert_eq!(chunks.concat(), [vec![1, 2], fields].concat());
+    }
 
     #[test]
     fn the_messages_of_a_stream_add_up_to_the_answer() {

@@ -18,9 +18,7 @@ use crate::{
     host::BoxFuture,
     metrics::{Call, Method, count_messages},
     proto::{
-        etcdserverpb::{
-            cluster_server::ClusterServer, lease_server::LeaseServer, maintenance_server::MaintenanceServer,
-        },
+        etcdserverpb::{cluster_server::ClusterServer, maintenance_server::MaintenanceServer},
         health::health_server::HealthServer,
         v3electionpb::election_server::ElectionServer,
         v3lockpb::lock_server::LockServer,
@@ -81,9 +79,7 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
         "grpc.health.v1.Health" => Box::pin(
             HealthServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
         ),
-        "etcdserverpb.Lease" => Box::pin(
-            LeaseServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
-        ),
+        "etcdserverpb.Lease" => Box::pin(api.lease(request)),
         "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),
         "detcdpb.Repair" => Box::pin(async move { api.repair(request).await }),
         "v3lockpb.Lock" => Box::pin(

@@ -10,7 +10,7 @@ use detcd_core::{
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
-        command::{Command, Range, Txn, count_operations},
+        command::{Command, Range, Txn, count_operations, decode_plain_txn},
     },
     types::{Revision, TraceId},
 };
@@ -67,7 +67,7 @@ impl Api {
     }
 
     /// Receives the message of a call.
-    async fn receive<M: Message + Default>(&self, request: http::Request<Body>) -> Result<Call<M>, Status> {
+    pub(super) async fn receive<M: Message + Default>(&self, request: http::Request<Body>) -> Result<Call<M>, Status> {
         let request: Request<M> = unary::receive(request, self.message_bytes_max).await?;
         self.check_leader(request.metadata()).await?;
         Ok((self.credentials(request.metadata()), trace(request.metadata()), request.into_inner()))
@@ -158,8 +158,12 @@ impl Api {
 
     async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
         let ops_max = self.txn_ops_max;
-        let decoded =
-            self.long_requests.begin().await.run(&*self.host.threads, move || decode_txn(message, ops_max)).await;
+        // The plain form needs half of the time and memory. Only the other way finds etcd's error.
+        let decode = move || match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
+            Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
+            None => decode_txn(message, ops_max),
+        };
+        let decoded = self.long_requests.begin().await.run(&*self.host.threads, decode).await;
         decoded.ok_or(status(RequestError::Stopped))?
     }
 

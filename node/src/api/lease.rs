@@ -17,50 +17,86 @@ use futures::{
     future::{Either, select},
     stream::{self, BoxStream},
 };
-use tonic::{Request, Response, Status, Streaming, async_trait};
+use prost::Message;
+use tonic::{
+    Request, Response, Status, Streaming,
+    body::Body,
+    codec::CompressionEncoding,
+    server::{Grpc, StreamingService},
+};
+use tonic_prost::ProstCodec;
 
-use super::{Api, answer::memory_of, status::status, trace};
+use super::{
+    Api,
+    answer::Answer,
+    status::status,
+    unary::{self, Sending},
+};
 use crate::{
+    background,
     gate::{AdmittedCall, Credentials},
+    host::BoxFuture,
     inbox::{LeaseCall, LeaseState},
+    lease_keys::LeaseKeys,
     peers::Leader,
     proto::etcdserverpb::{
         LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-        LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-        LeaseTimeToLiveResponse, ResponseHeader, lease_server::Lease,
+        LeaseLeasesResponse, LeaseRevokeRequest, LeaseStatus, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+        ResponseHeader,
     },
 };
 
-#[async_trait]
-impl Lease for Api {
-    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
-        self.check_leader(request.metadata()).await?;
-        let trace = trace(request.metadata());
-        let who = self.credentials(request.metadata());
-        let LeaseGrantRequest { id, ttl } = request.into_inner();
+type Renewals = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
+
+/// The only method with streams, for which tonic reads and writes the messages.
+struct KeepAlive(Arc<Api>);
+
+impl StreamingService<LeaseKeepAliveRequest> for KeepAlive {
+    type Response = LeaseKeepAliveResponse;
+    type ResponseStream = Renewals;
+    type Future = BoxFuture<'static, Result<Response<Renewals>, Status>>;
+
+    fn call(&mut self, request: Request<Streaming<LeaseKeepAliveRequest>>) -> Self::Future {
+        let api = self.0.clone();
+        Box::pin(async move { api.lease_keep_alive(request).await })
+    }
+}
+
+impl Api {
+    /// Answers a call of this service.
+    pub async fn lease(self: Arc<Api>, request: http::Request<Body>) -> http::Response<Body> {
+        let answer = match request.uri().path() {
+            "/etcdserverpb.Lease/LeaseGrant" => self.lease_grant(request).await,
+            "/etcdserverpb.Lease/LeaseRevoke" => self.lease_revoke(request).await,
+            "/etcdserverpb.Lease/LeaseTimeToLive" => self.lease_time_to_live(request).await,
+            "/etcdserverpb.Lease/LeaseLeases" => self.lease_leases(request).await,
+            "/etcdserverpb.Lease/LeaseKeepAlive" => {
+                let mut grpc = Grpc::new(ProstCodec::default()).accept_compressed(CompressionEncoding::Gzip);
+                return grpc.streaming(KeepAlive(self), request).await;
+            }
+            path => Err(Status::unimplemented(format!("unknown method {path}"))),
+        };
+        answer.map_or_else(Status::into_http, unary::respond)
+    }
+
+    async fn lease_grant(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, trace, LeaseGrantRequest { id, ttl }) = self.receive(request).await?;
         let (header, id, ttl) = self.grant(&who, LeaseId(id), ttl, trace).await.map_err(status)?;
-        Ok(Response::new(LeaseGrantResponse { header: Some(header), id: id.0, ttl, error: String::new() }))
+        let response = LeaseGrantResponse { header: Some(header), id: id.0, ttl, error: String::new() };
+        self.send(Answer::encoded(response.encode_to_vec())).await
     }
 
-    async fn lease_revoke(
-        &self,
-        request: Request<LeaseRevokeRequest>,
-    ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        self.check_leader(request.metadata()).await?;
-        let trace = trace(request.metadata());
-        let who = self.credentials(request.metadata());
-        let command = Command::LeaseRevoke { id: LeaseId(request.into_inner().id) };
-        let (header, _) = self.apply(&who, command, trace).await.map_err(status)?;
-        Ok(Response::new(LeaseRevokeResponse { header: Some(header) }))
+    async fn lease_revoke(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, trace, LeaseRevokeRequest { id }) = self.receive(request).await?;
+        let (header, _) = self.apply(&who, Command::LeaseRevoke { id: LeaseId(id) }, trace).await.map_err(status)?;
+        self.send(Answer::with_header(&header)).await
     }
-
-    type LeaseKeepAliveStream = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
 
     /// Answers the renewals in their order. For a lease that does not exist the answer has the time to live 0.
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Result<Response<Renewals>, Status> {
         self.check_leader(request.metadata()).await?;
         let interruption = self.interruption(request.metadata()).shared();
         let call = Arc::new((self.clone(), self.credentials(request.metadata())));
@@ -90,45 +126,29 @@ impl Lease for Api {
         Ok(Response::new(answers.chain(end.filter_map(ready)).boxed()))
     }
 
-    async fn lease_time_to_live(
-        &self,
-        request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
-        self.check_leader(request.metadata()).await?;
-        let who = self.credentials(request.metadata());
-        let LeaseTimeToLiveRequest { id, keys } = request.into_inner();
+    async fn lease_time_to_live(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, _, LeaseTimeToLiveRequest { id, keys }) = self.receive(request).await?;
         let found = self.call_lease(&who, LeaseId(id), LeaseCall::TimeToLive { keys }).await;
-        if let Ok(state) = &found
-            && state.keys.len() > self.overview.limits.inline_range_keys_max
-        {
-            self.turns.wait(memory_of(state.keys.len())).await;
-        }
+        let LeaseState { granted_ttl, ttl_left: ttl, keys } = match found {
+            Err(RequestError::LeaseNotFound) => LeaseState { granted_ttl: 0, ttl_left: -1, keys: LeaseKeys::default() },
+            found => found.map_err(status)?,
+        };
         let header = Some(self.present_header());
-        Ok(Response::new(match found {
-            Ok(LeaseState { granted_ttl, ttl_left: ttl, keys }) => {
-                LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }
-            }
-            Err(RequestError::LeaseNotFound) => {
-                LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() }
-            }
-            Err(error) => return Err(status(error)),
-        }))
+        let response = LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: Vec::new() };
+        self.send(Answer::encoded(response.encode_to_vec()).followed_by(keys.encoded())).await
     }
 
     /// The leases that this member knows of.
-    async fn lease_leases(
-        &self,
-        request: Request<LeaseLeasesRequest>,
-    ) -> Result<Response<LeaseLeasesResponse>, Status> {
-        self.check_leader(request.metadata()).await?;
-        let (revision, ids) = self.gate.lease_ids(&self.credentials(request.metadata())).await.map_err(status)?;
-        let header = Some(self.header_at(revision));
-        let leases = ids.into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header, leases }))
+    async fn lease_leases(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, _, LeaseLeasesRequest {}) = self.receive(request).await?;
+        let (revision, ids) = self.gate.lease_ids(&who).await.map_err(status)?;
+        let list = background::run(move || {
+            let leases = ids.into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
+            LeaseLeasesResponse { header: None, leases }.encode_to_vec()
+        });
+        self.send(Answer::with_header(&self.header_at(revision)).followed_by(list.await.into())).await
     }
-}
 
-impl Api {
     /// Grants a lease. `id`: 0 for any that is free. Returns its id and its time to live in seconds.
     pub async fn grant(
         &self,

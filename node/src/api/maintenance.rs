@@ -1,5 +1,4 @@
 //! The service `etcdserverpb.Maintenance`: status, alarms, hashes, leader transfer and snapshots for backups.
-use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
     mvcc::HistoryHash,
@@ -14,13 +13,10 @@ use detcd_core::{
     },
     types::{MemberId, Revision, TraceId},
 };
-use futures::{
-    Stream, StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt, stream::BoxStream};
 use tonic::{Request, Response, Status, async_trait};
 
-use super::{Api, status::status, trace};
+use super::{Api, snapshot, status::status, trace};
 use crate::{
     cluster_version::all_know_downgrades,
     config::ETCD_VERSION,
@@ -34,46 +30,7 @@ use crate::{
         StatusResponse, alarm_request::AlarmAction, downgrade_request::DowngradeAction,
         maintenance_server::Maintenance,
     },
-    storage::snapshots::SnapshotEncoder,
 };
-
-/// Bytes of the snapshot in one message, as in etcd.
-const MESSAGE_BYTES: usize = 32 << 10;
-
-fn snapshot_messages(
-    encoder: SnapshotEncoder,
-    version: String,
-) -> impl Stream<Item = Result<SnapshotResponse, Status>> + Send {
-    struct Sending {
-        encoder: SnapshotEncoder,
-        remaining: u64,
-        chunk: Bytes,
-        done: bool,
-        version: String,
-    }
-    let start = Sending { remaining: encoder.total_len(), encoder, chunk: Bytes::new(), done: false, version };
-    stream::unfold(start, |mut sending| async move {
-        if sending.done {
-            return None;
-        }
-        if sending.chunk.is_empty() {
-            match sending.encoder.next_and_go_on().await {
-                Some(chunk) => sending.chunk = chunk.into(),
-                None => {
-                    sending.done = true;
-                    let sha256 = sending.encoder.sha256().expect("the encoder computes it");
-                    let blob = Bytes::copy_from_slice(&sha256);
-                    let version = sending.version.clone();
-                    return Some((Ok(SnapshotResponse { remaining_bytes: 0, blob, version, header: None }), sending));
-                }
-            }
-        }
-        let blob = sending.chunk.split_to(MESSAGE_BYTES.min(sending.chunk.len()));
-        sending.remaining -= blob.len() as u64;
-        let (remaining_bytes, version) = (sending.remaining, sending.version.clone());
-        Some((Ok(SnapshotResponse { remaining_bytes, blob, version, header: None }), sending))
-    })
-}
 
 #[async_trait]
 impl Maintenance for Api {
@@ -158,14 +115,12 @@ impl Maintenance for Api {
 
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
-    /// Sends the current state as a backend file, and then the file's SHA-256 in a message of its own.
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let view = self.view_for_root(&self.credentials(request.metadata())).await?;
         let timer = Timer::begin(&self.metrics, &self.host.clock, |operations| &operations.snapshots_read);
-        let version = view.cluster_version.as_deref().unwrap_or_default().to_owned();
-        let encoder = SnapshotEncoder::with_sha256(Snapshot(Box::new(StateMachine::clone(&view)))).await;
+        let messages = snapshot::messages(Snapshot(Box::new(StateMachine::clone(&view)))).await;
         drop(view);
-        let messages = snapshot_messages(encoder, version).inspect(move |_| {
+        let messages = messages.map(Ok).inspect(move |_| {
             let _ = &timer; // it ends with the stream
         });
         Ok(Response::new(self.unsent.count(messages).boxed()))

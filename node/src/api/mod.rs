@@ -25,6 +25,7 @@ mod quota;
 mod repair;
 mod serve;
 mod small_frames;
+mod snapshot;
 mod status;
 mod subscription;
 mod thread_limit;

@@ -47,13 +47,20 @@ impl Gate {
         // The leader may know keys, and rights, that this member does not know yet.
         let auth = Box::pin(self.present_auth()).await?;
         let caller = self.identify(&auth, who)?;
-        let permit = move || auth.permit(&Leases::default(), &caller, Action::ReadKeys(&state.keys)).map(|()| state);
-        background::run(permit).await
+        if !auth.is_enabled() {
+            return Ok(state);
+        }
+        background::run(move || {
+            let keys: Vec<_> = state.keys.iter().collect();
+            auth.permit(&Leases::default(), &caller, Action::ReadKeys(&keys))?;
+            Ok(state)
+        })
+        .await
     }
 
     /// Asks this member, which must be the leader.
     pub async fn call_lease_here(&self, admitted: &AdmittedCall) -> Result<LeaseState, RequestError> {
-        self.handle.call_lease(admitted.id, admitted.call).await
+        self.handle.call_lease(&*self.threads, admitted.id, admitted.call).await
     }
 
     /// The leases that this member knows of, and its revision.

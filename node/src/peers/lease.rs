@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
-    proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse},
+    proto::leasepb::LeaseInternalRequest,
     types::{LeaseId, MemberId},
 };
 use futures::FutureExt;
@@ -31,6 +31,7 @@ use crate::{
     config::parse_url,
     host::Host,
     inbox::{Handle, LeaseCall, LeaseState},
+    lease_keys::LeaseKeys,
     proto::etcdserverpb::{
         LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
     },
@@ -201,18 +202,34 @@ async fn open(
     Some((url.to_owned(), sender))
 }
 
+/// `LeaseInternalResponse`, whose `LeaseTimeToLiveResponse` stays encoded.
+#[derive(Message)]
+struct Wrapped {
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    response: Option<Bytes>,
+}
+
+/// Two fields of `LeaseTimeToLiveResponse`.
+#[derive(Message)]
+struct Times {
+    #[prost(int64, tag = "3")]
+    ttl: i64,
+    #[prost(int64, tag = "4")]
+    granted_ttl: i64,
+}
+
 fn decode(call: LeaseCall, body: Bytes) -> Option<LeaseState> {
     if call == LeaseCall::KeepAlive {
         let ttl = LeaseKeepAliveResponse::decode(body).ok()?.ttl;
-        return Some(LeaseState { granted_ttl: ttl, ttl_left: ttl, keys: Vec::new() });
+        return Some(LeaseState { granted_ttl: ttl, ttl_left: ttl, keys: LeaseKeys::default() });
     }
-    let LeaseTimeToLiveResponse { ttl, granted_ttl, keys, .. } =
-        LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
-    Some(LeaseState { granted_ttl, ttl_left: ttl, keys })
+    let response = Wrapped::decode(body).ok()?.response?;
+    let Times { ttl, granted_ttl } = Times::decode(&response[..]).ok()?;
+    Some(LeaseState { granted_ttl, ttl_left: ttl, keys: LeaseKeys::of_response(&response)? })
 }
 
 /// Answers another member. An error has the status and the text of etcd's answer.
-pub async fn answer<B>(handle: &Handle, path: &str, body: B) -> Result<Vec<u8>, (StatusCode, String)>
+pub async fn answer<B>(host: &Host, handle: &Handle, path: &str, body: B) -> Result<Vec<u8>, (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
 {
@@ -225,7 +242,7 @@ where
         let LeaseTimeToLiveRequest { id, keys } = request.ok_or_else(malformed)?;
         (id, LeaseCall::TimeToLive { keys })
     };
-    let state = handle.call_lease(LeaseId(id), call).await.map_err(|error| match error {
+    let state = handle.call_lease(&*host.threads, LeaseId(id), call).await.map_err(|error| match error {
         RequestError::LeaseNotFound => (StatusCode::NOT_FOUND, format!("{NOT_FOUND}\n")),
         error => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     })?;
@@ -234,9 +251,12 @@ where
         LeaseKeepAliveResponse { header: None, id, ttl: granted_ttl }.encode_to_vec()
     } else {
         let header = Some(ResponseHeader::default());
-        let answer = LeaseTimeToLiveResponse { header, id, ttl: ttl_left, granted_ttl, keys };
-        background::run(move || LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec())
-            .await
+        let answer = LeaseTimeToLiveResponse { header, id, ttl: ttl_left, granted_ttl, keys: Vec::new() };
+        background::run(move || {
+            let response = [&answer.encode_to_vec()[..], &keys.encoded()].concat();
+            Wrapped { response: Some(response.into()) }.encode_to_vec()
+        })
+        .await
     })
 }
 

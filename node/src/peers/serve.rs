@@ -173,7 +173,7 @@ async fn answer(context: &Context, request: Request<Incoming>) -> Result<Answer,
     if lease::handles_path(path) {
         method(&request, Method::POST)?;
         let path = path.to_owned();
-        let answer = lease::answer(&context.handle, &path, request.into_body()).await?;
+        let answer = lease::answer(&context.host, &context.handle, &path, request.into_body()).await?;
         return Ok(Answer::Text(Full::new(answer.into())));
     }
     match path {

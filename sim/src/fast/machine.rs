@@ -13,10 +13,11 @@ use detcd_core::{
 };
 use detcd_node::{config::CLUSTER_VERSION, driver::Step};
 
-use super::{Due, Process, World};
+use super::{Due, Process, World, disk_bugs::DiskBug};
 use crate::{
     batch_disk::{BatchDisk, Survivors},
     history::{Event, ExitKind, NodeNumber, OpId},
+    injected_bugs::InjectedBug,
     scenario::Scenario,
     seed::Seed,
     world::{
@@ -32,6 +33,7 @@ const MILLION: i64 = 1_000_000;
 pub struct Machine {
     pub member: MemberId,
     pub disk: BatchDisk,
+    disk_bug: DiskBug,
     pub process: Option<Running>,
     starts: u64,
     /// The faults that keep its process from starting, from running, and its disk from ending an fsync.
@@ -71,12 +73,13 @@ pub fn described(node: NodeNumber, token: &str) -> Member {
 }
 
 impl Machine {
-    pub fn of_new_cluster(scenario: &Scenario, seed: Seed) -> Vec<Machine> {
+    pub fn of_new_cluster(scenario: &Scenario, seed: Seed, bug: Option<InjectedBug>) -> Vec<Machine> {
         let members: Vec<_> = (1..=scenario.cluster.nodes).map(|node| described(NodeNumber(node), "")).collect();
         let drift_max = u64::from(scenario.clock.drift_ppm_max);
         let machine = |member: &Member| Machine {
             member: member.id,
             disk: BatchDisk::new(bootstrap_log(&members)),
+            disk_bug: DiskBug::new(bug),
             process: None,
             starts: 0,
             start_blocks: 0,
@@ -91,6 +94,7 @@ impl Machine {
     /// Gives it to a new member, or to none. No process may run on it.
     pub fn wipe(&mut self, member: MemberId) {
         (self.member, self.disk) = (member, BatchDisk::new(Recovered::default()));
+        self.disk_bug.wipe();
     }
 
     pub fn works(&self) -> bool {
@@ -185,6 +189,10 @@ impl World {
                 if is_torn { outcomes[self.below(outcomes.len() as u64) as usize] } else { Survivors::default() };
             self.recorder.record(Event::Killed { node, power_loss });
             self.end_process(node, kept);
+            if power_loss {
+                let Machine { disk, disk_bug, .. } = self.machine(node);
+                disk_bug.lose_power(&mut disk.durable);
+            }
         }
     }
 
@@ -284,9 +292,9 @@ impl World {
 
     fn step_tick(&mut self, process: Process) {
         let (now, entries_max) = (self.clock(process), self.scenario.cluster.checkpoint_bytes / ENTRY_BYTES);
-        let Machine { disk, process: Some(running), .. } = self.machine(process.node) else { return };
+        let Machine { disk, disk_bug, process: Some(running), .. } = self.machine(process.node) else { return };
         let before = disk.durable.before.0;
-        running.checkpoint.take_if(|snapshot| snapshot.0.applied() <= before || disk.checkpoint(snapshot));
+        running.checkpoint.take_if(|snapshot| snapshot.0.applied() <= before || disk_bug.checkpoint(disk, snapshot));
         if running.checkpoint.is_none() && disk.durable.entries.len() as u64 > entries_max {
             running.checkpoint = Some(Snapshot(Box::new(running.replica.state_machine().clone())));
         }
@@ -355,7 +363,9 @@ impl World {
     pub(super) fn synced(&mut self, process: Process, batch: PersistId) {
         let Some(running) = self.running(process) else { return };
         running.is_syncing = false;
-        self.machine(process.node).disk.complete(batch);
+        let Machine { disk, disk_bug, .. } = self.machine(process.node);
+        disk_bug.sync(&disk.durable);
+        disk.complete(batch);
         self.give(process, Input::Persisted(batch));
     }
 }

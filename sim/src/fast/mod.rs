@@ -6,6 +6,7 @@
 //! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` what its services do.
 mod api;
 mod clients;
+mod disk_bugs;
 mod faults;
 mod machine;
 mod network;
@@ -29,6 +30,7 @@ use self::{
 use crate::{
     executor::SimTime,
     history::{Event, NodeNumber, OpId, Outcome, Phase},
+    injected_bugs::InjectedBug,
     injector::FaultStatsMap,
     recording::Recorder,
     scenario::Scenario,
@@ -51,6 +53,8 @@ pub struct Setup {
     pub fork: Option<(Duration, Seed)>,
     pub recorder: Recorder,
     pub wrap: Wrap,
+    /// `wrap` injects it if it is one of the core.
+    pub bug: Option<InjectedBug>,
     pub fault_stats: FaultStatsMap,
 }
 
@@ -128,7 +132,7 @@ pub fn simulate(setup: Setup) -> Troubles {
 }
 
 impl World {
-    fn new(Setup { scenario, schedule, seed, timing, fork, recorder, wrap, fault_stats }: Setup) -> World {
+    fn new(Setup { scenario, schedule, seed, timing, fork, recorder, wrap, bug, fault_stats }: Setup) -> World {
         let mut world = World {
             seed,
             recorder,
@@ -138,7 +142,7 @@ impl World {
             election: Duration::from_millis(scenario.cluster.election_ms),
             random: timing.rng(),
             queue: Queue::default(),
-            machines: Machine::of_new_cluster(&scenario, seed),
+            machines: Machine::of_new_cluster(&scenario, seed, bug),
             network: Network::default(),
             clients: Clients::new(&scenario),
             watchers: Watcher::all(&scenario.workload, seed),

@@ -176,6 +176,8 @@ pub enum InjectedBug {
     LostSnapshotReport,
     /// Fsyncs of snapshots report success and make nothing durable.
     UnsyncedSnapshot,
+    /// A snapshot is renamed into place, and its directory is not synced before the log is removed.
+    UnsyncedRename,
     /// Which messages are sent depends on a counter that all runs of the process share.
     GlobalCounter,
     /// The order of messages depends on memory addresses.
@@ -396,6 +398,7 @@ impl InjectedBug {
             InjectedBug::LyingDisk => ignore_syncs(Paths::all(), 1),
             InjectedBug::SkippedFsync => ignore_syncs(Paths::all(), 20),
             InjectedBug::UnsyncedSnapshot => ignore_syncs(Paths::that(|path| path.contains("/snap/")), 1),
+            InjectedBug::UnsyncedRename => ignore_syncs(Paths::that(|path| path.ends_with("/snap")), 1),
             InjectedBug::SecondCluster => cluster.never_ask_others(),
             InjectedBug::DeafMember => {
                 let (net, time, clients) = (cluster.net.clone(), cluster.time.clone(), clients.to_vec());

@@ -14,8 +14,8 @@ const FIRST_REVISION: i64 = 1;
 pub struct Store {
     /// All versions of all keys, in the order in which they were written. Of a deletion only the key and `modified` are set.
     versions: Vec<KeyValue>,
-    /// Where each key has its versions.
-    keys: BTreeMap<Text, Vec<usize>>,
+    /// The revision and the place of each version of each key.
+    keys: BTreeMap<Text, Vec<(i64, usize)>>,
     /// For each revision from the second on: where its versions end, and the digest of all versions so far.
     ends: Vec<(usize, Content)>,
     /// The revision of each compaction, and that of the one before it.
@@ -92,7 +92,7 @@ impl Store {
     }
 
     fn push(&mut self, kv: KeyValue) {
-        self.keys.entry(kv.key.clone()).or_default().push(self.versions.len());
+        self.keys.entry(kv.key.clone()).or_default().push((kv.modified, self.versions.len()));
         self.versions.push(kv);
     }
 
@@ -102,9 +102,11 @@ impl Store {
     }
 
     /// The newest of these versions up to `revision`, unless it is a deletion.
-    fn at(&self, places: &[usize], revision: i64) -> Option<&KeyValue> {
-        let count = places.partition_point(|place| self.versions[*place].modified <= revision);
-        Some(&self.versions[*places[..count].last()?]).filter(|kv| !kv.is_deletion())
+    fn at(&self, places: &[(i64, usize)], revision: i64) -> Option<&KeyValue> {
+        let is_visible = |(modified, _): &(i64, usize)| *modified <= revision;
+        // Most reads are of the present.
+        let count = if is_visible(places.last()?) { places.len() } else { places.partition_point(is_visible) };
+        Some(&self.versions[places[..count].last()?.1]).filter(|kv| !kv.is_deletion())
     }
 }
 

@@ -5,8 +5,6 @@
 use core::time::Duration;
 use std::{mem::take, sync::Arc};
 
-use bytes::Bytes;
-
 use super::{Cause, FIRST_WORDS, FORMAT, Header, Mark, save_input, save_mark, save_time};
 use crate::{
     consensus::Message,
@@ -14,8 +12,11 @@ use crate::{
     replica::{Input, Output, Replica, Snapshot},
 };
 
-/// Inputs are collected in buffers of this size, which an [`Excerpt`] shares.
-const CHUNK_BYTES: usize = 256 << 10;
+/// Inputs are kept in buffers of this size, which an [`Excerpt`] shares. They are used again, because new memory costs more than all else
+/// that the tape does.
+const CHUNK_BYTES: usize = 64 << 10;
+/// A member with a larger bound may never reach it.
+const RESERVED_BYTES_MAX: usize = 128 << 20;
 
 /// The tape keeps at least half of one of these, once it has seen that much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,6 +33,8 @@ pub struct Tape {
     newer: Segment,
     /// The end of `newer`.
     chunk: Vec<u8>,
+    /// Buffers that no segment has.
+    spare: Vec<Vec<u8>>,
     inputs: u64,
     mark: Mark,
     /// Those that the replica has begun and not got back. No segment begins meanwhile, because a replay could not apply them.
@@ -52,7 +55,7 @@ pub struct Segment {
 
 #[derive(Clone)]
 enum Part {
-    Items(Bytes),
+    Items(Arc<Vec<u8>>),
     /// An input whose state machine would take long to save.
     Snapshot(Box<Message>, Snapshot),
 }
@@ -86,12 +89,19 @@ impl Tape {
             older: None,
             newer: Segment::new(replica, 0),
             chunk: Vec::new(),
+            spare: Vec::new(),
             inputs: 0,
             mark: Mark::of(replica),
             long_commands: 0,
             is_between_iterations: true,
             is_in_step: false,
         }
+    }
+
+    /// Takes its memory now, so that no step waits for the kernel to provide it.
+    pub fn reserve(&mut self) {
+        // Zeros would not be written.
+        self.spare.resize(self.bounds.bytes.min(RESERVED_BYTES_MAX) / CHUNK_BYTES, vec![1; CHUNK_BYTES]);
     }
 
     /// To be called before each step. Returns what the tape has let go, which may take long to drop.
@@ -105,6 +115,7 @@ impl Tape {
             if (is_full || is_old) && may_cut {
                 self.end_chunk();
                 dropped = self.older.replace(std::mem::replace(&mut self.newer, Segment::new(replica, self.inputs)));
+                dropped.iter_mut().for_each(|segment| self.take_buffers(segment));
             }
             self.newer.began.get_or_insert(now);
             save_time(now, &mut self.writer());
@@ -125,7 +136,7 @@ impl Tape {
             save_input(input, &mut self.writer());
         }
         if self.chunk.len() >= CHUNK_BYTES {
-            self.end_chunk();
+            self.keep(self.chunk.len() / CHUNK_BYTES * CHUNK_BYTES);
         }
     }
 
@@ -148,8 +159,26 @@ impl Tape {
     }
 
     fn end_chunk(&mut self) {
-        self.newer.push(Part::Items(Bytes::copy_from_slice(&self.chunk)));
-        self.chunk.clear();
+        self.keep(self.chunk.len());
+    }
+
+    /// Moves so many bytes from the chunk to the newer segment.
+    fn keep(&mut self, bytes: usize) {
+        for piece in self.chunk[..bytes].chunks(CHUNK_BYTES) {
+            let mut buffer = self.spare.pop_if(|_| piece.len() == CHUNK_BYTES).unwrap_or_default();
+            piece.clone_into(&mut buffer);
+            self.newer.push(Part::Items(Arc::new(buffer)));
+        }
+        self.chunk.drain(..bytes);
+    }
+
+    /// Takes the full buffers that no excerpt shares.
+    fn take_buffers(&mut self, dropped: &mut Segment) {
+        for part in &mut dropped.parts {
+            if let Part::Items(items) = part {
+                self.spare.extend(Arc::get_mut(items).filter(|items| items.len() == CHUNK_BYTES).map(take));
+            }
+        }
     }
 
     /// Whether the step of the last input has not ended.
@@ -165,7 +194,7 @@ impl Tape {
             header: Header { cause, is_masked: self.mask.is_some(), inputs_before: first.inputs_before, origin },
             mask: self.mask.clone(),
             start: first.start.clone(),
-            parts: parts.chain([Part::Items(Bytes::copy_from_slice(&self.chunk))]).collect(),
+            parts: parts.chain([Part::Items(Arc::new(self.chunk.clone()))]).collect(),
         }
     }
 }

@@ -116,6 +116,19 @@ fn a_tape_keeps_between_half_and_all_of_its_bounds_and_replays_to_the_same_state
 }
 
 #[test]
+fn an_excerpt_stays_whole_while_the_tape_uses_its_buffers_again() {
+    let mut recorded = Recorded::new(None);
+    recorded.tape.reserve();
+    recorded.put(200);
+    let (expected, excerpt) = (recorded.recording(), recorded.tape.excerpt(Cause::Request, Duration::ZERO));
+    recorded.put(300);
+    let mut late = Vec::new();
+    excerpt.write(&mut |bytes| late.extend_from_slice(bytes));
+    assert!(late == expected);
+    assert_eq!(replay(&recorded.recording()).0.status(), recorded.replica.status());
+}
+
+#[test]
 fn a_recording_without_values_has_none_and_reaches_the_same_revision() {
     let mut recorded = Recorded::new(Some(Mask([1; 32])));
     recorded.put(200);

@@ -5,8 +5,9 @@
 //! ```
 //!
 //! The last three numbers are varints. The revision of creation is stored as the distance to the record's own revision.
-//! So these numbers take three bytes in most records. A record shares no memory with the request that wrote it or with
-//! other records, so dropping it frees all of its memory.
+//! So these numbers take three bytes in most records. A record shares no memory with the request that wrote it.
+//!
+//! A put may keep the value of its key, so a small transaction can write gigabytes. Its records refer to those that have the values.
 use std::fmt;
 
 use bytes::Bytes;
@@ -20,8 +21,14 @@ use crate::types::{LeaseId, Revision};
 #[derive(Clone)]
 pub struct Record(ThinArc<Head, u8>);
 
-#[derive(Debug, Clone, Copy)]
-struct Head {
+enum Head {
+    OwnValue(Place),
+    /// The other record has the value as its own. Boxed, so that the head is no larger.
+    KeptValue(Box<(Place, Record)>),
+}
+
+#[derive(Clone, Copy)]
+struct Place {
     position: Position,
     previous: Position,
     key_bytes: u32,
@@ -44,38 +51,69 @@ pub struct Fields<'a> {
 
 /// The largest size of three varints.
 const NUMBERS_BYTES_MAX: usize = 30;
+/// A kept value up to this length is copied, which takes no more memory than the reference.
+const COPIED_BYTES_MAX: usize = 48;
 
 impl Record {
     pub fn new(fields: &Fields<'_>) -> Record {
+        Record::with_head(fields, Head::OwnValue)
+    }
+
+    /// A record of `fields`, whose value must be that of this record.
+    pub(super) fn with_same_value(&self, fields: &Fields<'_>) -> Record {
+        let owner = match &self.0.header.header {
+            _ if fields.value.len() <= COPIED_BYTES_MAX => return Record::new(fields),
+            Head::OwnValue(_) => self,
+            Head::KeptValue(kept) => &kept.1,
+        };
+        Record::with_head(&Fields { value: &[], ..*fields }, |place| Head::KeptValue(Box::new((place, owner.clone()))))
+    }
+
+    fn with_head(fields: &Fields<'_>, head: impl FnOnce(Place) -> Head) -> Record {
         let mut space = [0; NUMBERS_BYTES_MAX];
         let numbers = [fields.position.main.wrapping_sub(fields.created.0), fields.version, fields.lease.0];
         let len = numbers.into_iter().fold(0, |at, number| at + put_varint(number as u64, &mut space[at..]));
         let key_bytes = u32::try_from(fields.key.len()).expect("a key is smaller than a request, which is below 4 GiB");
-        let head = Head { position: fields.position, previous: fields.previous, key_bytes };
+        let head = head(Place { position: fields.position, previous: fields.previous, key_bytes });
         Record(allocate(head, [fields.key, &space[..len], fields.value]))
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn fields(&self) -> Fields<'_> {
-        let Head { position, previous, .. } = *self.head();
-        let (key, mut rest) = self.0.slice.split_at(self.head().key_bytes as usize);
+        let Place { position, previous, key_bytes } = *self.place();
+        let (key, mut rest) = self.0.slice.split_at(key_bytes as usize);
         let mut number = || take_varint(&mut rest) as i64;
         let [back, version, lease] = [number(), number(), number()];
         let created = Revision(position.main.wrapping_sub(back));
-        Fields { key, value: rest, position, created, version, lease: LeaseId(lease), previous }
+        let value = match &self.0.header.header {
+            Head::OwnValue(_) => rest,
+            Head::KeptValue(kept) => kept.1.owned_value(),
+        };
+        Fields { key, value, position, created, version, lease: LeaseId(lease), previous }
+    }
+
+    /// Not inlined, so that [`Record::fields`] can be.
+    #[cold]
+    #[inline(never)]
+    fn owned_value(&self) -> &[u8] {
+        self.fields().value
     }
 
     /// Brings records into the processor's cache. It waits for all of them at once, and not for one after another.
     pub(super) fn prefetch<'a>(records: impl IntoIterator<Item = &'a Record>) {
-        std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.head().key_bytes));
+        std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.place().key_bytes));
     }
 
-    fn head(&self) -> &Head {
-        &self.0.header.header
+    #[inline]
+    fn place(&self) -> &Place {
+        match &self.0.header.header {
+            Head::OwnValue(place) => place,
+            Head::KeptValue(kept) => &kept.0,
+        }
     }
 
     pub fn key(&self) -> &[u8] {
-        &self.0.slice[..self.head().key_bytes as usize]
+        &self.0.slice[..self.place().key_bytes as usize]
     }
 
     pub fn value(&self) -> &[u8] {
@@ -94,11 +132,11 @@ impl Record {
     }
 
     pub fn position(&self) -> &Position {
-        &self.head().position
+        &self.place().position
     }
 
     pub fn previous(&self) -> Position {
-        self.head().previous
+        self.place().previous
     }
 
     pub fn created(&self) -> Revision {
@@ -114,17 +152,19 @@ impl Record {
     }
 
     pub fn modified(&self) -> Revision {
-        Revision(self.head().position.main)
+        Revision(self.place().position.main)
     }
 
     pub fn is_tombstone(&self) -> bool {
-        self.version() == 0 && !self.is_bump()
+        let mut numbers = &self.0.slice[self.place().key_bytes as usize..];
+        take_varint(&mut numbers);
+        numbers[0] == 0 && !self.is_bump()
     }
 
     /// Whether this is a bump record, which only raises the revision. Its key is empty, which no client can write. See
     /// [`super::row`].
     pub(super) fn is_bump(&self) -> bool {
-        self.head().key_bytes == 0
+        self.place().key_bytes == 0
     }
 
     /// The approximate size of the record in etcd's backend, in bytes. A quota counts it.
@@ -137,7 +177,8 @@ impl Record {
     pub(super) fn set_previous(&mut self, previous: Position) {
         self.0.with_arc_mut(|arc| {
             let record = Arc::get_mut(arc).expect("only the loader refers to the record");
-            record.header_mut().previous = previous;
+            let Head::OwnValue(place) = record.header_mut() else { unreachable!("a loaded record has its value") };
+            place.previous = previous;
         });
     }
 }
@@ -227,8 +268,24 @@ mod tests {
     }
 
     #[test]
-    fn a_record_has_a_header_of_28_bytes() {
+    fn a_long_value_that_is_kept_is_not_copied() {
+        for (len, is_shared) in [(COPIED_BYTES_MAX, false), (COPIED_BYTES_MAX + 1, true)] {
+            let value = vec![7; len];
+            let version = |version| Fields { key: b"key", value: &value, version, ..Fields::default() };
+            let first = Record::new(&version(1));
+            let address = first.value().as_ptr();
+            let second = first.with_same_value(&version(2));
+            let third = second.with_same_value(&version(3));
+            assert_eq!(ThinArc::strong_count(&second.0), 1, "records form no chain");
+            assert_eq!(third.value().as_ptr() == address, is_shared);
+            drop((first, second));
+            assert_eq!(third.fields(), version(3));
+        }
+    }
+
+    #[test]
+    fn a_record_has_a_head_of_32_bytes() {
         assert_eq!(size_of::<Record>(), size_of::<usize>());
-        assert_eq!(size_of::<Head>(), 28);
+        assert_eq!(size_of::<Head>(), 32);
     }
 }

@@ -1,4 +1,6 @@
 //! Writes to the store: all changes of one transaction share one revision.
+use std::hint::black_box;
+
 use super::{Fields, KeyRange, Position, Record, Store};
 use crate::types::{LeaseId, Revision};
 
@@ -72,7 +74,9 @@ fn order_of_keys<'a>(puts: &[NewValue<'a>]) -> Vec<Sorted<'a>> {
         Sorted { number: bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)), key, at }
     };
     let mut order: Vec<_> = puts.iter().enumerate().map(sorted).collect();
-    order.sort_unstable();
+    // Numbers alone are compared much faster.
+    order.sort_unstable_by_key(|put| put.number);
+    order.chunk_by_mut(|a, b| a.number == b.number).for_each(<[_]>::sort_unstable);
     order
 }
 
@@ -95,7 +99,16 @@ impl Writer<'_> {
     /// Writes a new version of `key` and returns the record that it replaces. `key` must not be empty.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> Option<Record> {
         let newest = Newest::of(self.store.keys.get(key));
-        let record = Record::new(&NewValue { key, value, lease }.after(newest, self.next()));
+        self.add(Record::new(&NewValue { key, value, lease }.after(newest, self.next())))
+    }
+
+    /// The same with the key and the value of `old`, which must be the newest record of its key. A long value is not copied.
+    pub fn put_again(&mut self, old: &Record, lease: LeaseId) -> Option<Record> {
+        let put = NewValue { key: old.key(), value: old.value(), lease };
+        self.add(old.with_same_value(&put.after(Newest::of(Some(old)), self.next())))
+    }
+
+    fn add(&mut self, record: Record) -> Option<Record> {
         self.store.bytes += record.stored_bytes();
         let replaced = self.store.keys.insert(record.clone());
         self.store.log.insert(record.clone());
@@ -111,12 +124,16 @@ impl Writer<'_> {
         let position = |at: usize| Position { sub: first.sub + at as u32, ..first };
         let mut before = vec![Newest::default(); puts.len()];
         let mut stored = self.store.keys.get_ascending();
-        for same_key in order.chunk_by(|a, b| a.number == b.number && a.key == b.key) {
-            let mut last = same_key[0].at;
-            before[last] = Newest::of(stored(same_key[0].key));
-            for &Sorted { at, .. } in &same_key[1..] {
-                before[at] = puts[last].after(before[last], position(last)).into();
-                last = at;
+        let mut last: Option<&Sorted<'_>> = None;
+        for chunk in order.chunks(FETCHED_TOGETHER) {
+            // As `Record::prefetch` does.
+            black_box(chunk.iter().fold(0, |all, put| all | put.key[0] | before[put.at].version as u8));
+            for put in chunk {
+                before[put.at] = match last.replace(put).filter(|last| last.number == put.number && last.key == put.key)
+                {
+                    Some(&Sorted { at, .. }) => puts[at].after(before[at], position(at)).into(),
+                    None => Newest::of(stored(put.key)),
+                };
             }
         }
         drop(stored);
@@ -128,7 +145,7 @@ impl Writer<'_> {
             replaces(put, newest.lease);
         }
         let records = &self.changes[first.sub as usize..];
-        self.store.log.insert_ascending(records.iter().cloned());
+        self.store.log.append(records.iter().cloned());
         self.store.keys.insert_ascending(order.chunks(FETCHED_TOGETHER).flat_map(|chunk| {
             let chunk = chunk.iter().map(|put| &records[put.at]);
             Record::prefetch(chunk.clone());
@@ -153,7 +170,7 @@ impl Writer<'_> {
         }
         self.store.bytes += bytes;
         self.store.keys.insert_ascending(self.changes[first..].iter().cloned());
-        self.store.log.insert_ascending(self.changes[first..].iter().cloned());
+        self.store.log.append(self.changes[first..].iter().cloned());
         self.changes.len() - first
     }
 

@@ -1,7 +1,7 @@
 //! The leader appends one long write at a time, so that a write of another client waits for one at most.
 //!
 //! Each member proposes only one long write at a time, so few wait here. If the leader needed more than a tick to apply one, it pauses
-//! for as long. Otherwise a slower member would apply the log later and later.
+//! for as long, and it never goes faster than a slow member would. Otherwise such a member would apply the log later and later.
 //!
 //! Writes that wait here are like deferred ones: they are dropped if they are too many or too old, and they go on to the next leader.
 //! That appends them without turns, because their members soon take them for lost.
@@ -13,7 +13,9 @@ use super::{Replica, conf_change_entry, proposals::FORWARDING_TICKS};
 use crate::{
     event::Role,
     image,
-    limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, STEP_WORK_MAX, WRITE_WORK},
+    limits::{
+        DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, SLOW_OPERATIONS_PER_MS, STEP_WORK_MAX, WRITE_WORK,
+    },
     rare::{self, Rare},
     state_machine::command::LoggedCommand,
     types::{Index, Term},
@@ -105,8 +107,11 @@ impl Replica {
                 self.consensus.propose(waiting.into_iter().map(|(entry, _)| entry).collect());
             }
         } else if self.can_begin_long_turn() {
-            self.consensus
-                .append_own(self.long_turns.waiting.pop_front().into_iter().map(|(entry, _)| entry).collect());
+            let (entry, _) = self.long_turns.waiting.pop_front().expect("`can_begin_long_turn` found one");
+            let slow_ms = (LoggedCommand::count_operations(&entry.data).unwrap_or(0) / SLOW_OPERATIONS_PER_MS) as u64;
+            let pause = (slow_ms / self.config.heartbeat_ms).min(LONG_WRITE_PAUSE_TICKS_MAX);
+            self.long_turns.pause_until = self.ticks + pause;
+            self.consensus.append_own(vec![entry]);
             let index = self.consensus.last_index();
             self.long_turns.turn = Some(Turn { index, term: self.consensus.term(), committed_at: None });
         }
@@ -124,7 +129,7 @@ impl Replica {
         if self.state_machine.applied() >= turn.index {
             // The present tick has begun already, so it does not count.
             let pause = if took == 0 { 0 } else { (took + 1).min(LONG_WRITE_PAUSE_TICKS_MAX) };
-            self.long_turns.pause_until = self.ticks + pause;
+            self.long_turns.pause_until = self.long_turns.pause_until.max(self.ticks + pause);
             self.long_turns.turn = None;
         }
     }

@@ -45,7 +45,7 @@ use crate::{
     error::RequestError,
     image,
     lease::Leases,
-    mvcc::{KeyRange, RangeEnd, Record, Store},
+    mvcc::{Fields, KeyRange, RangeEnd, Record, Store},
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
 
@@ -128,12 +128,12 @@ image!(WriteCounts { puts, put_bytes, deletes, txns, granted_leases, revoked_lea
 impl WriteCounts {
     fn of(changes: &[Record]) -> WriteCounts {
         let mut counts = WriteCounts { txns: u64::from(changes.len() > 1), ..WriteCounts::default() };
-        for record in changes {
-            if record.is_tombstone() {
+        for Fields { key, value, version, .. } in changes.iter().map(Record::fields) {
+            if version == 0 {
                 counts.deletes += 1;
             } else {
                 counts.puts += 1;
-                counts.put_bytes += (record.key().len() + record.value().len()) as u64;
+                counts.put_bytes += (key.len() + value.len()) as u64;
             }
         }
         counts

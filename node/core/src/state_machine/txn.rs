@@ -177,9 +177,14 @@ impl Executor<'_> {
     fn write(&mut self, put: &Put) -> Result<Response, RequestError> {
         let find = || self.writer.store().get(&put.key).cloned().ok_or(RequestError::KeyNotFound);
         let old = put.keeps_something().then(find).transpose()?;
-        let value = old.as_ref().filter(|_| put.ignore_value).map_or(&put.value[..], Record::value);
         let lease = old.as_ref().filter(|_| put.ignore_lease).map_or(put.lease, Record::lease);
-        let previous = self.write_value(NewValue { key: &put.key, value, lease });
+        let previous = match old.filter(|_| put.ignore_value) {
+            Some(old) => {
+                self.leases.move_key(&put.key, old.lease(), lease);
+                self.writer.put_again(&old, lease)
+            }
+            None => self.write_value(NewValue { key: &put.key, value: &put.value, lease }),
+        };
         Ok(Response::Put { previous: previous.filter(|_| put.previous) })
     }
 

@@ -76,7 +76,7 @@ impl StateMachine {
         if read_max == 0 { 0 } else { self.store.range_cost(&range.range, &range.options).min(read_max) }
     }
 
-    /// A value that is kept is copied, although the request does not have it.
+    /// A value that is kept goes into the digest, although the request does not have it.
     fn put_work(&self, put: &Put) -> usize {
         let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
         WRITE_WORK + kept.map_or(0, |record| record.value().len() / WORK_BYTES)

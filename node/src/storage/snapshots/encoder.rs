@@ -1,7 +1,5 @@
 //! Encodes a snapshot as the bytes of a backend file, chunk by chunk and on a blocking thread.
 use detcd_core::{format::bbolt::Writer, replica::Snapshot, state_machine::backend::View};
-use sha2::{Digest, Sha256};
-
 use tokio::sync::oneshot::Receiver;
 
 use crate::{background, tasks};
@@ -23,28 +21,26 @@ type Encoded = (Box<Encoding>, Option<Vec<u8>>);
 
 struct Encoding {
     writer: Writer<View>,
-    /// The hash of the chunks so far, if it is wanted.
-    sha256: Option<Sha256>,
+    chunk_bytes: usize,
 }
 
 impl SnapshotEncoder {
     /// For a checkpoint or a peer: for members that run on.
     pub async fn of(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), None).await
+        SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), CHUNK_BYTES).await
     }
 
     /// For the last checkpoint before a member stops.
     pub async fn of_stopping_member(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), None).await
+        SnapshotEncoder::start(move || View::new(*snapshot.0), CHUNK_BYTES).await
     }
 
-    /// For a client. Also computes the SHA-256 of the file, which clients expect at the end.
-    pub async fn with_sha256(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), Some(Sha256::new())).await
+    pub async fn for_client(snapshot: Snapshot) -> SnapshotEncoder {
+        SnapshotEncoder::start(move || View::new(*snapshot.0), CLIENT_CHUNK_BYTES).await
     }
 
-    async fn start(view: impl FnOnce() -> View + Send + 'static, sha256: Option<Sha256>) -> SnapshotEncoder {
-        let encoding = background::run(move || Box::new(Encoding { writer: Writer::new(view()), sha256 })).await;
+    async fn start(view: impl FnOnce() -> View + Send + 'static, chunk_bytes: usize) -> SnapshotEncoder {
+        let encoding = background::run(move || Box::new(Encoding { writer: Writer::new(view()), chunk_bytes })).await;
         SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding), ahead: None }
     }
 
@@ -70,19 +66,9 @@ impl SnapshotEncoder {
     fn begin_chunk(&mut self) -> Receiver<Encoded> {
         let mut encoding = self.encoding.take().expect("only one chunk is encoded at a time");
         tasks::spawn_blocking(move || {
-            let bytes = if encoding.sha256.is_some() { CLIENT_CHUNK_BYTES } else { CHUNK_BYTES };
-            let chunk = encoding.writer.next_chunk(bytes);
-            if let (Some(sha256), Some(chunk)) = (&mut encoding.sha256, &chunk) {
-                sha256.update(chunk);
-            }
+            let chunk = encoding.writer.next_chunk(encoding.chunk_bytes);
             (encoding, chunk)
         })
-    }
-
-    /// The hash of all chunks, if it is wanted.
-    pub fn sha256(&mut self) -> Option<[u8; 32]> {
-        let encoding = self.encoding.as_mut().expect("no chunk is being encoded");
-        encoding.sha256.take().map(|sha256| sha256.finalize().into())
     }
 }
 

@@ -161,10 +161,10 @@ impl Pages {
         self.out.as_ref().map_or(0, Vec::len)
     }
 
-    /// Returns the bytes written so far and reserves memory for as many.
+    /// Returns the bytes written so far and reserves memory for a little more, because chunks differ by a leaf.
     fn take(&mut self) -> Option<Vec<u8>> {
         let out = self.out.as_mut().filter(|out| !out.is_empty())?;
-        let room = Vec::with_capacity(out.len());
+        let room = Vec::with_capacity(out.len() + out.len() / 8);
         Some(std::mem::replace(out, room))
     }
 

@@ -1,7 +1,7 @@
 //! Fills a tree with many records in ascending order, faster than one insertion after another.
 use std::{iter::Peekable, sync::Arc};
 
-use super::{BTree, Branch, Leaf, NODE_LEN_MAX, Node, SortKey, Split};
+use super::{BTree, Branch, Inserted, Leaf, NODE_LEN_MAX, Node, SortKey, Split};
 use crate::mvcc::Record;
 
 /// Builds a tree from records in ascending order, faster than insertion does.
@@ -27,14 +27,12 @@ impl<O: SortKey> Builder<O> {
         if self.leaf.records.len() == NODE_LEN_MAX {
             self.end_leaf();
         }
-        let tag = O::tag(O::key(&record));
-        self.leaf.put(self.leaf.records.len(), tag, record);
+        self.leaf.push::<O>(record);
         self.len += 1;
     }
 
     fn end_leaf(&mut self) {
-        let next = Leaf { records: Vec::with_capacity(NODE_LEN_MAX), ..Leaf::default() };
-        let leaf = std::mem::replace(&mut self.leaf, next);
+        let leaf = std::mem::replace(&mut self.leaf, Leaf::with_room());
         self.leaves.push((O::separator(&leaf.records[0]), Node::Leaf(Arc::new(leaf))));
     }
 
@@ -93,11 +91,52 @@ impl<O: SortKey> BTree<O> {
 
     /// Inserts records whose keys never descend. It looks for each leaf only once.
     pub fn insert_ascending(&mut self, records: impl Iterator<Item = Record>) {
+        self.fill(records, Leaf::insert::<O>);
+    }
+
+    /// The same for records above all that the tree has ever had. It searches no leaf.
+    pub fn append(&mut self, records: impl Iterator<Item = Record>) {
+        self.fill(records, |leaf, record| {
+            debug_assert!(leaf.records.last().is_none_or(|last| O::key(last) < O::key(&record)));
+            if leaf.records.len() < NODE_LEN_MAX {
+                leaf.push::<O>(record);
+                return (None, None);
+            }
+            let (separator, mut next) = (O::separator(&record), Leaf::with_room());
+            next.push::<O>(record);
+            (None, Some((separator, Node::Leaf(Arc::new(next)))))
+        });
+    }
+
+    fn fill(
+        &mut self,
+        records: impl Iterator<Item = Record>,
+        insert: impl Fn(&mut Leaf, Record) -> Inserted<O::Separator>,
+    ) {
         let mut records = records.peekable();
         while records.peek().is_some() {
-            let split = self.root.fill_leaf::<O>(&mut records, None, &mut self.len);
+            let split = self.root.fill_leaf::<O>(&mut records, None, &mut |leaf, record| {
+                let (replaced, split) = insert(leaf, record);
+                self.len += usize::from(replaced.is_none());
+                split
+            });
             self.grow(split);
         }
+    }
+}
+
+impl Leaf {
+    fn with_room() -> Leaf {
+        Leaf { records: Vec::with_capacity(NODE_LEN_MAX), ..Leaf::default() }
+    }
+
+    /// The leaf must not be full, and the record must be above all that it has.
+    fn push<O: SortKey>(&mut self, record: Record) {
+        let at = self.records.len();
+        self.tags[at] = O::tag(O::key(&record));
+        self.tombstones |= u32::from(record.is_tombstone()) << at;
+        self.records.reserve_exact(NODE_LEN_MAX - at);
+        self.records.push(record);
     }
 }
 
@@ -107,7 +146,7 @@ impl<B: Clone> Node<B> {
         &mut self,
         records: &mut Peekable<impl Iterator<Item = Record>>,
         end: Option<&O::Key>,
-        len: &mut usize,
+        insert: &mut impl FnMut(&mut Leaf, Record) -> Split<B>,
     ) -> Split<B> {
         match self {
             Node::Leaf(leaf) => {
@@ -115,8 +154,7 @@ impl<B: Clone> Node<B> {
                 while let Some(record) =
                     records.next_if(|record| end.is_none_or(|end| O::compare(O::key(record), end).is_lt()))
                 {
-                    let (replaced, split) = leaf.insert::<O>(record);
-                    *len += usize::from(replaced.is_none());
+                    let split = insert(leaf, record);
                     if split.is_some() {
                         return split;
                     }
@@ -127,7 +165,7 @@ impl<B: Clone> Node<B> {
                 let branch = Arc::make_mut(branch);
                 let at = branch.child::<O>(O::key(records.peek()?));
                 let end = branch.separators.get(at).map(O::key_of).or(end);
-                let split = branch.children[at].fill_leaf::<O>(records, end, len);
+                let split = branch.children[at].fill_leaf::<O>(records, end, insert);
                 branch.live[at] = branch.children[at].live();
                 split.and_then(|(separator, right)| branch.adopt(at, separator, right))
             }

@@ -224,6 +224,22 @@ proptest! {
             prop_assert!(view.iter().eq(before.iter()));
         }
     }
+
+    #[test]
+    fn appended_records_follow_those_that_were_not_removed(runs in vec((0..1_500u16, 0..100u16), 1..6)) {
+        let (mut tree, mut expected, mut next) = (BTree::<ByKey>::default(), Vec::new(), 0);
+        for (count, removed) in runs {
+            let records = (next..next + count).map(|key| record(key, key.into()));
+            next += count;
+            tree.append(records.clone());
+            expected.extend(records);
+            for last in expected.split_off(expected.len().saturating_sub(removed.into())) {
+                prop_assert_eq!(tree.remove(last.key()), Some(last.clone()));
+            }
+            tree.check();
+            prop_assert!(tree.iter().eq(&expected));
+        }
+    }
 }
 
 proptest! {

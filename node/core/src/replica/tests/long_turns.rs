@@ -66,6 +66,19 @@ fn the_leader_pauses_after_a_write_that_took_long() {
 }
 
 #[test]
+fn a_fast_leader_leaves_a_slow_member_its_time() {
+    let mut members = with_three_long_writes();
+    // A slow member needs 5 ms for each.
+    members[0].replica.config.heartbeat_ms = 2;
+    finish_applying(&mut members);
+    finish_applying(&mut members);
+    tick_leader(&mut members, 1);
+    assert!(members[0].long_commands.is_empty());
+    tick_leader(&mut members, 1);
+    assert_eq!(members[0].long_commands.len(), 1);
+}
+
+#[test]
 fn writes_that_wait_for_their_turn_go_on_to_the_next_leader() {
     let mut members = with_three_long_writes();
     members[0].step_all([Input::Transfer { ticket: Ticket(9), to: MemberId(2) }]);

@@ -1,8 +1,6 @@
 //! Decides whether a caller may do something. No other code does.
 use std::ops::Bound::{Included, Unbounded};
 
-use bytes::Bytes;
-
 use super::{Auth, Caller, ROOT, User, ranges::End};
 use crate::{
     error::RequestError,
@@ -25,7 +23,7 @@ pub enum Action<'a> {
     /// A transaction that needs no entry in the log.
     Txn(&'a Txn),
     /// To learn these keys of a lease.
-    ReadKeys(&'a [Bytes]),
+    ReadKeys(&'a [&'a [u8]]),
     RenewLease(LeaseId),
     /// This takes long if there are many leases.
     ListLeases,

@@ -193,7 +193,7 @@ impl Txn {
 }
 
 impl Op {
-    fn into_proto(self) -> pb::RequestOp {
+    pub(super) fn into_proto(self) -> pb::RequestOp {
         use pb::request_op::Request;
         let request = match self {
             Op::Range(range) => Request::RequestRange(range.into_proto()),
@@ -206,7 +206,7 @@ impl Op {
 }
 
 impl Compare {
-    fn into_proto(self) -> pb::Compare {
+    pub(super) fn into_proto(self) -> pb::Compare {
         use pb::compare::{CompareResult, CompareTarget, TargetUnion as Union};
         let (target, union) = match self.target {
             Target::Version(number) => (CompareTarget::Version as i32, Some(Union::Version(number))),

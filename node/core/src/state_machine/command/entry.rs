@@ -14,6 +14,7 @@ use crate::{
     error::RequestError,
     image,
     image::image_by,
+    limits::STEP_WORK_MAX,
     proto::{
         etcdserverpb::{self as pb, alarm_request::AlarmAction},
         membershippb,
@@ -129,7 +130,12 @@ impl LoggedCommand {
 impl Command {
     /// Encodes the command for replication.
     pub fn encode(self) -> EncodedCommand {
-        let request = self.into_request();
+        let request = match self {
+            Command::Txn(txn) if txn.operations() > STEP_WORK_MAX => {
+                return EncodedCommand(plain_txn::encode_entry(txn));
+            }
+            command => command.into_request(),
+        };
         let mut bytes = Vec::with_capacity(request.encoded_len() + HEADER_BYTES);
         request.encode_raw(&mut bytes);
         EncodedCommand(bytes)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 pub use self::auth::AuthChange;
 pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LoggedCommand};
-pub use self::plain_txn::count_operations;
+pub use self::plain_txn::{count_operations, decode as decode_plain_txn};
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
     state_machine::{Downgrade, alarms::Alarm},

@@ -1,4 +1,4 @@
-//! Reads an encoded transaction without building its protobuf message first.
+//! Reads and writes an encoded transaction without building its protobuf message first.
 //!
 //! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded. The message would take
 //! twice the memory, and most of the time.
@@ -7,10 +7,10 @@
 use bytes::Bytes;
 use prost::{
     Message,
-    encoding::{WireType, decode_key, decode_varint},
+    encoding::{self, WireType, decode_key, decode_varint},
 };
 
-use super::{Op, Txn};
+use super::{Op, Put, Txn};
 use crate::{limits::TXN_DEPTH_MAX, proto::etcdserverpb as pb};
 
 /// Fields of `InternalRaftRequest`.
@@ -25,6 +25,9 @@ const RANGE: u32 = 1;
 const PUT: u32 = 2;
 const DELETE: u32 = 3;
 const NESTED: u32 = 4;
+/// Fields of `PutRequest`.
+const KEY: u32 = 1;
+const VALUE: u32 = 2;
 
 /// The encoded transaction of an entry, and its header.
 pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
@@ -35,7 +38,33 @@ pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
     Some((data.slice_ref(txn), header))
 }
 
-pub(super) fn decode(txn: &Bytes) -> Option<Txn> {
+/// The data of an entry without its header. These are the bytes that prost writes.
+pub(super) fn encode_entry(txn: Txn) -> Vec<u8> {
+    as_field(TXN, encode(txn))
+}
+
+fn encode(txn: Txn) -> Vec<u8> {
+    let mut out = Vec::new();
+    txn.compare.into_iter().for_each(|compare| encoding::message::encode(COMPARE, &compare.into_proto(), &mut out));
+    for (field, ops) in [(SUCCESS, txn.success), (FAILURE, txn.failure)] {
+        for op in ops {
+            match op {
+                Op::Txn(nested) => encoding::bytes::encode(field, &as_field(NESTED, encode(nested)), &mut out),
+                op => encoding::message::encode(field, &op.into_proto(), &mut out),
+            }
+        }
+    }
+    out
+}
+
+fn as_field(number: u32, message: Vec<u8>) -> Vec<u8> {
+    let mut out = Vec::new();
+    encoding::bytes::encode(number, &message, &mut out);
+    out
+}
+
+/// `None` if the form is not plain.
+pub fn decode(txn: &Bytes) -> Option<Txn> {
     Reader { whole: txn, keeps: true, left: usize::MAX }.txn(txn, TXN_DEPTH_MAX)
 }
 
@@ -81,15 +110,31 @@ impl Reader<'_> {
         let (field, op) = take_field(&mut message).filter(|_| message.is_empty())?;
         match field {
             RANGE => Some(Op::Range(Box::new(decode_plain::<pb::RangeRequest>(self.whole, op)?.try_into().ok()?))),
-            PUT => {
-                let put: pb::PutRequest = decode_plain(self.whole, op)?;
-                (!put.key.is_empty()).then(|| Op::Put(put.into()))
-            }
+            PUT => self.put(op).map(Op::Put),
             DELETE => Some(Op::Delete(decode_plain::<pb::DeleteRangeRequest>(self.whole, op)?.into())),
             NESTED => self.txn(op, depth).map(Op::Txn),
             _ => None,
         }
     }
+
+    /// The largest transactions consist of puts. Those with no more than a key and a value need no message either.
+    fn put(&self, message: &[u8]) -> Option<Put> {
+        let put = match key_and_value(message) {
+            Some(_) if !self.keeps => return Some(pb::PutRequest::default().into()),
+            Some(parts) => {
+                let [key, value] = parts.map(|part| self.whole.slice_ref(part));
+                pb::PutRequest { key, value, ..Default::default() }
+            }
+            None => decode_plain(self.whole, message)?,
+        };
+        (!put.key.is_empty()).then(|| put.into())
+    }
+}
+
+fn key_and_value(mut put: &[u8]) -> Option<[&[u8]; 2]> {
+    let (KEY, key @ [_, ..]) = take_field(&mut put)? else { return None };
+    let (VALUE, value) = (if put.is_empty() { (VALUE, put) } else { take_field(&mut put)? }) else { return None };
+    put.is_empty().then_some([key, value])
 }
 
 /// Decodes a part of `whole`, unless it has unknown fields.
@@ -98,6 +143,7 @@ fn decode_plain<M: Message + Default>(whole: &Bytes, part: &[u8]) -> Option<M> {
 }
 
 /// Takes the number and the content of the first field, if that is a message.
+#[inline]
 fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     let (number, WireType::LengthDelimited) = decode_key(message).ok()? else { return None };
     let length = usize::try_from(decode_varint(message).ok()?).ok()?;
@@ -141,10 +187,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_plain_transaction_is_read_and_counted(request in txn()) {
+        fn a_plain_transaction_is_read_counted_and_written(request in txn()) {
             let bytes = Bytes::from(request.encode_to_vec());
             let txn = Txn::try_from(request).unwrap();
             let count = txn.operations();
+            let entry = pb::InternalRaftRequest { txn: Some(txn.clone().into_proto()), ..Default::default() };
+            prop_assert_eq!(encode_entry(txn.clone()), entry.encode_to_vec());
             prop_assert_eq!(decode(&bytes), Some(txn));
             prop_assert_eq!(count_operations(&bytes, count), Some(count));
             prop_assert!(count == 0 || count_operations(&bytes, count - 1).is_none());

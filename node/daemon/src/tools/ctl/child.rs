@@ -8,9 +8,12 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::tools::{
-    error::{Error, Result, describe},
-    go,
+use crate::{
+    memory,
+    tools::{
+        error::{Error, Result, describe},
+        go,
+    },
 };
 
 /// `words` is not empty. The error has the command's exit code.
@@ -18,6 +21,7 @@ pub async fn run(words: &[Bytes], variables: &[(&str, Bytes)]) -> Result<()> {
     let mut command = Command::new(OsStr::from_bytes(&words[0]));
     command.args(words[1..].iter().map(|word| OsStr::from_bytes(word))).stdin(Stdio::null());
     command.envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
+    memory::restore_huge_pages();
     // Meanwhile this thread renews leases and answers pings.
     let status = tokio::task::spawn_blocking(move || command.status()).await.expect("waiting does not panic");
     let status = status.map_err(|error| match error.kind() {
