@@ -86,6 +86,10 @@ pub enum Attack {
     NestedTxns,
     /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
     LargestTxns,
+    /// 16 clients write 128,000 keys in each transaction, and ask for their previous versions
+    SlowestTxns,
+    /// 16 clients write 64,000 keys in each transaction, and read a range after each
+    TxnsWithRanges,
     /// 16 clients write 180 MB with one transaction each, by puts that keep the value
     KeptValues,
     /// 16 clients list the 300,000 keys of a lease
@@ -102,7 +106,7 @@ pub enum Attack {
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 26] = [
+    pub const ALL: [Attack; 28] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -129,6 +133,8 @@ impl Attack {
         Attack::LeaseExpiry,
         Attack::DeleteAll,
         Attack::LargestTxns,
+        Attack::SlowestTxns,
+        Attack::TxnsWithRanges,
     ];
 
     pub fn name(self) -> String {
@@ -215,6 +221,8 @@ impl Attacker {
             Attack::WriteAndReadAll => self.repeat(COPIES, calls::write_and_read_all).await,
             Attack::NestedTxns => self.repeat(COPIES, calls::nested_txn).await,
             Attack::LargestTxns => self.repeat(COPIES, calls::largest_txn).await,
+            Attack::SlowestTxns => self.repeat(COPIES, calls::slowest_txn).await,
+            Attack::TxnsWithRanges => self.repeat(COPIES, calls::txn_with_ranges).await,
             Attack::KeptValues => self.once(calls::kept_values).await,
             Attack::LeaseKeys => self.repeat(COPIES, |_| Call::LeaseKeys(LEASE)).await,
             Attack::RevokeLarge => self.once(|| Call::Revoke(LEASE)).await,

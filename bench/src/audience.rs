@@ -27,7 +27,9 @@ impl Audience {
         let mut streams = watches::open(endpoints, watchers, |_| watches::create(prefix)).await?;
         // The first response says that the server has the watch.
         let created = join_all(streams.iter_mut().map(Streaming::message)).await;
-        let created = created.iter().filter(|response| matches!(response, Ok(Some(_)))).count() as u64;
+        let created =
+            created.iter().filter(|response| matches!(response, Ok(Some(first)) if watches::is_created(first))).count()
+                as u64;
         if created < watchers {
             return Err(Failure::Run(format!("only {created} of {watchers} watches were created")));
         }

@@ -94,6 +94,7 @@ pub struct HostileOptions {
     pub competitors: Vec<Competitor>,
     pub rounds: usize,
     pub attacks: Vec<Attack>,
+    pub members: usize,
     pub seconds: u64,
     pub keys: u64,
     pub dir: PathBuf,
@@ -291,6 +292,9 @@ struct HostileArguments {
     /// The attacks [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     attacks: Vec<Attack>,
+    /// Number of members
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
+    members: u8,
     /// Seconds for each attack
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
@@ -448,12 +452,12 @@ impl TryFrom<HostileArguments> for HostileOptions {
 
     fn try_from(arguments: HostileArguments) -> Result<HostileOptions, Failure> {
         check_names(&arguments.competitors)?;
-        let HostileArguments { competitors, rounds, mut attacks, seconds, keys, dir, out } = arguments;
+        let HostileArguments { competitors, rounds, mut attacks, members, seconds, keys, dir, out } = arguments;
         if attacks.is_empty() {
             attacks = Attack::ALL.to_vec();
         }
         let (rounds, dir) = (rounds as usize, dir.unwrap_or_else(std::env::temp_dir));
-        Ok(HostileOptions { competitors, rounds, attacks, seconds, keys, dir, out })
+        Ok(HostileOptions { competitors, rounds, attacks, members: members.into(), seconds, keys, dir, out })
     }
 }
 

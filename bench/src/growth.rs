@@ -138,7 +138,8 @@ async fn watch(endpoint: &Endpoint, first: u64, end: u64) -> Result<Vec<Streamin
         let responses = connection.watch.watch(stream::iter(requests).chain(stream::pending())).await;
         let mut responses = responses.map_err(failed)?.into_inner();
         for _ in 0..BATCH {
-            responses.message().await.map_err(failed)?.ok_or_else(|| failed(Status::aborted("the stream ended")))?;
+            let created = responses.message().await.map_err(failed)?.filter(watches::is_created);
+            created.ok_or_else(|| failed(Status::aborted("the watch was not created")))?;
         }
         streams.push(responses);
     }

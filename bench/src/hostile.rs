@@ -59,11 +59,11 @@ const LONG_STEPS: Measure = Measure { name: "steps over 5 ms", decimals: 0, head
 
 /// The subcommand `hostile`.
 pub async fn command(options: &HostileOptions) -> Result<(), Failure> {
-    let HostileOptions { competitors, rounds, seconds, keys, dir, out, .. } = options;
+    let HostileOptions { competitors, rounds, members, seconds, keys, dir, out, .. } = options;
     let calls = CLIENTS * 1_000 / PACE.as_millis() as u64;
     let setup = [
         format!(
-            "3 members and all clients on one machine; {rounds} rounds, {seconds} s for each attack; {CLIENTS} ordinary \
+            "{members} members and all clients on one machine; {rounds} rounds, {seconds} s for each attack; {CLIENTS} ordinary \
              clients make {calls} calls a second together, half of them puts"
         ),
         format!("{keys} keys to read, besides those of the ordinary clients"),
@@ -84,7 +84,7 @@ async fn run_round(
         // Without it, detcd's steps would include the time for which their thread waited for a processor.
         ("ETCD_METRICS", "extensive".to_owned()),
     ];
-    let mut cluster = Cluster::start(&competitor.binary, 3, &options.dir, environment).await?;
+    let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
     write(&cluster, attack::BULK, options.keys, options.keys, 0).await?;
     cluster.wait_until_idle().await?;
     let time = Duration::from_secs(options.seconds);

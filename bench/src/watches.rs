@@ -58,3 +58,8 @@ pub async fn open(
     }
     Ok(streams)
 }
+
+/// A watch that is refused is created and canceled in one response.
+pub fn is_created(first: &WatchResponse) -> bool {
+    first.created && !first.canceled
+}

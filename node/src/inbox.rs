@@ -119,7 +119,7 @@ struct Inbox {
     waker: AtomicWaker,
     view: OfferedView,
     /// Held while the keys of a large lease are listed.
-    listing: tokio::sync::Mutex<()>,
+    listing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Access to the driver, for what the member does by itself. Requests of clients go through the [`Gate`](crate::gate::Gate).
@@ -222,13 +222,15 @@ impl Handle {
         let view = self.view().await?;
         let keys = view.leases.get(id).ok_or(RequestError::LeaseNotFound)?.keys.clone();
         drop(view);
-        let is_short = keys.len() <= self.limits.inline_range_keys_max;
+        let are_few = keys.len() <= self.limits.inline_range_keys_max;
         let list = move || keys.iter().map(|key| &**key).collect();
-        if is_short {
-            return Ok(list());
+        // Even a few keys may be long.
+        if are_few {
+            return Ok(background::run(list).await);
         }
-        let _turn = self.inbox.listing.lock().await;
-        background::read(threads, list).await.ok_or(RequestError::Stopped)
+        // The thread keeps the turn if the client leaves.
+        let turn = self.inbox.listing.clone().lock_owned().await;
+        background::read(threads, move || (list(), turn).0).await.ok_or(RequestError::Stopped)
     }
 
     /// Hashes this member's history up to `revision` on another thread; 0 is the present revision.

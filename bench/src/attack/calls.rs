@@ -1,5 +1,5 @@
 //! The expensive calls of the attacks.
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
@@ -110,21 +110,39 @@ pub fn kept_values() -> Call {
     Call::Txn(TxnRequest { success: puts.map(|put| op(Op::RequestPut(put))).collect(), ..Default::default() })
 }
 
-/// Four levels of 20 operations, with keys of three bytes in no order and no values.
 pub fn largest_txn(_: u64) -> Call {
-    fn level(depth: u32, number: u32) -> Op {
-        if depth == 0 {
-            let key = (0xf0_0000 + number * 7_919 % 160_000).to_be_bytes()[1..].to_vec().into();
-            return Op::RequestPut(PutRequest { key, ..Default::default() });
-        }
-        let success = (0..20).map(|at| op(level(depth - 1, number * 20 + at))).collect();
-        Op::RequestTxn(TxnRequest { success, ..Default::default() })
-    }
-    static FRAME: LazyLock<Bytes> = LazyLock::new(|| match level(4, 0) {
-        Op::RequestTxn(txn) => framed(&txn),
-        _ => unreachable!("only the lowest level has puts"),
-    });
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| full_request(20, |_, key| Op::RequestPut(short_put(key))));
     Call::FramedTxn(FRAME.clone())
+}
+
+pub fn slowest_txn(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> =
+        LazyLock::new(|| full_request(16, |_, key| Op::RequestPut(PutRequest { prev_kv: true, ..short_put(key) })));
+    Call::FramedTxn(FRAME.clone())
+}
+
+pub fn txn_with_ranges(_: u64) -> Call {
+    let range = |key| RangeRequest { key: short_key(key), range_end: short_key(key + 5), ..Default::default() };
+    let put_or_range =
+        |at, key| if at % 2 == 0 { Op::RequestPut(short_put(key)) } else { Op::RequestRange(range(key)) };
+    static FRAME: OnceLock<Bytes> = OnceLock::new();
+    Call::FramedTxn(FRAME.get_or_init(|| full_request(16, put_or_range)).clone())
+}
+
+/// Three levels of 20 transactions, with `each` operations in each of the lowest. `make` gets the place of one, and a number in no order.
+fn full_request(each: u32, make: impl Fn(u32, u32) -> Op) -> Bytes {
+    let txn = |ops: &[Op]| TxnRequest { success: ops.iter().cloned().map(op).collect(), ..Default::default() };
+    let nest = |ops: Vec<Op>, each: u32| ops.chunks(each as usize).map(txn).map(Op::RequestTxn).collect();
+    let ops = (0..8_000 * each).map(|at| make(at, at * 7_919 % 160_000)).collect();
+    framed(&txn(&[each, 20, 20].into_iter().fold(ops, nest)))
+}
+
+fn short_key(number: u32) -> Bytes {
+    (0xf0_0000 + number).to_be_bytes()[1..].to_vec().into()
+}
+
+fn short_put(number: u32) -> PutRequest {
+    PutRequest { key: short_key(number), ..Default::default() }
 }
 
 /// The puts of so many keys. They differ for each `number`.

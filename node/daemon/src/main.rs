@@ -145,6 +145,7 @@ fn start_again() -> String {
     // If an upgrade has replaced the file, only Linux still has the running program.
     let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let mut line = std::env::args_os();
+    memory::restore_huge_pages();
     let error = Command::new(&program).arg0(line.next().unwrap_or_default()).args(line).exec();
     format!("cannot start {} again: {error}; start this member by hand, then its repair begins", program.display())
 }

@@ -10,11 +10,15 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
+use parking_lot::Mutex;
+
 /// A file of this size is a snapshot whose data is worth huge pages.
 const LARGE_FILE_BYTES: u64 = 256 << 20;
 
-/// Whether the process was started with the right to huge pages, and does not serve yet.
-static MAY_USE_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
+/// Whether the process was started with the right to huge pages.
+static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
+/// Whether the member serves. Held while that changes the setting.
+static SERVES: Mutex<bool> = Mutex::new(false);
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -36,7 +40,7 @@ static CONFIG: Option<&'static c_char> = {
 #[unsafe(link_section = ".init_array.00200")]
 static AT_START: extern "C" fn() = {
     extern "C" fn at_start() {
-        MAY_USE_HUGE_PAGES.store(has_huge_pages(), Relaxed);
+        HAD_HUGE_PAGES.store(has_huge_pages(), Relaxed);
         allow_huge_pages(false);
     }
     at_start
@@ -44,19 +48,21 @@ static AT_START: extern "C" fn() = {
 
 /// The member is about to read a file of this size.
 pub fn expect_file(bytes: u64) {
-    if bytes >= LARGE_FILE_BYTES {
+    let serves = SERVES.lock();
+    if bytes >= LARGE_FILE_BYTES && !*serves {
         restore_huge_pages();
     }
 }
 
 /// Also to be called before another program is started, because that inherits the setting.
 pub fn restore_huge_pages() {
-    allow_huge_pages(MAY_USE_HUGE_PAGES.load(Relaxed));
+    allow_huge_pages(HAD_HUGE_PAGES.load(Relaxed));
 }
 
 /// The member serves. The pages that it has stay huge.
 pub fn end_huge_pages() {
-    MAY_USE_HUGE_PAGES.store(false, Relaxed);
+    let mut serves = SERVES.lock();
+    *serves = true;
     allow_huge_pages(false);
 }
 
@@ -92,7 +98,7 @@ mod tests {
 
     #[test]
     fn huge_pages_are_used_only_for_a_large_file_before_the_member_serves() {
-        let may = super::MAY_USE_HUGE_PAGES.load(super::Relaxed);
+        let may = super::HAD_HUGE_PAGES.load(super::Relaxed);
         let after_file = |bytes| {
             super::expect_file(bytes);
             super::has_huge_pages()

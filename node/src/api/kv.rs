@@ -141,11 +141,20 @@ impl Api {
     }
 
     async fn answer_write(&self, header: ResponseHeader, outcome: Outcome) -> Result<Sending, Status> {
-        if records_in(&outcome, DeferredRange::work) <= self.overview.limits.inline_range_keys_max {
+        let is_deferred = matches!(outcome, Outcome::DeferredTxn(_));
+        if !is_deferred && records_in(&outcome, DeferredRange::work) <= self.overview.limits.inline_range_keys_max {
             return self.send(Answer::of(&header, outcome)).await;
         }
         Box::pin(async move {
-            let (room, permit) = self.begin_long_read(records_in(&outcome, DeferredRange::returned)).await?;
+            let (outcome, records) = match outcome {
+                Outcome::DeferredTxn(txn) => {
+                    let answering =
+                        self.long_requests.begin().await.run(&*self.host.threads, || with_records(txn.answer()));
+                    answering.await.ok_or(status(RequestError::Stopped))?
+                }
+                outcome => with_records(outcome),
+            };
+            let (room, permit) = self.begin_long_read(records).await?;
             self.compute(permit, room, move || {
                 let mut outcome = outcome;
                 read_all(&mut outcome, &mut 0)?;
@@ -255,13 +264,20 @@ fn decode_txn(message: Bytes, ops_max: usize) -> Result<Result<Txn, RequestError
     Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
 }
 
+/// With the most records that its answer may have.
+fn with_records(outcome: Outcome) -> (Outcome, usize) {
+    let records = records_in(&outcome, DeferredRange::returned);
+    (outcome, records)
+}
+
+/// An operation of a transaction counts as one record at least.
 fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
     match outcome {
         Outcome::DeferredRange(range) => of_deferred(range),
         Outcome::Range { result, .. } => result.records.len(),
         Outcome::Delete { previous, .. } => previous.len(),
         Outcome::Txn { responses, .. } => {
-            responses.iter().map(|response| records_in(&response.response, of_deferred)).sum()
+            responses.iter().map(|response| records_in(&response.response, of_deferred).max(1)).sum()
         }
         _ => 1,
     }

@@ -27,9 +27,7 @@ fn code(error: RequestError) -> Code {
         TooManyRequests | NotEnoughStarted | UserWithoutPassword => Code::Unknown,
         LeaseNotFound | MemberNotFound => Code::NotFound,
         LeaseExists | MemberExists | PeerUrlExists | TooManyLearners | NotLearner | LearnerNotReady
-        | NotForLearners | NotLeader | BadTransferee | Downgrading => Code::FailedPrecondition,
-        UnhealthyCluster | NoClusterVersion | NoLeader | LeaderChanged | Stopped | Timeout | TimeoutLeaderFailed => {
-            Code::Unavailable
-        }
+        | NotForLearners | NotLeader | BadTransferee | Downgrading | NoClusterVersion => Code::FailedPrecondition,
+        UnhealthyCluster | NoLeader | LeaderChanged | Stopped | Timeout | TimeoutLeaderFailed => Code::Unavailable,
     }
 }

@@ -150,6 +150,7 @@ fn body(response: Response) -> Body {
     match response {
         Response::Put { previous } => Body::Put { previous: previous.as_ref().map(key_value) },
         Response::Range { result, keys_only } => range_body(result, keys_only),
+        Response::DeferredTxn(txn) => body(txn.answer()),
         Response::DeferredRange(range) => range_body(range.read(), range.keys_only()),
         Response::Delete { deleted, previous } => {
             Body::Delete { deleted, previous: previous.iter().map(key_value).collect() }

@@ -174,7 +174,8 @@ impl Tape {
 
     /// Takes the full buffers that no excerpt shares.
     fn take_buffers(&mut self, dropped: &mut Segment) {
-        for part in &mut dropped.parts {
+        // A segment is longer than its half if it could not end in time.
+        for part in dropped.parts.iter_mut().take(self.bounds.bytes / 2 / CHUNK_BYTES) {
             if let Part::Items(items) = part {
                 self.spare.extend(Arc::get_mut(items).filter(|items| items.len() == CHUNK_BYTES).map(take));
             }

@@ -130,15 +130,17 @@ fn an_excerpt_stays_whole_while_the_tape_uses_its_buffers_again() {
 
 #[test]
 fn a_recording_without_values_has_none_and_reaches_the_same_revision() {
-    let mut recorded = Recorded::new(Some(Mask([1; 32])));
-    recorded.put(200);
-    let recording = recorded.recording();
-    assert!(!recording.windows(VALUE.len()).any(|part| part == VALUE));
-    assert_eq!(replay(&recording).0.status(), recorded.replica.status());
+    for mask in [None, Some(Mask([1; 32]))] {
+        let mut recorded = Recorded::new(mask.clone());
+        recorded.put(200);
+        let recording = recorded.recording();
+        assert_eq!(recording.windows(VALUE.len()).any(|part| part == VALUE), mask.is_none());
+        assert_eq!(replay(&recording).0.status(), recorded.replica.status());
+    }
 }
 
 #[test]
-fn each_cut_and_each_flipped_bit_is_noticed() {
+fn each_cut_and_a_flipped_bit_in_each_byte_are_noticed() {
     let recording = Recorded::new(None).recording();
     for at in 0..recording.len() {
         let mut flipped = recording.clone();

@@ -14,7 +14,8 @@ use crate::{
     event::Role,
     image,
     limits::{
-        DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, SLOW_OPERATIONS_PER_MS, STEP_WORK_MAX, WRITE_WORK,
+        DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, PARALLEL_WRITE_WORK_MAX, SLOW_OPERATIONS_PER_MS,
+        STEP_WORK_MAX, WRITE_WORK,
     },
     rare::{self, Rare},
     state_machine::command::LoggedCommand,
@@ -67,7 +68,7 @@ impl Replica {
         }
         if entry.data.len() > STEP_WORK_MAX
             && let Some(operations) = LoggedCommand::count_operations(&entry.data)
-            && operations > STEP_WORK_MAX
+            && WRITE_WORK * operations > PARALLEL_WRITE_WORK_MAX
         {
             return Some(WRITE_WORK * operations);
         }

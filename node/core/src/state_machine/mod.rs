@@ -15,6 +15,7 @@ pub mod command;
 mod compares;
 pub mod conf_state;
 mod deferred_range;
+mod deferred_txn;
 mod digest;
 pub mod membership;
 mod txn;
@@ -38,6 +39,7 @@ use self::{
 };
 pub use self::{
     deferred_range::DeferredRange,
+    deferred_txn::DeferredTxn,
     digest::hash_bytes,
     txn::{OpResponse, Response},
 };
@@ -45,6 +47,7 @@ use crate::{
     error::RequestError,
     image,
     lease::Leases,
+    limits::STEP_WORK_MAX,
     mvcc::{Fields, KeyRange, RangeEnd, Record, Store},
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
@@ -251,16 +254,12 @@ impl StateMachine {
             Command::Put(put) => self.write(serving, changes, |executor| executor.put(&put)),
             Command::Range(range) => self.write(serving, changes, |executor| executor.range(&range)),
             Command::Delete(delete) => self.write(serving, changes, |executor| Ok(executor.delete(&delete))),
-            Command::Txn(txn) => {
-                // Such a transaction may fail after some of its writes.
-                let before = txn.any_put(Put::keeps_something).then(|| (self.store.clone(), self.leases.clone()));
-                let result = self.write(serving, changes, |executor| executor.txn(&txn));
-                if let (Err(_), Some(before)) = (&result, before) {
-                    changes.clear();
-                    (self.store, self.leases) = before;
-                }
-                result
+            Command::Txn(txn) if serving && txn.operations() > STEP_WORK_MAX && txn.has_range() => {
+                let (store, leases) = (self.store.clone(), self.leases.clone());
+                self.txn(&txn, false, changes)?;
+                Ok(Response::DeferredTxn(Box::new(DeferredTxn { store, leases, txn })))
             }
+            Command::Txn(txn) => self.txn(&txn, serving, changes),
             Command::Compact { revision } => {
                 self.store.compact(revision)?;
                 digest.number(revision.0 as u64);
@@ -308,6 +307,17 @@ impl StateMachine {
             Command::LogIn { user, secret } => self.log_in(user, secret),
             Command::Nothing => Ok(Response::Done),
         }
+    }
+
+    fn txn(&mut self, txn: &command::Txn, serving: bool, changes: &mut Vec<Record>) -> Result<Response, RequestError> {
+        // Such a transaction may fail after some of its writes.
+        let before = txn.any_put(Put::keeps_something).then(|| (self.store.clone(), self.leases.clone()));
+        let result = self.write(serving, changes, |executor| executor.txn(txn));
+        if let (Err(_), Some(before)) = (&result, before) {
+            changes.clear();
+            (self.store, self.leases) = before;
+        }
+        result
     }
 
     fn write(

@@ -150,6 +150,30 @@ fn a_long_range_in_a_transaction_is_read_later_as_it_was_at_its_place() {
 }
 
 #[test]
+fn a_very_large_transaction_with_ranges_is_answered_later_as_it_would_be_at_once() {
+    let pair = |at: usize| [Op::Put(put(["a", "b"][at % 2], "new")), read("b", Revision(0))];
+    let txn = Txn { success: (0..STEP_WORK_MAX).flat_map(pair).collect(), ..Txn::default() };
+    let first = Command::Put(put("b", "old"));
+    let (mut at_once, _) = run(vec![first.clone()]);
+    let expected = at_once.txn(&txn, true, &mut Vec::new()).unwrap();
+    let (later, outcome) = run(vec![first, Command::Txn(txn)]);
+    let Ok(Response::DeferredTxn(deferred)) = outcome.result else { panic!() };
+    assert_eq!(deferred.answer(), expected);
+    assert!(later.store.history(Revision(0)).eq(at_once.store.history(Revision(0))));
+}
+
+#[test]
+fn the_work_of_a_very_large_transaction_includes_the_keys_that_it_may_delete() {
+    let (state_machine, _) = run(["a", "b", "c"].map(|key| Command::Put(put(key, ""))).into());
+    let work_with = |last| {
+        let success = std::iter::repeat_n(Op::Put(put("x", "")), STEP_WORK_MAX).chain([last]).collect();
+        state_machine.work(&Command::Txn(Txn { success, ..Txn::default() }), false)
+    };
+    let of_puts = work_with(Op::Put(put("y", "")));
+    assert_eq!(work_with(Op::Delete(delete("a", RangeEnd::Unbounded))), of_puts + 3 * crate::limits::WRITE_WORK);
+}
+
+#[test]
 fn a_revocation_spares_a_key_that_etcd_has_left_with_the_id_of_its_lease() {
     let leased = |key| Command::Put(Put { lease: LeaseId(7), ..put(key, "x") });
     let (mut state_machine, _) =

@@ -7,6 +7,7 @@ use super::{
     command::{Delete, Op, Put, Range, Txn},
     compares::Compares,
     deferred_range::DeferredRange,
+    deferred_txn::DeferredTxn,
     membership::Membership,
 };
 use crate::{
@@ -28,6 +29,8 @@ pub enum Response {
         keys_only: bool,
     },
     DeferredRange(Box<DeferredRange>),
+    /// Never the result of an operation in a transaction.
+    DeferredTxn(Box<DeferredTxn>),
     Delete {
         deleted: i64,
         previous: Vec<Record>,

@@ -21,6 +21,7 @@ impl StateMachine {
             Command::Txn(txn) => match txn.operations() {
                 ..=STEP_WORK_MAX => self.compare_work(txn) + self.branch_work(txn, read_max),
                 // So many searches would take too long themselves.
+                operations if command.depends_on_data() => WRITE_WORK * operations + self.work_of_all_keys(),
                 operations => WRITE_WORK * operations,
             },
             Command::LeaseRevoke { id } => WRITE_WORK * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
@@ -37,6 +38,10 @@ impl StateMachine {
             | Command::Downgrade(_)
             | Command::Nothing => 1,
         }
+    }
+
+    fn work_of_all_keys(&self) -> usize {
+        WRITE_WORK * self.store.live_keys() + self.store.bytes() as usize / WORK_BYTES
     }
 
     /// The same for a transaction that only reads, with all its ranges.

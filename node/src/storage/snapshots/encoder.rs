@@ -6,7 +6,7 @@ use crate::{background, tasks};
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
-/// The same for a client's snapshot. After each chunk the threads wake each other, which takes long on a busy machine.
+/// Of a client's snapshot. It is larger, because after each chunk three threads wake each other, which takes long on a busy machine.
 const CLIENT_CHUNK_BYTES: usize = 2 << 20;
 
 pub struct SnapshotEncoder {

@@ -35,7 +35,7 @@ pub struct Exchange {
     pub hex: String,
     pub body: String,
     pub spaces: usize,
-    /// `$NAME` in `body` stands for so many of this text, with commas between them. The text may have later names. After that, each `####`
+    /// `$NAME` in `hex` or `body` stands for so many of this text, with commas between them. The text may have later names. After that, each `####`
     /// stands for the next number, from 0000 on.
     pub lists: BTreeMap<String, (usize, String)>,
     /// Whether the body is to be sent as one compressed message of gRPC.
@@ -150,8 +150,8 @@ impl Exchange {
         self.headers.iter().fold(request, |request, (name, value)| request.header(name, value))
     }
 
-    fn body_with_lists(&self) -> String {
-        let mut body = self.body.clone();
+    fn with_lists(&self, text: &str) -> String {
+        let mut body = text.to_owned();
         for (name, (count, text)) in &self.lists {
             body = body.replace(&format!("${name}"), &vec![text.as_str(); *count].join(","));
         }
@@ -161,8 +161,8 @@ impl Exchange {
     }
 
     fn bytes(&self) -> Bytes {
-        let mut bytes = unhex(&self.hex);
-        bytes.extend(self.body_with_lists().bytes());
+        let mut bytes = unhex(&self.with_lists(&self.hex));
+        bytes.extend(self.with_lists(&self.body).bytes());
         bytes.resize(bytes.len() + self.spaces, b' ');
         if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

@@ -1,5 +1,8 @@
 //! Decides whether a caller may do something. No other code does.
-use std::ops::Bound::{Included, Unbounded};
+use std::{
+    collections::BTreeSet,
+    ops::Bound::{Included, Unbounded},
+};
 
 use super::{Auth, Caller, ROOT, User, ranges::End};
 use crate::{
@@ -111,19 +114,29 @@ impl Case<'_> {
 
     /// Both branches count, whichever runs.
     fn txn(&self, txn: &Txn) -> Decision {
+        self.nested_txn(txn, &mut BTreeSet::new())
+    }
+
+    /// A lease takes long to check, and each put may name it. `checked` are those that an earlier one has named.
+    fn nested_txn(&self, txn: &Txn, checked: &mut BTreeSet<LeaseId>) -> Decision {
         txn.compare.iter().try_for_each(|compare| self.range(Right::Read, &compare.range))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
-            Op::Put(put) => self.put(put),
+            Op::Put(put) if checked.insert(put.lease) => self.put(put),
+            Op::Put(put) => self.key_of_put(put),
             Op::Delete(delete) => self.delete(delete),
-            Op::Txn(txn) => self.txn(txn),
+            Op::Txn(txn) => self.nested_txn(txn, checked),
         })
     }
 
     fn put(&self, put: &Put) -> Decision {
-        self.key(Right::Write, &put.key)?;
+        self.key_of_put(put)?;
         // Otherwise the caller could attach a key that keeps the owner of the lease from renewing it.
-        self.write_lease(put.lease)?;
+        self.write_lease(put.lease)
+    }
+
+    fn key_of_put(&self, put: &Put) -> Decision {
+        self.key(Right::Write, &put.key)?;
         if put.previous { self.key(Right::Read, &put.key) } else { Ok(()) }
     }
 

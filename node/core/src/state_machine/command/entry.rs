@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A header takes about so many bytes, unless it names a user.
-const HEADER_BYTES: usize = 24;
+pub(super) const HEADER_BYTES: usize = 24;
 
 /// The user who sent a request. While authentication is off, requests have no user: the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

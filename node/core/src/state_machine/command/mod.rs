@@ -151,6 +151,15 @@ impl Txn {
         compares
     }
 
+    /// Whether it reads a range, in either branch or in a nested transaction.
+    pub fn has_range(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            Op::Range(_) => true,
+            Op::Txn(txn) => txn.has_range(),
+            Op::Put(_) | Op::Delete(_) => false,
+        })
+    }
+
     /// Whether it has such a put, in either branch or in a nested transaction.
     pub fn any_put(&self, is_such: fn(&Put) -> bool) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {

@@ -10,7 +10,7 @@ use prost::{
     encoding::{self, WireType, decode_key, decode_varint},
 };
 
-use super::{Op, Put, Txn};
+use super::{Op, Put, Txn, entry::HEADER_BYTES};
 use crate::{limits::TXN_DEPTH_MAX, proto::etcdserverpb as pb};
 
 /// Fields of `InternalRaftRequest`.
@@ -40,7 +40,9 @@ pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
 
 /// The data of an entry without its header. These are the bytes that prost writes.
 pub(super) fn encode_entry(txn: Txn) -> Vec<u8> {
-    as_field(TXN, encode(txn))
+    let mut entry = as_field(TXN, encode(txn));
+    entry.reserve_exact(HEADER_BYTES);
+    entry
 }
 
 fn encode(txn: Txn) -> Vec<u8> {
