@@ -15,7 +15,6 @@ pub mod command;
 mod compares;
 pub mod conf_state;
 mod deferred_range;
-mod deferred_txn;
 mod digest;
 pub mod membership;
 mod txn;
@@ -39,9 +38,8 @@ use self::{
 };
 pub use self::{
     deferred_range::DeferredRange,
-    deferred_txn::DeferredTxn,
     digest::hash_bytes,
-    txn::{OpResponse, Response},
+    txn::{DeferredTxn, OpResponse, Response},
 };
 use crate::{
     error::RequestError,

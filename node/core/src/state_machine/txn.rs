@@ -7,7 +7,6 @@ use super::{
     command::{Delete, Op, Put, Range, Txn},
     compares::Compares,
     deferred_range::DeferredRange,
-    deferred_txn::DeferredTxn,
     membership::Membership,
 };
 use crate::{
@@ -63,6 +62,34 @@ pub struct OpResponse {
     pub revision: Revision,
     pub response: Response,
 }
+
+/// A very large transaction with ranges, whose answer is made after it was applied.
+///
+/// Each deferred range keeps the store as it was at its place, so each write after one copies a path through both trees. With 60,000
+/// pairs that takes eight times as long as the writes. So the member applies such a transaction as the others do, and then runs it once
+/// more on the state before it, where no later entry waits.
+#[derive(Debug, Clone)]
+pub struct DeferredTxn {
+    /// Both as they were before the transaction, which has succeeded.
+    pub(super) store: Store,
+    pub(super) leases: Leases,
+    pub(super) txn: Txn,
+}
+
+impl DeferredTxn {
+    pub fn answer(mut self) -> Response {
+        let mut executor = Executor { writer: self.store.write(), leases: &mut self.leases, serving: true };
+        executor.txn(&self.txn).expect("it has succeeded on the same state")
+    }
+}
+
+impl PartialEq for DeferredTxn {
+    fn eq(&self, other: &DeferredTxn) -> bool {
+        self.clone().answer() == other.clone().answer()
+    }
+}
+
+impl Eq for DeferredTxn {}
 
 /// The store and the leases while one command writes to them.
 pub(super) struct Executor<'a> {
