@@ -15,6 +15,8 @@ use crate::{
 };
 
 const LEASES: u64 = 100_000;
+/// Other attacks use lower ids.
+const FIRST_ID: i64 = 1_000;
 /// The leases that a client grants at a time. Their keys fit into one transaction.
 const BATCH: u64 = 100;
 /// Other leases, which are granted first to learn how long it takes, and end first.
@@ -50,8 +52,7 @@ pub async fn prepare(endpoints: &[Endpoint]) -> Result<(), Failure> {
 
 /// Grants a batch of leases. The value of their keys is the time at which they end.
 async fn grant(connection: &mut Connection, first: u64, end: Duration) -> Result<(), Status> {
-    // 0 would let the server choose.
-    let leases = (first + 1..=first + BATCH).map(|lease| lease as i64);
+    let leases = (first..first + BATCH).map(|number| FIRST_ID + number as i64);
     let granted = leases.clone().map(|id| {
         let (mut client, ttl) = (connection.lease.clone(), end.saturating_sub(now()).as_secs() as i64);
         async move { client.lease_grant(LeaseGrantRequest { ttl, id }).await }

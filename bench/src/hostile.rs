@@ -39,7 +39,7 @@ const MARGIN: Duration = Duration::from_millis(500);
 /// What [`Attack::Compaction`] removes.
 const COMPACTED_VERSIONS: u64 = 1_000_000;
 const COMPACTED_KEYS: u64 = 4_096;
-/// What [`Attack::RevokeLarge`] deletes.
+/// What [`Attack::RevokeLarge`] and [`Attack::SlowestTxns`] delete.
 const LEASED_KEYS: u64 = 300_000;
 /// The processor time of a step of detcd's driver that is too long, as its metrics spell it.
 const STEP_BOUND: &str = "0.005";
@@ -157,13 +157,14 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
     match attack {
         Attack::Compaction => write(cluster, "versions/", COMPACTED_VERSIONS, COMPACTED_KEYS, 0).await?,
         Attack::KeptValues => fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::large_put).await?,
-        Attack::LeaseKeys | Attack::RevokeLarge => {
+        Attack::LeaseKeys | Attack::RevokeLarge | Attack::SlowestTxns => {
             let mut connection = Connection::open(&cluster.endpoints()[0]).await?;
             match connection.lease.lease_grant(LeaseGrantRequest { id: attack::LEASE, ttl: 3_600 }).await {
-                Ok(_) => write(cluster, attack::LEASED, LEASED_KEYS, LEASED_KEYS, attack::LEASE).await?,
-                // The attack before has the same keys.
-                Err(status) if status.code() == Code::FailedPrecondition => {}
-                Err(status) => return Err(Failure::Run(format!("cannot grant a lease: {}", status.message()))),
+                // An earlier attack may have granted it.
+                Err(status) if status.code() != Code::FailedPrecondition => {
+                    return Err(Failure::Run(format!("cannot grant a lease: {}", status.message())));
+                }
+                _ => write(cluster, attack::LEASED, LEASED_KEYS, LEASED_KEYS, attack::LEASE).await?,
             }
         }
         // It waits itself.

@@ -17,8 +17,8 @@ use crate::{client::Connection, fill::TXN_OPS, watches::prefix};
 
 /// The keys that the attacks read. `hostile` writes them before.
 pub const BULK: &str = "bulk/";
-/// A lease with many keys, and their prefix.
-pub const LEASE: i64 = 1 << 40;
+/// A lease with many keys, and their prefix. Its id is short, so that many puts with it fit into a request.
+pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
 /// Keys that get large values.
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
@@ -111,14 +111,24 @@ pub fn kept_values() -> Call {
 }
 
 pub fn largest_txn(_: u64) -> Call {
-    static FRAME: LazyLock<Bytes> = LazyLock::new(|| full_request(20, |_, key| Op::RequestPut(short_put(key))));
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_txn(20, |_, key| Op::RequestPut(short_put(key)))));
     Call::FramedTxn(FRAME.clone())
 }
 
-pub fn slowest_txn(_: u64) -> Call {
-    static FRAME: LazyLock<Bytes> =
-        LazyLock::new(|| full_request(16, |_, key| Op::RequestPut(PutRequest { prev_kv: true, ..short_put(key) })));
-    Call::FramedTxn(FRAME.clone())
+/// Its puts attach their keys to the lease, and those of the next transaction detach them.
+pub fn slowest_txn(number: u64) -> Call {
+    fn frame(lease: i64) -> Bytes {
+        let put = |_, key| Op::RequestPut(PutRequest { lease, prev_kv: lease == 0, ..short_put(key) });
+        let mut txn = full_txn(16, put);
+        let (key, range_end) = prefix(LEASED);
+        let compare = Compare { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
+        let (result, target_union) = (CompareResult::Greater as i32, Some(TargetUnion::Version(-1)));
+        txn.compare.push(Compare { result, target_union, ..compare });
+        txn.success.push(op(Op::RequestDeleteRange(DeleteRangeRequest { key, range_end, prev_kv: false })));
+        framed(&txn)
+    }
+    static FRAMES: LazyLock<[Bytes; 2]> = LazyLock::new(|| [LEASE, 0].map(frame));
+    Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
 pub fn txn_with_ranges(_: u64) -> Call {
@@ -126,15 +136,15 @@ pub fn txn_with_ranges(_: u64) -> Call {
     let put_or_range =
         |at, key| if at % 2 == 0 { Op::RequestPut(short_put(key)) } else { Op::RequestRange(range(key)) };
     static FRAME: OnceLock<Bytes> = OnceLock::new();
-    Call::FramedTxn(FRAME.get_or_init(|| full_request(16, put_or_range)).clone())
+    Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(16, put_or_range))).clone())
 }
 
 /// Three levels of 20 transactions, with `each` operations in each of the lowest. `make` gets the place of one, and a number in no order.
-fn full_request(each: u32, make: impl Fn(u32, u32) -> Op) -> Bytes {
+fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
     let txn = |ops: &[Op]| TxnRequest { success: ops.iter().cloned().map(op).collect(), ..Default::default() };
     let nest = |ops: Vec<Op>, each: u32| ops.chunks(each as usize).map(txn).map(Op::RequestTxn).collect();
     let ops = (0..8_000 * each).map(|at| make(at, at * 7_919 % 160_000)).collect();
-    framed(&txn(&[each, 20, 20].into_iter().fold(ops, nest)))
+    txn(&[each, 20, 20].into_iter().fold(ops, nest))
 }
 
 fn short_key(number: u32) -> Bytes {

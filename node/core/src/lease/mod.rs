@@ -11,7 +11,7 @@ use crate::{
     image,
     image::{image_by, save_map},
     limits::LEASE_TTL_MAX,
-    mvcc::{Key, Record},
+    mvcc::{Key, Moved},
     types::LeaseId,
 };
 
@@ -123,9 +123,9 @@ impl Leases {
         }
     }
 
-    /// Detaches the keys of these records, which ascend, from their leases. A key that etcd has left may name a lease without being attached.
-    pub fn detach(&mut self, records: &[Record]) {
-        let mut keys: Vec<_> = records.iter().map(|record| (record.lease(), record.key())).collect();
+    /// Detaches these keys, which never descend, from these leases. A key that etcd has left may name a lease without being attached.
+    pub fn detach<'a>(&mut self, keys: impl Iterator<Item = (LeaseId, &'a [u8])>) {
+        let mut keys: Vec<_> = keys.filter(|(id, _)| *id != LeaseId(0)).collect();
         keys.sort_by_key(|(id, _)| *id);
         for group in keys.chunk_by(|one, next| one.0 == next.0) {
             let Some(lease) = self.by_id.get_mut(&group[0].0) else { continue };
@@ -139,6 +139,15 @@ impl Leases {
                 leaving.next_if(|other| *other == &key[..]).is_none()
             };
             lease.keys = lease.keys.iter().filter(stays).cloned().collect();
+        }
+    }
+
+    /// The same as [`Leases::move_key`] for each. They are in the order of keys, and then of history.
+    pub fn move_keys(&mut self, moved: &[Moved]) {
+        self.detach(moved.iter().map(|moved| (moved.from, moved.record.key())));
+        let of_each_key = moved.chunk_by(|one, next| one.record.key() == next.record.key());
+        for last in of_each_key.filter_map(<[_]>::last) {
+            self.attach(last.record.key(), last.record.lease());
         }
     }
 
@@ -159,17 +168,15 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mvcc::Fields;
 
     #[test]
     fn exactly_the_given_keys_are_detached() {
-        let record = |key: &u8| Record::new(&Fields { key: &[*key], lease: LeaseId(1), ..Fields::default() });
         // The keys a and c name the lease, but are not attached.
         for (leaving, staying) in [("d", "bef"), ("abcd", "ef"), ("bdef", ""), ("ac", "bdef"), ("cdef", "b")] {
             let mut leases = Leases::default();
             leases.grant(LeaseId(1), 1).unwrap();
             b"bdef".iter().for_each(|key| leases.attach(&[*key], LeaseId(1)));
-            leases.detach(&leaving.as_bytes().iter().map(record).collect::<Vec<_>>());
+            leases.detach(leaving.as_bytes().chunks(1).map(|key| (LeaseId(1), key)));
             assert!(leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq(staying.bytes()), "{leaving}");
         }
     }

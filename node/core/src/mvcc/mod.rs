@@ -26,6 +26,7 @@ mod range;
 mod record;
 mod row;
 mod write;
+mod write_all;
 
 use std::{ops::Bound, sync::Arc};
 
@@ -38,7 +39,8 @@ pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};
 pub use row::{RowKey, RowValue};
-pub use write::{NewValue, Writer};
+pub use write::Writer;
+pub use write_all::{Moved, Write};
 
 use crate::{error::RequestError, types::Revision};
 

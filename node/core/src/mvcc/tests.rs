@@ -332,30 +332,66 @@ fn long_key(number: u16) -> Vec<u8> {
     [&[b'k', low][..], &vec![0; 3 * usize::from(high)]].concat()
 }
 
+#[derive(Debug, Clone)]
+enum OwnedWrite {
+    Put(Vec<u8>, Option<Vec<u8>>, Option<LeaseId>),
+    Delete(KeyRange),
+}
+
+/// Few `keys` are written many times in a batch. Many fill several levels of the tree.
+fn owned_write(keys: u16, keeps: bool) -> impl Strategy<Value = OwnedWrite> {
+    let key = (0..keys).prop_map(long_key);
+    let given = if keeps { 0.9 } else { 1.0 };
+    let put = (key.clone(), 0..99usize, 0..3i64, prop::bool::weighted(given), prop::bool::weighted(given));
+    let put = put.prop_map(|(key, bytes, lease, has_value, has_lease)| {
+        OwnedWrite::Put(key, has_value.then(|| vec![7; bytes]), has_lease.then_some(LeaseId(lease)))
+    });
+    let end = prop_oneof![20 => Just(Vec::new()), 10 => key.clone(), 1 => Just(vec![0])];
+    let delete = (key, end).prop_map(|(key, end)| OwnedWrite::Delete(KeyRange::new(key.into(), end.into())));
+    prop_oneof![8 => put, 1 => delete]
+}
+
+fn batches() -> impl Strategy<Value = Vec<Vec<OwnedWrite>>> {
+    prop_oneof![vec(vec(owned_write(6, true), 0..12), 1..12), vec(vec(owned_write(1_500, false), 0..400), 1..5)]
+}
+
+fn write_singly(writer: &mut Writer<'_>, write: Write<'_>) -> Result<(), RequestError> {
+    match write {
+        Write::Delete(range) => _ = writer.delete(range),
+        Write::Put { key, value: Some(value), lease: Some(lease) } => drop(writer.put(key, value, lease)),
+        Write::Put { key, value, lease } => {
+            let old = writer.store().get(key).ok_or(RequestError::KeyNotFound)?.clone();
+            writer.put(key, value.unwrap_or(old.value()), lease.unwrap_or(old.lease()));
+        }
+    }
+    Ok(())
+}
+
 proptest! {
-    /// There are enough keys for several levels of the tree, and some come twice in one batch.
     #[test]
-    fn many_puts_at_once_do_the_same_as_one_after_another(
-        batches in vec((vec((0u16..1_500, 0i64..3), 0..400), any::<[u8; 2]>()), 1..5),
-    ) {
-        let [mut together, mut singly] = [Store::default(), Store::default()];
-        for (batch, [from, to]) in batches {
-            let keys: Vec<_> = batch.iter().map(|(key, _)| long_key(*key)).collect();
-            let put = |(key, (_, lease)): (_, &(u16, i64))| NewValue { key, value: key, lease: LeaseId(*lease) };
-            let puts: Vec<_> = keys.iter().map(|key| &key[..]).zip(&batch).map(put).collect();
+    fn many_writes_at_once_do_the_same_as_one_after_another(batches in batches()) {
+        let mut together = Store::default();
+        for batch in batches {
+            let writes = Vec::from_iter(batch.iter().map(|write| match write {
+                OwnedWrite::Put(key, value, lease) => Write::Put { key, value: value.as_deref(), lease: *lease },
+                OwnedWrite::Delete(range) => Write::Delete(range),
+            }));
+            let mut singly = together.clone();
             let [mut first, mut second] = [together.write(), singly.write()];
-            let deleted = KeyRange::new(vec![b'k', from].into(), vec![b'k', to].into());
-            prop_assert_eq!(first.delete(&deleted), second.delete(&deleted));
-            let mut leases = Vec::new();
-            first.put_all(&puts, |put, before| leases.push((put.key.to_vec(), before)));
-            let mut expected = Vec::new();
-            for NewValue { key, value, lease } in puts {
-                expected.push((key.to_vec(), second.put(key, value, lease).map_or(LeaseId(0), |old| old.lease())));
+            for writer in [&mut first, &mut second] {
+                writer.put(&long_key(1), b"earlier in the transaction", LeaseId(1));
             }
-            prop_assert_eq!(leases, expected);
-            prop_assert_eq!(first.finish(), second.finish());
+            let moved = first.write_all(&writes);
+            let result = writes.iter().try_for_each(|write| write_singly(&mut second, *write));
+            let [changes, mut expected] = [first.finish(), second.finish()];
+            expected.truncate(if result.is_ok() { usize::MAX } else { 1 });
+            prop_assert_eq!(&changes, &expected);
+            let lease_before = |record: &Record| singly.log.get(&record.previous()).map_or(LeaseId(0), Record::lease);
+            let expected = expected.into_iter().skip(1).map(|record| Moved { from: lease_before(&record), record });
+            let mut expected = Vec::from_iter(expected.filter(|moved| moved.from != moved.record.lease()));
+            expected.sort_by(|one, other| one.record.key().cmp(other.record.key()));
+            prop_assert_eq!(moved, result.map(|()| expected));
             together.check();
-            prop_assert!(together.history(Revision(0)).eq(singly.history(Revision(0))));
         }
     }
 }

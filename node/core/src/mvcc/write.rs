@@ -1,11 +1,6 @@
 //! Writes to the store: all changes of one transaction share one revision.
-use std::hint::black_box;
-
 use super::{Fields, KeyRange, Position, Record, Store};
 use crate::types::{LeaseId, Revision};
-
-/// Records that are brought into the processor's cache together.
-const FETCHED_TOGETHER: usize = 32;
 
 /// A transaction that is being written. If it changes nothing, the store's revision stays the same.
 ///
@@ -13,71 +8,40 @@ const FETCHED_TOGETHER: usize = 32;
 /// leave records beyond the store's revision. So the caller checks everything that can fail before the first change.
 #[must_use]
 pub struct Writer<'a> {
-    store: &'a mut Store,
-    changes: Vec<Record>,
+    pub(super) store: &'a mut Store,
+    pub(super) changes: Vec<Record>,
 }
 
-/// What a put writes.
-#[derive(Debug, Clone, Copy)]
-pub struct NewValue<'a> {
-    pub key: &'a [u8],
-    pub value: &'a [u8],
-    pub lease: LeaseId,
-}
-
-impl<'a> NewValue<'a> {
-    fn after(self, newest: Newest, position: Position) -> Fields<'a> {
-        let NewValue { key, value, lease } = self;
+impl Record {
+    /// The record of a put. `before` is the newest one of its key, and must exist if the put keeps the value or the lease.
+    pub(super) fn after(
+        before: Option<&Record>,
+        key: &[u8],
+        value: Option<&[u8]>,
+        lease: Option<LeaseId>,
+        position: Position,
+    ) -> Record {
         assert!(!key.is_empty(), "an empty key must be rejected before");
-        let created = if newest.version == 0 { Revision(position.main) } else { newest.created };
-        Fields { key, value, position, created, version: newest.version + 1, lease, previous: newest.position }
+        let old = before.map(Record::fields).unwrap_or_default();
+        let fields = Fields {
+            key,
+            value: value.unwrap_or(old.value),
+            position,
+            created: if old.version == 0 { Revision(position.main) } else { old.created },
+            version: old.version + 1,
+            lease: lease.unwrap_or(old.lease),
+            previous: old.position,
+        };
+        match before.filter(|_| value.is_none()) {
+            Some(before) => before.with_same_value(&fields),
+            None => Record::new(&fields),
+        }
     }
-}
 
-/// What a put needs of the newest record of its key. All is 0 if there is none.
-#[derive(Clone, Copy, Default)]
-struct Newest {
-    position: Position,
-    created: Revision,
-    version: i64,
-    lease: LeaseId,
-}
-
-impl Newest {
-    fn of(record: Option<&Record>) -> Newest {
-        record.map(|record| record.fields().into()).unwrap_or_default()
+    /// The record that deletes this one.
+    pub(super) fn tombstone(&self, position: Position) -> Record {
+        Record::new(&Fields { key: self.key(), position, previous: *self.position(), ..Fields::default() })
     }
-}
-
-impl From<Fields<'_>> for Newest {
-    fn from(Fields { position, created, version, lease, .. }: Fields<'_>) -> Newest {
-        Newest { position, created, version, lease }
-    }
-}
-
-/// A put in the order of keys. `at` is its place in the order of the transaction.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Sorted<'a> {
-    /// The first eight bytes in which the keys differ. Mostly they decide.
-    number: u64,
-    key: &'a [u8],
-    at: usize,
-}
-
-fn order_of_keys<'a>(puts: &[NewValue<'a>]) -> Vec<Sorted<'a>> {
-    let first = puts.first().map_or(&[][..], |put| put.key);
-    let common =
-        |most: usize, put: &NewValue<'_>| first[..most].iter().zip(put.key).take_while(|(a, b)| a == b).count();
-    let common = puts.iter().fold(first.len(), common);
-    let sorted = |(at, &NewValue { key, .. }): (usize, &NewValue<'a>)| {
-        let bytes = key[common..].iter().chain(&[0; 8]).take(8);
-        Sorted { number: bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)), key, at }
-    };
-    let mut order: Vec<_> = puts.iter().enumerate().map(sorted).collect();
-    // Numbers alone are compared much faster.
-    order.sort_unstable_by_key(|put| put.number);
-    order.chunk_by_mut(|a, b| a.number == b.number).for_each(<[_]>::sort_unstable);
-    order
 }
 
 impl Store {
@@ -98,14 +62,12 @@ impl Writer<'_> {
 
     /// Writes a new version of `key` and returns the record that it replaces. `key` must not be empty.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> Option<Record> {
-        let newest = Newest::of(self.store.keys.get(key));
-        self.add(Record::new(&NewValue { key, value, lease }.after(newest, self.next())))
+        self.add(Record::after(self.store.keys.get(key), key, Some(value), Some(lease), self.next()))
     }
 
     /// The same with the key and the value of `old`, which must be the newest record of its key. A long value is not copied.
     pub fn put_again(&mut self, old: &Record, lease: LeaseId) -> Option<Record> {
-        let put = NewValue { key: old.key(), value: old.value(), lease };
-        self.add(old.with_same_value(&put.after(Newest::of(Some(old)), self.next())))
+        self.add(Record::after(Some(old), old.key(), None, Some(lease), self.next()))
     }
 
     fn add(&mut self, record: Record) -> Option<Record> {
@@ -114,43 +76,6 @@ impl Writer<'_> {
         self.store.log.insert(record.clone());
         self.changes.push(record);
         replaced.filter(|record| !record.is_tombstone())
-    }
-
-    /// The same as a [`Writer::put`] for each, but several times faster, because it goes through the keys in their order. `replaces` gets
-    /// each put with the lease that the key had.
-    pub fn put_all(&mut self, puts: &[NewValue<'_>], mut replaces: impl FnMut(&NewValue<'_>, LeaseId)) {
-        let order = order_of_keys(puts);
-        let first = self.next();
-        let position = |at: usize| Position { sub: first.sub + at as u32, ..first };
-        let mut before = vec![Newest::default(); puts.len()];
-        let mut stored = self.store.keys.get_ascending();
-        let mut last: Option<&Sorted<'_>> = None;
-        for chunk in order.chunks(FETCHED_TOGETHER) {
-            // As `Record::prefetch` does.
-            black_box(chunk.iter().fold(0, |all, put| all | put.key[0] | before[put.at].version as u8));
-            for put in chunk {
-                before[put.at] = match last.replace(put).filter(|last| last.number == put.number && last.key == put.key)
-                {
-                    Some(&Sorted { at, .. }) => puts[at].after(before[at], position(at)).into(),
-                    None => Newest::of(stored(put.key)),
-                };
-            }
-        }
-        drop(stored);
-        // In this order the records lie in memory as later passes read them.
-        for (at, (put, newest)) in puts.iter().zip(before).enumerate() {
-            let record = Record::new(&put.after(newest, position(at)));
-            self.store.bytes += record.stored_bytes();
-            self.changes.push(record);
-            replaces(put, newest.lease);
-        }
-        let records = &self.changes[first.sub as usize..];
-        self.store.log.append(records.iter().cloned());
-        self.store.keys.insert_ascending(order.chunks(FETCHED_TOGETHER).flat_map(|chunk| {
-            let chunk = chunk.iter().map(|put| &records[put.at]);
-            Record::prefetch(chunk.clone());
-            chunk.cloned()
-        }));
     }
 
     /// Deletes every key in `range` by writing tombstones. Returns their number.
@@ -163,8 +88,7 @@ impl Writer<'_> {
         let first = self.changes.len();
         let mut bytes = 0;
         for record in self.store.live(range).filter(|record| chooses(record)) {
-            let (key, previous) = (record.key(), *record.position());
-            let tombstone = Record::new(&Fields { key, position: self.next(), previous, ..Fields::default() });
+            let tombstone = record.tombstone(self.next());
             bytes += tombstone.stored_bytes();
             self.changes.push(tombstone);
         }
@@ -180,7 +104,7 @@ impl Writer<'_> {
         self.changes
     }
 
-    fn next(&self) -> Position {
+    pub(super) fn next(&self) -> Position {
         Position { main: self.store.revision.0 + 1, sub: self.changes.len() as u32 }
     }
 }

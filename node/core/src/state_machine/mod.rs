@@ -252,7 +252,7 @@ impl StateMachine {
             Command::Put(put) => self.write(serving, changes, |executor| executor.put(&put)),
             Command::Range(range) => self.write(serving, changes, |executor| executor.range(&range)),
             Command::Delete(delete) => self.write(serving, changes, |executor| Ok(executor.delete(&delete))),
-            Command::Txn(txn) if serving && txn.operations() > STEP_WORK_MAX && txn.has_range() => {
+            Command::Txn(txn) if serving && txn.operations() > STEP_WORK_MAX && !txn.is_blind() => {
                 let (store, leases) = (self.store.clone(), self.leases.clone());
                 self.txn(&txn, false, changes)?;
                 Ok(Response::DeferredTxn(Box::new(DeferredTxn { store, leases, txn })))

@@ -1,5 +1,7 @@
 use std::collections::BTreeSet;
 
+use proptest::{collection::vec, prelude::*, sample::select};
+
 use super::{
     alarms::{Alarm, AlarmKind},
     command::{Compare, Delete, Op, Put, Relation, Target, Txn},
@@ -290,4 +292,36 @@ fn an_alarm_forbids_what_it_would_make_worse() {
     }
     let checkpoint = Command::LeaseCheckpoint { remaining: vec![(LeaseId(7), 3)] };
     check(AlarmKind::CORRUPT, checkpoint, Ok(()));
+}
+
+fn op_with_leases() -> impl Strategy<Value = Op> {
+    let key = || select(vec!["a", "b", "c", "d"]);
+    let keeps = || prop::bool::weighted(0.1);
+    let put = (key(), 0..3i64, any::<bool>(), keeps(), keeps());
+    let put = put.prop_map(|(key, lease, previous, ignore_value, ignore_lease)| {
+        Op::Put(Put { lease: LeaseId(lease), previous, ignore_value, ignore_lease, ..self::put(key, key) })
+    });
+    let end = select(vec![RangeEnd::Single, RangeEnd::Before("c".into()), RangeEnd::Unbounded]);
+    let delete = (key(), end).prop_map(|(key, end)| Op::Delete(delete(key, end)));
+    prop_oneof![4 => put, 1 => delete, 1 => key().prop_map(|key| read(key, Revision(0)))]
+}
+
+proptest! {
+    /// The member that answers runs the operations one after another, and the others write them together.
+    #[test]
+    fn a_transaction_has_the_same_effect_on_all_members(txns in vec(vec(op_with_leases(), 0..8), 1..8)) {
+        let (first, _) = run([1, 2].map(|id| Command::LeaseGrant { id: LeaseId(id), ttl: 9 }).into());
+        let [mut answering, mut other] = [first.clone(), first];
+        for success in txns {
+            let txn = Txn { success, ..Txn::default() };
+            let [mut expected, mut changes] = [Vec::new(), Vec::new()];
+            prop_assert_eq!(other.txn(&txn, false, &mut changes).err(), answering.txn(&txn, true, &mut expected).err());
+            prop_assert_eq!(changes, expected);
+            prop_assert!(other.leases.iter().eq(answering.leases.iter()));
+            for (id, lease) in other.leases.iter() {
+                let named = other.store.live_between(b"", None).filter(|record| record.lease() == id);
+                prop_assert!(named.map(Record::key).eq(lease.keys.iter().map(|key| &key[..])));
+            }
+        }
+    }
 }

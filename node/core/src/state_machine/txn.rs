@@ -13,7 +13,7 @@ use crate::{
     error::RequestError,
     lease::Leases,
     limits::APPLIED_RANGE_WORK_MAX,
-    mvcc::{NewValue, RangeResult, Record, Store, Writer},
+    mvcc::{RangeResult, Record, Store, Write, Writer},
     types::{LeaseId, Revision},
 };
 
@@ -63,10 +63,10 @@ pub struct OpResponse {
     pub response: Response,
 }
 
-/// A very large transaction with ranges, whose answer is made after it was applied.
+/// A very large transaction whose answer is made after it was applied.
 ///
-/// Each deferred range keeps the store as it was at its place, so each write after one copies a path through both trees. With 60,000
-/// pairs that takes eight times as long as the writes. So the member applies such a transaction as the others do, and then runs it once
+/// To get their results, the operations must run one after another, which takes up to eight times as long as all writes together.
+/// So the member applies such a transaction as the others do, and then runs it once
 /// more on the state before it, where no later entry waits.
 #[derive(Debug, Clone)]
 pub struct DeferredTxn {
@@ -145,6 +145,18 @@ fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
     }
 }
 
+fn as_write(op: &Op) -> Write<'_> {
+    match op {
+        Op::Put(put) => Write::Put {
+            key: &put.key,
+            value: (!put.ignore_value).then_some(&put.value),
+            lease: (!put.ignore_lease).then_some(put.lease),
+        },
+        Op::Delete(delete) => Write::Delete(&delete.range),
+        Op::Range(_) | Op::Txn(_) => unreachable!("only writes are queued"),
+    }
+}
+
 impl Executor<'_> {
     /// If a put keeps the value or the lease of a key that the same transaction has deleted, this fails after some writes.
     /// etcd crashes then. Other errors change nothing.
@@ -154,24 +166,25 @@ impl Executor<'_> {
         check(store, self.leases, &chosen)?;
         let mut queued = Vec::new();
         let response = self.run(&chosen, &mut queued)?;
-        self.write_queued(&mut queued);
+        self.write_queued(&mut queued)?;
         Ok(response)
     }
 
-    /// Puts that need nothing of the store are `queued` until another operation comes, and written together.
-    fn run<'t>(&mut self, chosen: &ChosenTxn<'t>, queued: &mut Vec<NewValue<'t>>) -> Result<Response, RequestError> {
+    /// Writes whose results are known or not wanted are `queued` until another operation comes, and written together.
+    fn run<'t>(&mut self, chosen: &ChosenTxn<'t>, queued: &mut Vec<&'t Op>) -> Result<Response, RequestError> {
         let mut nested = chosen.nested.iter();
         let mut responses = Vec::with_capacity(if self.serving { chosen.ops.len() } else { 0 });
         for op in chosen.ops {
             let response = match op {
                 Op::Txn(_) => self.run(nested.next().expect("each was chosen"), queued)?,
-                Op::Put(put) if !put.previous && !put.keeps_something() => {
-                    queued.push(NewValue { key: &put.key, value: &put.value, lease: put.lease });
+                Op::Range(_) if !self.serving => continue,
+                _ if !self.serving || op.is_blind() => {
+                    queued.push(op);
                     Response::Put { previous: None }
                 }
-                Op::Put(put) => self.write_queued(queued).write(put)?,
-                Op::Range(range) => self.write_queued(queued).range(range).expect("`check` accepted the range"),
-                Op::Delete(delete) => self.write_queued(queued).delete(delete),
+                Op::Put(put) => self.write_queued(queued)?.write(put)?,
+                Op::Range(range) => self.write_queued(queued)?.range(range).expect("`check` accepted the range"),
+                Op::Delete(delete) => self.write_queued(queued)?.delete(delete),
             };
             if self.serving {
                 let next = Revision(self.writer.store().revision().0 + 1);
@@ -182,21 +195,18 @@ impl Executor<'_> {
         Ok(Response::Txn { succeeded: chosen.succeeded, responses })
     }
 
-    fn write_queued(&mut self, queued: &mut Vec<NewValue<'_>>) -> &mut Self {
+    fn write_queued(&mut self, queued: &mut Vec<&Op>) -> Result<&mut Self, RequestError> {
         match queued[..] {
             [] => {}
-            [put] => drop(self.write_value(put)),
-            _ => self.writer.put_all(queued, |put, before| self.leases.move_key(put.key, before, put.lease)),
+            [Op::Put(put)] => drop(self.write(put)?),
+            [Op::Delete(delete)] => drop(self.delete(delete)),
+            _ => {
+                let writes: Vec<_> = queued.iter().copied().map(as_write).collect();
+                self.leases.move_keys(&self.writer.write_all(&writes)?);
+            }
         }
         queued.clear();
-        self
-    }
-
-    /// Returns the record that it replaces.
-    fn write_value(&mut self, NewValue { key, value, lease }: NewValue<'_>) -> Option<Record> {
-        let previous = self.writer.put(key, value, lease);
-        self.leases.move_key(key, previous.as_ref().map_or(LeaseId(0), Record::lease), lease);
-        previous
+        Ok(self)
     }
 
     pub fn put(&mut self, put: &Put) -> Result<Response, RequestError> {
@@ -209,12 +219,10 @@ impl Executor<'_> {
         let old = put.keeps_something().then(find).transpose()?;
         let lease = old.as_ref().filter(|_| put.ignore_lease).map_or(put.lease, Record::lease);
         let previous = match old.filter(|_| put.ignore_value) {
-            Some(old) => {
-                self.leases.move_key(&put.key, old.lease(), lease);
-                self.writer.put_again(&old, lease)
-            }
-            None => self.write_value(NewValue { key: &put.key, value: &put.value, lease }),
+            Some(old) => self.writer.put_again(&old, lease),
+            None => self.writer.put(&put.key, &put.value, lease),
         };
+        self.leases.move_key(&put.key, previous.as_ref().map_or(LeaseId(0), Record::lease), lease);
         Ok(Response::Put { previous: previous.filter(|_| put.previous) })
     }
 
@@ -226,7 +234,7 @@ impl Executor<'_> {
             }
             true
         });
-        self.leases.detach(&needed);
+        self.leases.detach(needed.iter().map(|record| (record.lease(), record.key())));
         Response::Delete { deleted: deleted as i64, previous: if delete.previous { needed } else { Vec::new() } }
     }
 

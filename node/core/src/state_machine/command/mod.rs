@@ -105,7 +105,23 @@ pub struct Txn {
     pub failure: Vec<Op>,
 }
 
+impl Op {
+    /// Whether it only puts, and needs nothing of the stored keys for that or for its result.
+    pub fn is_blind(&self) -> bool {
+        match self {
+            Op::Put(put) => !put.previous && !put.keeps_something(),
+            Op::Txn(txn) => txn.is_blind(),
+            Op::Range(_) | Op::Delete(_) => false,
+        }
+    }
+}
+
 impl Txn {
+    /// Whether all operations in both branches are so. Compares do not count.
+    pub fn is_blind(&self) -> bool {
+        self.success.iter().chain(&self.failure).all(Op::is_blind)
+    }
+
     /// The number of all compares and operations, in both branches and in nested transactions.
     pub fn operations(&self) -> usize {
         let nested = self.success.iter().chain(&self.failure).map(|op| match op {
@@ -149,15 +165,6 @@ impl Txn {
             }
         }
         compares
-    }
-
-    /// Whether it reads a range, in either branch or in a nested transaction.
-    pub fn has_range(&self) -> bool {
-        self.success.iter().chain(&self.failure).any(|op| match op {
-            Op::Range(_) => true,
-            Op::Txn(txn) => txn.has_range(),
-            Op::Put(_) | Op::Delete(_) => false,
-        })
     }
 
     /// Whether it has such a put, in either branch or in a nested transaction.
