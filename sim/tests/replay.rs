@@ -36,6 +36,7 @@ fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
     {
         assert_eq!(text.matches(words).count(), count, "{words}\n{text}");
     }
+    assert!(text.contains("--at 100.000000s is after the last event"), "{text}");
     let events = fs::read_to_string(dir.join("runs/replay-m0/events.txt")).unwrap();
     assert!(events.contains("n2 received: ") && events.contains("is asked for: put"), "{events}");
     assert!(dir.join("runs/replay-m0/page.html").exists());

@@ -1,12 +1,12 @@
-//! Revisions give all clients one order, and a watch misses no put that was acknowledged.
+//! Revisions give all clients one order, and a watch misses no change that was acknowledged.
 //!
 //! How it checks, by what clients see alone:
-//! - A linearizable answer has at least the revision of each answer that returned before its call. A put has a later one.
+//! - A linearizable answer has at least the revision of each answer that returned before its call. A change has a later one.
 //! - A key has one version at a revision, in the answers to puts and ranges, and in the events of watches without a filter.
-//! - The events of a watch are in order, and include each acknowledged put of its keys, from its start to its last event or notification.
+//! - The events of a watch are in order, and include each acknowledged change of its keys, from its start to its last event or notification.
 //! - After the faults a write succeeds.
 //!
-//! What it does not see: changes that no client has seen, and a watch that misses deletions or the puts of transactions.
+//! What it does not see: changes that no client has seen, and a watch that misses deletions whose answer does not name the keys.
 //! The checkers that know the log of simulated members see those, too.
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ pub struct Revisions {
     newest: i64,
     /// The value of each key at each revision. `None` for a deletion.
     versions: BTreeMap<(i64, Text), Option<Text>>,
-    acknowledged: BTreeSet<(i64, Text)>,
+    acknowledged: BTreeSet<Change>,
     /// Each watcher's watches, the present one last.
     watches: BTreeMap<WatcherId, Vec<Seen>>,
     /// Set once the faults are over.
@@ -35,7 +35,38 @@ struct Seen {
     watch: Watch,
     /// The revisions from `watch.start` on and before this one are complete.
     next: i64,
-    events: BTreeSet<(i64, Text)>,
+    events: BTreeSet<Change>,
+}
+
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Change {
+    revision: i64,
+    key: Text,
+    is_deletion: bool,
+}
+
+impl Change {
+    fn is_seen_by(&self, watch: &Watch) -> bool {
+        watch.keys.contains(&self.key) && !(if self.is_deletion { watch.no_deletes } else { watch.no_puts })
+    }
+}
+
+/// Collects the changes that an answer tells of. Returns whether there was any, also of unknown keys.
+fn changes_of(request: &Request, body: &Body, revision: i64, all: &mut BTreeSet<Change>) -> bool {
+    let change = |key: &Text, is_deletion| Change { revision, key: key.clone(), is_deletion };
+    match (request, body) {
+        (Request::Put(put), _) => all.extend([change(&put.key, false)]),
+        (Request::Delete(delete), Body::Delete { deleted: 1.., previous }) => {
+            let single = delete.keys.end.is_none().then_some(&delete.keys.start);
+            all.extend(previous.iter().map(|kv| &kv.key).chain(single).map(|key| change(key, true)));
+        }
+        (Request::Txn(txn), Body::Txn { succeeded, responses }) => {
+            let executed = if *succeeded { &txn.success } else { &txn.failure }.iter().zip(responses);
+            return executed.filter(|(op, answer)| changes_of(op, &answer.body, revision, all)).count() > 0;
+        }
+        _ => return false,
+    }
+    true
 }
 
 impl Checker for Revisions {
@@ -62,14 +93,17 @@ impl Checker for Revisions {
         for (watcher, Seen { watch, next, events }) in
             self.watches.iter().flat_map(|(id, all)| all.iter().map(move |it| (id, it)))
         {
-            let puts =
-                self.acknowledged.range((watch.start, Text::default())..).take_while(|(revision, _)| revision < next);
-            for put @ (revision, key) in puts.filter(|(_, key)| !watch.no_puts && watch.keys.contains(key)) {
-                if !events.contains(put) {
+            let first = Change { revision: watch.start, ..Change::default() };
+            let changes = self.acknowledged.range(first..).take_while(|change| change.revision < *next);
+            for change @ Change { revision, key, is_deletion } in changes.filter(|change| change.is_seen_by(watch)) {
+                if !events.contains(change) {
+                    let kind = if *is_deletion { "deletion" } else { "put" };
                     let subject =
                         format!("watch {} on {} from revision {}", watcher.0, describe::keys(&watch.keys), watch.start);
-                    let (expected, got) =
-                        (format!("the put of {key} at revision {revision}"), format!("all before {next} without it"));
+                    let (expected, got) = (
+                        format!("the {kind} of {key} at revision {revision}"),
+                        format!("all before {next} without it"),
+                    );
                     return Violation::new(subject, expected, got).at_revision(*revision).report();
                 }
                 counts += CHECKED;
@@ -82,7 +116,7 @@ impl Checker for Revisions {
 impl Revisions {
     fn answered(&mut self, op: OpId, request: &Request, known: i64, answer: &Answer) -> Finding {
         let (subject, revision) = (|| format!("call {op}: {}", describe::request(request)), answer.revision);
-        let least = known + i64::from(matches!(request, Request::Put(_)));
+        let least = known + i64::from(changes_of(request, &answer.body, revision, &mut self.acknowledged));
         if !request.is_serializable() && revision < least {
             let expected = format!("revision {least} or later, because of an earlier answer");
             return Violation::new(subject(), expected, format!("revision {revision}")).about_call(op).report();
@@ -91,7 +125,6 @@ impl Revisions {
         self.has_written_since = self.has_written_since.map(|has| has || request.writes());
         match (request, &answer.body) {
             (Request::Put(put), _) => {
-                self.acknowledged.insert((revision, put.key.clone()));
                 put.value.clone().map_or(Ok(CHECKED), |value| self.saw(revision, &put.key, Some(value), subject))
             }
             (Request::Range(range), Body::Range { kvs, .. }) if !range.keys_only => {
@@ -133,7 +166,13 @@ impl Revisions {
                     return Violation::new(subject(), expected, format!("{got:?}")).at_revision(seen.next).report();
                 }
                 seen.next = revisions().max().map_or(seen.next, |last| last + 1);
-                seen.events.extend(events.iter().map(|event| (event.kv.modified, event.kv.key.clone())));
+                for event in events.iter() {
+                    seen.events.insert(Change {
+                        revision: event.kv.modified,
+                        key: event.kv.key.clone(),
+                        is_deletion: event.deleted,
+                    });
+                }
                 // A transaction may delete a key and put it again, so only its last event counts. A filter may hide that one.
                 if seen.watch.no_puts || seen.watch.no_deletes {
                     return Ok(NOTHING);
@@ -156,7 +195,7 @@ mod tests {
 
     use crate::{
         checkers::{self, Checkers, Verdict},
-        history::Event,
+        history::{Answer, Body, Event, Outcome, Stamped, Watched},
         injected_bugs::InjectedBug,
         runner::{self, Plan},
         scenario::Scenario,
@@ -168,11 +207,14 @@ mod tests {
         workload.mix = { lease = 0 }
         faults = [{ kind = 'partition', on = 'leader', every_ms = 6_000, duration_ms = 3_000 }]";
 
-    /// Those of the checkers for real processes that report a violation, if they see only the clients of a simulated run.
-    fn violated(bug: Option<InjectedBug>) -> Vec<&'static str> {
+    fn history(bug: Option<InjectedBug>) -> Vec<Stamped> {
         let plan = Plan { bug, ..Plan::new(Scenario::parse("test", SCENARIO).unwrap(), 2) };
+        runner::run(&plan, &|_: Duration| {}).history
+    }
+
+    /// Those of the checkers for real processes that report a violation, if they see only the clients of a simulated run.
+    fn violated(history: &[Stamped]) -> Vec<&'static str> {
         let mut checkers = Checkers::new(checkers::of_clients());
-        let history = runner::run(&plan, &|_: Duration| {}).history;
         history.iter().filter(|it| !matches!(it.event, Event::Node { .. })).for_each(|event| checkers.observe(event));
         let is_wrong = |(_, verdict): &(&str, Verdict)| !matches!(verdict, Verdict::Holds { checked: 1.., .. });
         checkers.finish().into_iter().filter(is_wrong).map(|(name, _)| name).collect()
@@ -181,10 +223,33 @@ mod tests {
     #[test]
     fn clients_alone_show_wrong_reads_revisions_and_events() {
         use InjectedBug::*;
-        assert_eq!(violated(None), [""; 0]);
-        assert_eq!(violated(Some(StaleRead)), ["key_linearizability", "revisions"]);
+        assert_eq!(violated(&history(None)), [""; 0]);
+        assert_eq!(violated(&history(Some(StaleRead))), ["key_linearizability", "revisions"]);
         for bug in [WrongRevision, LostWatchUpdate, DuplicateWatchUpdate, AlteredEntry] {
-            assert!(violated(Some(bug)).contains(&"revisions"), "{bug}");
+            assert!(violated(&history(Some(bug))).contains(&"revisions"), "{bug}");
+        }
+    }
+
+    #[test]
+    fn a_watch_must_not_miss_deletions_or_the_puts_of_transactions() {
+        let good = history(None);
+        let of_txn = |it: &Stamped| match &it.event {
+            Event::Return {
+                outcome: Outcome::Ok(Answer { revision, body: Body::Txn { responses, .. }, .. }), ..
+            } => responses.iter().any(|answer| matches!(answer.body, Body::Put { .. })).then_some(*revision),
+            _ => None,
+        };
+        let of_txns: Vec<_> = good.iter().filter_map(of_txn).collect();
+        for misses_deletions in [true, false] {
+            let mut history = good.clone();
+            for it in &mut history {
+                let Event::Watch { what: Watched::Events { events, .. }, .. } = &mut it.event else { continue };
+                events.retain(|event| match misses_deletions {
+                    true => !event.deleted,
+                    false => event.deleted || !of_txns.contains(&event.kv.modified),
+                });
+            }
+            assert_eq!(violated(&history), ["revisions"], "{misses_deletions}");
         }
     }
 }

@@ -111,6 +111,9 @@ fn show(replay: &Replay, at: Nanos) -> Result<(), String> {
     if count == 0 {
         return Err(format!("--at {at} is before the events that were kept; add --from with an earlier time"));
     }
+    if let Some(last) = history.last().filter(|last| last.at < at) {
+        println!("\n--at {at} is after the last event that was kept, so this shows {}", last.at);
+    }
     println!("\n{}", Names::new(history).apply(&Moment::after(&history[..count]).to_string()));
     Ok(())
 }
