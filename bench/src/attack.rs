@@ -86,7 +86,7 @@ pub enum Attack {
     NestedTxns,
     /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
     LargestTxns,
-    /// 16 clients compare and delete the 300,000 keys of a lease, and change the lease of 128,000 others, all in each transaction
+    /// 16 clients change the lease of 128,000 keys in each transaction; the first also compares and deletes 300,000 others
     SlowestTxns,
     /// 16 clients write 64,000 keys in each transaction, and read a range after each
     TxnsWithRanges,

@@ -51,18 +51,19 @@ impl Change {
     }
 }
 
-/// Collects the changes that an answer tells of. Returns whether there was any, also of unknown keys.
-fn changes_of(request: &Request, body: &Body, revision: i64, all: &mut BTreeSet<Change>) -> bool {
-    let change = |key: &Text, is_deletion| Change { revision, key: key.clone(), is_deletion };
+/// Collects the keys that an answer tells to be changed, each with whether its last change is a deletion. A compaction may remove the
+/// earlier changes of one transaction. Returns whether anything has changed, also an unknown key.
+fn changes_of(request: &Request, body: &Body, last: &mut BTreeMap<Text, bool>) -> bool {
     match (request, body) {
-        (Request::Put(put), _) => all.extend([change(&put.key, false)]),
+        (Request::Put(put), _) => last.extend([(put.key.clone(), false)]),
         (Request::Delete(delete), Body::Delete { deleted: 1.., previous }) => {
+            last.iter_mut().for_each(|(key, is_deletion)| *is_deletion |= delete.keys.contains(key));
             let single = delete.keys.end.is_none().then_some(&delete.keys.start);
-            all.extend(previous.iter().map(|kv| &kv.key).chain(single).map(|key| change(key, true)));
+            last.extend(previous.iter().map(|kv| &kv.key).chain(single).map(|key| (key.clone(), true)));
         }
         (Request::Txn(txn), Body::Txn { succeeded, responses }) => {
             let executed = if *succeeded { &txn.success } else { &txn.failure }.iter().zip(responses);
-            return executed.filter(|(op, answer)| changes_of(op, &answer.body, revision, all)).count() > 0;
+            return executed.filter(|(op, answer)| changes_of(op, &answer.body, last)).count() > 0;
         }
         _ => return false,
     }
@@ -116,7 +117,9 @@ impl Checker for Revisions {
 impl Revisions {
     fn answered(&mut self, op: OpId, request: &Request, known: i64, answer: &Answer) -> Finding {
         let (subject, revision) = (|| format!("call {op}: {}", describe::request(request)), answer.revision);
-        let least = known + i64::from(changes_of(request, &answer.body, revision, &mut self.acknowledged));
+        let mut changed = BTreeMap::new();
+        let least = known + i64::from(changes_of(request, &answer.body, &mut changed));
+        self.acknowledged.extend(changed.into_iter().map(|(key, is_deletion)| Change { revision, key, is_deletion }));
         if !request.is_serializable() && revision < least {
             let expected = format!("revision {least} or later, because of an earlier answer");
             return Violation::new(subject(), expected, format!("revision {revision}")).about_call(op).report();
@@ -195,7 +198,7 @@ mod tests {
 
     use crate::{
         checkers::{self, Checkers, Verdict},
-        history::{Answer, Body, Event, Outcome, Stamped, Watched},
+        history::{Answer, Body, Delete, Event, Keys, OperationAnswer, Outcome, Put, Request, Stamped, Txn, Watched},
         injected_bugs::InjectedBug,
         runner::{self, Plan},
         scenario::Scenario,
@@ -227,6 +230,22 @@ mod tests {
         assert_eq!(violated(&history(Some(StaleRead))), ["key_linearizability", "revisions"]);
         for bug in [WrongRevision, LostWatchUpdate, DuplicateWatchUpdate, AlteredEntry] {
             assert!(violated(&history(Some(bug))).contains(&"revisions"), "{bug}");
+        }
+    }
+
+    #[test]
+    fn of_the_changes_of_a_key_in_one_transaction_only_the_last_counts() {
+        let put = Put { key: "b".into(), value: Some("1".into()), lease: 0, keeps_lease: false, previous: false };
+        let put = (Request::Put(put), Body::Put { previous: None });
+        let delete = Request::Delete(Delete { keys: Keys::all(), previous: false });
+        let delete = (delete, Body::Delete { deleted: 1, previous: Vec::new() });
+        for (ops, is_deletion) in [([put.clone(), delete.clone()], true), ([delete, put], false)] {
+            let (success, responses) =
+                ops.into_iter().map(|(op, body)| (op, OperationAnswer { revision: 2, body })).unzip();
+            let txn = Request::Txn(Txn { success, ..Txn::default() });
+            let mut last = Default::default();
+            assert!(super::changes_of(&txn, &Body::Txn { succeeded: true, responses }, &mut last));
+            assert_eq!(Vec::from_iter(last), [("b".into(), is_deletion)]);
         }
     }
 
