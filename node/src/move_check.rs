@@ -129,7 +129,7 @@ async fn find_members(config: &Config, host: &Host) -> Result<(ClusterId, Member
     urls.extend(listed.filter(|url| !config.advertise_peer_urls.contains(url)));
     let mut reasons = Vec::new();
     for url in urls {
-        match ask_for_members(host, url).await {
+        match ask_for_members(config, host, url).await {
             Ok((cluster, members)) => {
                 return Ok((
                     cluster,

@@ -27,8 +27,6 @@ use crate::{
     storage::directory_id::Identities,
 };
 
-/// How long a peer may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time between two rounds of questions.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -53,7 +51,7 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
     }
     let (deadline, mut is_logged) = (deadline(config, host), false);
     loop {
-        let answers = join_all(others.iter().map(|url| ask(host, url))).await;
+        let answers = join_all(others.iter().map(|url| ask(config, host, url))).await;
         let is_last_round = host.clock.now() >= deadline;
         let mut reasons = Vec::new();
         for (url, answer) in others.iter().zip(&answers) {
@@ -123,7 +121,7 @@ fn own_id(
 pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata) -> Result<Identities, Failure> {
     let (urls, deadline) = (other_urls(config), deadline(config, host));
     loop {
-        let answers = join_all(urls.iter().map(|url| ask(host, url))).await;
+        let answers = join_all(urls.iter().map(|url| ask(config, host, url))).await;
         let elsewhere = answers.iter().flatten().filter(|answer| answer.cluster != own.cluster).count();
         for (url, answer) in urls.iter().zip(&answers) {
             let Ok(answer) = answer else { continue };
@@ -191,16 +189,18 @@ enum AskError {
 }
 
 /// The cluster of the member at `url`, and its members.
-pub async fn ask_for_members(host: &Host, url: &str) -> Result<(ClusterId, Vec<Member>), String> {
-    ask(host, url).await.map(|answer| (answer.cluster, answer.members)).map_err(|error| error.to_string())
+pub async fn ask_for_members(config: &Config, host: &Host, url: &str) -> Result<(ClusterId, Vec<Member>), String> {
+    ask(config, host, url).await.map(|answer| (answer.cluster, answer.members)).map_err(|error| error.to_string())
 }
 
-async fn ask(host: &Host, url: &str) -> Result<Answer, AskError> {
+async fn ask(config: &Config, host: &Host, url: &str) -> Result<Answer, AskError> {
     let failed = |reason: String| AskError::Failed(reason);
     let (address, _) = parse_url(url).ok_or_else(|| failed("no http:// or https:// URL with a port".into()))?;
     let request = Request::get("/members").header("Host", address).body(Empty::<Bytes>::new());
     let request = request.map_err(|error| failed(error.to_string()))?;
-    let answer = client::ask(host, url, request, ANSWER_TIMEOUT).await.map_err(|error| failed(error.to_string()))?;
+    // The others may be waiting for this member's vote, so the time depends on the election timeout.
+    let within = config.peer_connect_timeout();
+    let answer = client::ask(host, url, request, within).await.map_err(|error| failed(error.to_string()))?;
     match answer.status() {
         status if status.is_success() => {}
         StatusCode::SERVICE_UNAVAILABLE => return Err(AskError::Recovering),

@@ -37,7 +37,7 @@ use super::{
 use crate::{
     describe,
     history::{
-        AlarmKind, Contest, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped, WAITED_ENOUGH,
+        AlarmKind, Auth, Contest, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped, WAITED_ENOUGH,
     },
     model::{self, Model, contest},
 };
@@ -53,13 +53,16 @@ pub struct BoundedLatency {
     /// [`SETTLED`], in simulated nanoseconds.
     settled_ns: u64,
     has_short_queues: bool,
+    signs_tokens: bool,
     healthy: Healthy,
     latest_config: LatestConfig,
     delays: NetworkDelays,
     replay: LogReplay,
     /// When each node last started.
     started_at: PerNode<Nanos>,
-    /// When each client last got an answer.
+    /// The member that each client calls now, and its first call since it went there.
+    connected: BTreeMap<u64, (NodeNumber, OpId)>,
+    /// When each client last got an answer. One from a member that it had left does not count.
     answered_at: BTreeMap<u64, Nanos>,
     /// The open calls of `Observe`. Each returns at a time of its own, and its answer may be much older.
     observers: BTreeSet<OpId>,
@@ -92,11 +95,13 @@ impl BoundedLatency {
             timeout_ns: (config.request_timeout_ms + 2 * config.election_ms + config.latency_bound_ms) * 1_000_000,
             settled_ns: SETTLED * config.election_ms * 1_000_000,
             has_short_queues: config.has_short_queues,
+            signs_tokens: config.signs_tokens,
             healthy: Healthy::default(),
             latest_config: LatestConfig::default(),
             delays: NetworkDelays::default(),
             replay: LogReplay::default(),
             started_at: PerNode::default(),
+            connected: BTreeMap::new(),
             answered_at: BTreeMap::new(),
             observers: BTreeSet::new(),
             calls: VecDeque::new(),
@@ -130,6 +135,9 @@ impl BoundedLatency {
                 if observes(request) {
                     self.observers.insert(*op);
                 }
+                if self.connected.get(client).is_none_or(|(known, _)| known != node) {
+                    self.connected.insert(*client, (*node, *op));
+                }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
                 // A fault that has ended since then may have reset the connection, too.
                 let unaffected_since = self.healthy.unaffected_since(*node);
@@ -159,7 +167,8 @@ impl BoundedLatency {
                 }
             }
             Event::Return { op, outcome } => {
-                if !self.observers.remove(op) && matches!(outcome, Outcome::Ok(_)) {
+                let is_of_connection = self.connected.get(&op.client()).is_some_and(|(_, first)| op >= first);
+                if !self.observers.remove(op) && is_of_connection && matches!(outcome, Outcome::Ok(_)) {
                     self.answered_at.insert(op.client(), event.at);
                 }
                 self.check_hung_call(event.at, *op, outcome)?;
@@ -171,8 +180,7 @@ impl BoundedLatency {
             }
             // The entries of these writes may be in the snapshot. Then the member never learns their answers.
             Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } } => {
-                self.calls
-                    .retain(|call| call.node != *node || !call.request.writes() && call.request.entrant().is_none());
+                self.calls.retain(|call| call.node != *node || !has_entry(&call.request, self.signs_tokens));
             }
             // These change which delays count. The time until now is measured by the old ones.
             Event::Delayed { .. }
@@ -269,6 +277,12 @@ impl BoundedLatency {
         let got = format!("{got}, after {} ms without the network's own delays", latency_ns / 1_000_000);
         Violation::new(subject, expected, got).about_call(*op)
     }
+}
+
+/// Whether its answer needs an entry of the log. A log-in does, unless its token is signed.
+fn has_entry(request: &Request, signs_tokens: bool) -> bool {
+    let logs_in = matches!(request, Request::Auth(Auth::LogIn(..)));
+    request.writes() || request.entrant().is_some() || logs_in && !signs_tokens
 }
 
 fn observes(request: &Request) -> bool {

@@ -1,7 +1,7 @@
 //! What excuses a call that is late or fails.
 use detcd_core::{
-    event::{NodeEvent, Role},
-    types::{Index, MemberId, RequestId, Term, TraceId},
+    event::{Members, NodeEvent, Role},
+    types::{Index, MemberId, RequestId, Revision, Term, TraceId},
 };
 
 use super::{
@@ -10,7 +10,9 @@ use super::{
     all,
 };
 use crate::checkers::shared::latest_config::LatestConfig;
-use crate::history::{Answer, Auth, Body, Contest, Event, Identity, Nanos, OpId, Outcome, ROOT, Request, Stamped};
+use crate::history::{
+    Answer, Auth, Body, Contest, Event, Identity, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped,
+};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -68,6 +70,42 @@ fn the_return_of_an_observer_does_not_show_that_its_connection_works() {
     };
     assert!(after(Request::Leases));
     assert!(!after(Request::Contest(Contest::Observe { name: "boss".into(), wait_ms: 500 })));
+}
+
+#[test]
+fn an_answer_of_an_earlier_member_does_not_show_that_the_connection_works() {
+    let [first, second, third] = [1, 2, 3].map(|number| OpId::new(1, number));
+    let after_answer_of = |node| {
+        let done = || Outcome::Ok(Answer { member: 30, revision: 2, term: 2, body: Body::Leases(Vec::new()) });
+        let earlier = Event::Call { op: first, client: 1, node, request: Request::Leases, token: None };
+        let broken = Outcome::Failed("no connection: channel closed".into());
+        is_violated(vec![
+            [start(), vec![earlier, call(second, Request::Leases), Event::Return { op: second, outcome: done() }]]
+                .concat(),
+            [start(), vec![Event::Return { op: first, outcome: done() }]].concat(),
+            vec![call(third, Request::Leases), Event::Return { op: third, outcome: broken }],
+        ])
+    };
+    assert!(after_answer_of(OTHER));
+    assert!(!after_answer_of(NodeNumber(OTHER.0 + 1)));
+}
+
+#[test]
+fn a_log_in_may_be_late_if_a_snapshot_may_have_its_entry() {
+    let is_late = |request| {
+        let members = Box::new(Members { voters: vec![MemberId(2)], ..Members::default() });
+        let event = NodeEvent::SnapshotInstalled {
+            index: Index(9),
+            term: Term(2),
+            revision: Revision(2),
+            digest: Default::default(),
+            members,
+        };
+        let installs = Event::Node { node: OTHER, event };
+        is_violated(vec![start(), vec![call(OpId::new(1, 1), Request::Auth(request)), installs], vec![healthy()]])
+    };
+    assert!(is_late(Auth::Users));
+    assert!(!is_late(Auth::LogIn(ROOT.into(), "first".into())));
 }
 
 #[test]

@@ -270,7 +270,9 @@ impl<'a> Drill<'a> {
     /// The index of the newest `.snap` file, and what it says about the members. Fails if there are files that should be gone. The `old`
     /// ones do not count, because one may be of a snapshot that the member has received and never used.
     async fn newest_snap(&self, old: &[PathBuf]) -> Result<(Index, String), String> {
-        let files = damage::list(self.machine.disk(), SNAPSHOTS).await;
+        let mut files = damage::list(self.machine.disk(), SNAPSHOTS).await;
+        // Only the operator removes what an earlier repair has kept.
+        files.retain(|path| !(path.ends_with("before-repair.db") && old.contains(path)));
         let position = |path: &Path| snap::parse_name(path.file_name()?.to_str()?);
         let snaps: Vec<_> = files.iter().filter_map(|path| Some((position(path)?, path))).collect();
         let has_only_db = files.len() == snaps.len() + 1 && files.iter().any(|path| path == Path::new(DB));
