@@ -104,7 +104,11 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/repro.toml");
     let bug = ["--inject-bug", "lost-proposal"];
     let exit_code = |args: &[&str], more: &[&str]| cargo_sim(&[args, more].concat()).status.code();
-    let shrink = ["shrink", "scenarios/mixed/swarm.toml", "--seed", "10", "--out", file];
+    let swarm = "scenarios/mixed/swarm.toml";
+    // In which runs the bug shows changes with the node.
+    let fails = |seed: &String| exit_code(&["run", swarm, "--seed", seed, "--no-save"], &bug) == Some(1);
+    let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("about one run of five fails");
+    let shrink = ["shrink", swarm, "--seed", &seed, "--out", file];
     assert_eq!(exit_code(&shrink, &bug), Some(0));
     let repro = fs::read_to_string(file).expect("it was written");
     assert!(repro.matches("kind = ").count() <= 3, "{repro}");
