@@ -230,6 +230,7 @@ impl Config {
     }
 
     /// Time that the machine of a peer has to accept a connection. The host applies it, because a TLS handshake has time of its own.
+    /// A peer that is asked for its list of members has this time for the whole answer.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
     }

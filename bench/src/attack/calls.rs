@@ -115,7 +115,7 @@ pub fn largest_txn(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// Its puts attach their keys to the lease, and those of the next transaction detach them.
+/// It compares and deletes the keys under [`LEASED`]. With an even number its puts attach other keys to the lease, and otherwise they detach them.
 pub fn slowest_txn(number: u64) -> Call {
     fn frame(lease: i64) -> Bytes {
         let put = |_, key| Op::RequestPut(PutRequest { lease, prev_kv: lease == 0, ..short_put(key) });

@@ -66,8 +66,7 @@ pub struct OpResponse {
 /// A very large transaction whose answer is made after it was applied.
 ///
 /// To get their results, the operations must run one after another, which takes up to eight times as long as all writes together.
-/// So the member applies such a transaction as the others do, and then runs it once
-/// more on the state before it, where no later entry waits.
+/// So the member applies such a transaction as the others do, and then runs it once more on the state before it, where no later entry waits.
 #[derive(Debug, Clone)]
 pub struct DeferredTxn {
     /// Both as they were before the transaction, which has succeeded.

@@ -117,7 +117,7 @@ impl Op {
 }
 
 impl Txn {
-    /// Whether all operations in both branches are so. Compares do not count.
+    /// Whether [`Op::is_blind`] holds for all operations in both branches. Compares do not count.
     pub fn is_blind(&self) -> bool {
         self.success.iter().chain(&self.failure).all(Op::is_blind)
     }
