@@ -351,7 +351,10 @@ impl File for OpenFile {
                 let _ = file.write_all_at(&vec![0; (zeros.end - zeros.start) as usize], zeros.start);
             }
             // A sync is never repeated: the kernel may have dropped what it could not write.
-            let _ = done.send(written.and_then(|()| file.sync_data())); // the caller may have given up
+            let synced = written.and_then(|()| file.sync_data());
+            // The file's lock must end when the caller closes it.
+            drop(file);
+            let _ = done.send(synced); // the caller may have given up
         });
         let queued = self.log.send(job);
         Box::pin(async move {
@@ -410,6 +413,19 @@ mod tests {
                 assert!(fs::read(&path).unwrap() == expected, "{how:?}, after a write at {at}");
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_file_is_unlocked_as_soon_as_it_is_closed_after_a_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("segment");
+        let other = fs::File::create(&path).unwrap();
+        let files = Files::new(Arc::default());
+        let file = files.open(&path, Open::Write).await.unwrap();
+        file.write_sync(0, vec![7]).await.unwrap();
+        assert_eq!(lock(&other).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        drop(file);
+        lock(&other).unwrap();
     }
 
     #[tokio::test]
