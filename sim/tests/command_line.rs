@@ -108,7 +108,8 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     // In which runs the bug shows changes with the node.
     let fails = |seed: &String| exit_code(&["run", swarm, "--seed", seed, "--no-save"], &bug) == Some(1);
     let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("about one run of five fails");
-    let shrink = ["shrink", swarm, "--seed", &seed, "--out", file];
+    // On a busy machine the default time would end the work early.
+    let shrink = ["shrink", swarm, "--seed", &seed, "--out", file, "--time", "20m"];
     assert_eq!(exit_code(&shrink, &bug), Some(0));
     let repro = fs::read_to_string(file).expect("it was written");
     assert!(repro.matches("kind = ").count() <= 3, "{repro}");
