@@ -42,9 +42,8 @@ pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<S
     if view.membership.configuration() != context.table.lock().membership.configuration() {
         return Err("its members are just changing".to_owned());
     }
-    let response = Response::builder().header("X-Server-From", context.member.to_string());
     let encoder = SnapshotEncoder::of(Snapshot(Box::new(StateMachine::clone(&view)))).await;
-    Ok(response.body(snapshot::body(None, encoder, true, Arc::default())).expect("our own headers are valid"))
+    Ok(Response::new(snapshot::body(None, encoder, true, Arc::default())))
 }
 
 /// The member that is being repaired.

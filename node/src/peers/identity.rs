@@ -14,7 +14,7 @@ use std::time::Duration;
 use detcd_core::{limits::Limits, state_machine::membership::Membership, types::MemberId};
 use http::{HeaderMap, request::Builder};
 
-use super::{Context, Peer, cluster_id};
+use super::{Context, Peer, cluster_id, hex};
 use crate::{
     error::Failure,
     storage::directory_id::{DirectoryId, Identities, Identity},
@@ -64,6 +64,7 @@ pub fn add_to_request(context: &Context, request: Builder) -> Builder {
 }
 
 pub fn add_to_answer(context: &Context, headers: &mut HeaderMap) {
+    headers.insert("X-Server-From", context.member.to_string().parse().expect("hexadecimal digits"));
     headers.insert(IDENTITIES, identities(context).parse().expect("hexadecimal digits"));
     if let Some(first) = context.directory.first_revision() {
         headers.insert(FIRST_REVISION, first.into());
@@ -91,6 +92,10 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     // A peer of another cluster, such as one that was started with wrong flags, says nothing about this cluster.
     if !headers.contains_key(IDENTITIES) || cluster_id(headers) != Some(context.cluster) {
         return Ok(());
+    }
+    // It may run on a copy of this member's directory, and would seem to know a newer run of it.
+    if let Some(other) = hex(headers, "X-Server-From").map(MemberId).filter(|sender| *sender != peer.id) {
+        return Err(format!("member {other} runs in its place; check its peer URLs and its data directory"));
     }
     let theirs = current_identities(context, headers);
     let conflict = find_conflict(context.member, &context.directory, first_revision(headers), peer.id, &theirs);

@@ -73,6 +73,22 @@ async fn a_peer_that_is_removed_while_it_is_dialled_is_not_read_from() {
 }
 
 #[tokio::test]
+async fn a_copy_of_this_member_at_the_url_of_a_peer_is_no_reason_to_stop() {
+    let context = context(Arc::<Asked>::default()).await;
+    let directory = DirectoryId::open(context.host.disk.clone(), Path::new("/data"), 2, None).await.unwrap();
+    let copy = Context { directory: Arc::new(directory), ..context.clone() };
+    let mut headers = HeaderMap::new();
+    headers.insert("X-Etcd-Cluster-ID", context.cluster.to_string().parse().unwrap());
+    identity::add_to_answer(&copy, &mut headers);
+    let peer = Peer::new(MemberId(7), urls(1));
+    assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("runs in its place"));
+    assert_eq!(*peer.conflict.lock(), None);
+    // The same from the peer itself means that the copy has taken part.
+    headers.insert("X-Server-From", 7.into());
+    assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("a newer copy"));
+}
+
+#[tokio::test]
 async fn a_snapshot_that_fails_is_next_sent_to_another_url() {
     let asked = Arc::<Asked>::default();
     let context = context(asked.clone()).await;
