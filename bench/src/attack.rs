@@ -26,7 +26,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 
-pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, large_put};
+pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, short_put};
 use self::calls::{Call, large_key, range_of};
 use crate::{
     Failure,
@@ -90,6 +90,14 @@ pub enum Attack {
     SlowestTxns,
     /// 16 clients write 64,000 keys in each transaction, and read a range after each
     TxnsWithRanges,
+    /// 16 clients compare 160,000 keys in each transaction, one by one, before they write
+    ManyCompares,
+    /// The same with 104,000 ranges
+    ManyRangeCompares,
+    /// 16 clients write 128,000 keys in each transaction, and keep their values
+    ManyKeptValues,
+    /// 16 clients delete 104,000 ranges in each transaction
+    ManyDeletions,
     /// 16 clients write 180 MB with one transaction each, by puts that keep the value
     KeptValues,
     /// 16 clients list the 300,000 keys of a lease
@@ -106,7 +114,7 @@ pub enum Attack {
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 28] = [
+    pub const ALL: [Attack; 32] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -135,6 +143,10 @@ impl Attack {
         Attack::LargestTxns,
         Attack::SlowestTxns,
         Attack::TxnsWithRanges,
+        Attack::ManyCompares,
+        Attack::ManyRangeCompares,
+        Attack::ManyKeptValues,
+        Attack::ManyDeletions,
     ];
 
     pub fn name(self) -> String {
@@ -223,6 +235,10 @@ impl Attacker {
             Attack::LargestTxns => self.repeat(COPIES, calls::largest_txn).await,
             Attack::SlowestTxns => self.repeat(COPIES, calls::slowest_txn).await,
             Attack::TxnsWithRanges => self.repeat(COPIES, calls::txn_with_ranges).await,
+            Attack::ManyCompares => self.repeat(COPIES, calls::many_compares).await,
+            Attack::ManyRangeCompares => self.repeat(COPIES, calls::many_range_compares).await,
+            Attack::ManyKeptValues => self.repeat(COPIES, calls::many_kept_values).await,
+            Attack::ManyDeletions => self.repeat(COPIES, calls::many_deletions).await,
             Attack::KeptValues => self.once(calls::kept_values).await,
             Attack::LeaseKeys => self.repeat(COPIES, |_| Call::LeaseKeys(LEASE)).await,
             Attack::RevokeLarge => self.once(|| Call::Revoke(LEASE)).await,

@@ -167,6 +167,10 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
                 _ => write(cluster, attack::LEASED, LEASED_KEYS, LEASED_KEYS, attack::LEASE).await?,
             }
         }
+        Attack::ManyCompares | Attack::ManyRangeCompares | Attack::ManyKeptValues | Attack::ManyDeletions => {
+            let put = |number| attack::short_put(number as u32);
+            fill::write(&cluster.endpoints(), 0..attack::SHORT_KEYS.into(), put).await?;
+        }
         // It waits itself.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,
         _ => {}

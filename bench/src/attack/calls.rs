@@ -22,6 +22,8 @@ pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
 /// Keys that get large values.
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
+/// Keys of three bytes, so that as many as possible fit into a request.
+pub const SHORT_KEYS: u32 = 160_000;
 
 pub fn range_of(start: &str) -> RangeRequest {
     let (key, range_end) = prefix(start);
@@ -139,19 +141,58 @@ pub fn txn_with_ranges(_: u64) -> Call {
     Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(16, put_or_range))).clone())
 }
 
-/// Three levels of 20 transactions, with `each` operations in each of the lowest. `make` gets the place of one, and a number in no order.
+pub fn many_compares(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(20, |_| Bytes::new())));
+    Call::FramedTxn(FRAME.clone())
+}
+
+pub fn many_range_compares(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(13, |key| short_key(key + 50_000))));
+    Call::FramedTxn(FRAME.clone())
+}
+
+pub fn many_kept_values(_: u64) -> Call {
+    let put = |_, key| Op::RequestPut(PutRequest { ignore_value: true, ..short_put(key) });
+    static FRAME: OnceLock<Bytes> = OnceLock::new();
+    Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(16, put))).clone())
+}
+
+pub fn many_deletions(_: u64) -> Call {
+    let range = |key| DeleteRangeRequest { key: short_key(key), range_end: short_key(key + 5), prev_kv: false };
+    static FRAME: OnceLock<Bytes> = OnceLock::new();
+    Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(13, |_, key| Op::RequestDeleteRange(range(key))))).clone())
+}
+
+/// `make` gets the place of an operation, and a number in no order.
 fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
-    let txn = |ops: &[Op]| TxnRequest { success: ops.iter().cloned().map(op).collect(), ..Default::default() };
-    let nest = |ops: Vec<Op>, each: u32| ops.chunks(each as usize).map(txn).map(Op::RequestTxn).collect();
-    let ops = (0..8_000 * each).map(|at| make(at, at * 7_919 % 160_000)).collect();
-    txn(&[each, 20, 20].into_iter().fold(ops, nest))
+    nest(each, |lowest, at, key| lowest.success.push(op(make(at, key))))
+}
+
+/// Each compare holds if its keys exist. `end` gives the end of its range.
+fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
+    let result = CompareResult::NotEqual as i32;
+    let compare = |key| Compare { result, key: short_key(key), range_end: end(key), ..Default::default() };
+    let mut txn = nest(each, |lowest, _, key| lowest.compare.push(compare(key)));
+    txn.success.push(op(Op::RequestPut(short_put(0))));
+    txn
+}
+
+/// Three levels of 20 transactions. `add` is called `each` times for each of the lowest.
+fn nest(each: u32, add: impl Fn(&mut TxnRequest, u32, u32)) -> TxnRequest {
+    let mut txns = vec![TxnRequest::default(); 8_000];
+    (0..8_000 * each).for_each(|at| add(&mut txns[(at / each) as usize], at, at * 7_919 % SHORT_KEYS));
+    while txns.len() > 1 {
+        let ops = txns.chunks(20).map(|nested| nested.iter().cloned().map(Op::RequestTxn).map(op).collect());
+        txns = ops.map(|success| TxnRequest { success, ..Default::default() }).collect();
+    }
+    txns.remove(0)
 }
 
 fn short_key(number: u32) -> Bytes {
     (0xf0_0000 + number).to_be_bytes()[1..].to_vec().into()
 }
 
-fn short_put(number: u32) -> PutRequest {
+pub fn short_put(number: u32) -> PutRequest {
     PutRequest { key: short_key(number), ..Default::default() }
 }
 
