@@ -5,6 +5,8 @@
 //!
 //! The log is written beside the event loop. While one write is under way the next batches are collected, so that one
 //! fsync covers many.
+mod views;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     future::Future,
@@ -15,7 +17,6 @@ use std::{
 };
 
 use detcd_core::{
-    error::RequestError,
     event::NodeEvent,
     rare::{self, Rare},
     replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Replica, Snapshot, Status, Work},
@@ -24,11 +25,12 @@ use detcd_core::{
 };
 use tokio::sync::oneshot;
 
+use self::views::Views;
 use crate::{
     background,
     error::{ExitReason, Failure},
     host::{BoxFuture, Computation, Host, Sleep},
-    inbox::{DriverInput, Handle, View},
+    inbox::{DriverInput, Handle, Newest, Reply},
     metrics::Metrics,
     peers::Peers,
     poll_again,
@@ -81,7 +83,7 @@ impl Step for Replica {
 
 enum Waiter {
     Proposal(oneshot::Sender<Answer>),
-    Read(oneshot::Sender<Result<View, RequestError>>),
+    Read(Reply<Newest>),
 }
 
 /// A write under way. It owns the storage and returns it with the result.
@@ -106,9 +108,7 @@ pub struct Driver {
     waiters: BTreeMap<Ticket, Waiter>,
     last_ticket: u64,
     streams: BTreeMap<StreamId, Arc<WatchQueue>>,
-    /// A clone of the state machine, made when a read first needs one after a step. It is dropped early, because writes
-    /// must copy what a living clone shares with the state machine.
-    view: Option<View>,
+    views: Views,
     /// As of the last call of [`Peers::follow`].
     membership: Arc<Membership>,
     /// As the handle has it.
@@ -154,7 +154,7 @@ impl Driver {
             waiters: BTreeMap::new(),
             last_ticket: 0,
             streams: BTreeMap::new(),
-            view: None,
+            views: Views::default(),
             membership: Arc::default(),
             removal_seen: false,
             exit: None,
@@ -195,13 +195,14 @@ impl Driver {
     fn step(&mut self, input: Input) {
         if self.exit.is_none() {
             // A read that this step confirms may need a newer view.
-            self.view = None;
+            self.views.drop_clone();
             self.replica.step(input, &mut self.outputs);
             // Before the outputs, so that no client gets past a change of which it knows.
             if !Arc::ptr_eq(&self.auth, &self.replica.state_machine().auth) {
                 self.auth = self.replica.state_machine().auth.clone();
                 self.handle.publish_auth(self.auth.clone());
             }
+            self.views.follow(self.replica.state_machine());
             self.start_outputs();
         }
     }
@@ -227,10 +228,8 @@ impl Driver {
                 let ticket = self.ticket(Waiter::Read(reply));
                 self.step(Input::Read { ticket });
             }
-            DriverInput::View { reply } => {
-                let view = self.view();
-                let _ = reply.send(Ok(view)); // the caller may have given up
-            }
+            DriverInput::View { reply } => drop(reply.send(Ok(self.views.newest(self.replica.state_machine())))),
+            DriverInput::WholeView { reply } => self.views.send_whole(self.replica.state_machine(), reply),
             DriverInput::OpenWatches { stream, updates } => {
                 self.streams.insert(stream, updates);
             }
@@ -255,6 +254,7 @@ impl Driver {
                 self.step(Input::Transfer { ticket, to });
             }
             DriverInput::Snapshot { message, snapshot } => self.step(Input::Snapshot { message, snapshot }),
+            DriverInput::Previewed(previewed) => self.step(Input::Previewed(previewed)),
             DriverInput::Applied(applied) => self.step(Input::Applied(applied)),
             DriverInput::SnapshotSent { to, delivered } => self.step(Input::SnapshotSent { to, delivered }),
             DriverInput::Checkpoint { index, result } => {
@@ -312,10 +312,6 @@ impl Driver {
         ticket
     }
 
-    fn view(&mut self) -> View {
-        self.view.get_or_insert_with(|| Arc::new(self.replica.state_machine().clone())).clone()
-    }
-
     fn note(&self, event: NodeEvent) {
         self.metrics.observe(&event);
         self.host.probe.note(event);
@@ -336,6 +332,7 @@ impl Driver {
                 }
                 Output::Persist(persist) => self.unwritten.push(persist),
                 Output::Apply(command) => self.apply(command),
+                Output::Preview(preview) => self.views.set_preview(preview),
                 Output::Compacted { state_machine, previous } => {
                     self.handle.compaction_hashes.compute(&*self.host.threads, state_machine.0.store, previous);
                 }
@@ -348,7 +345,7 @@ impl Driver {
                 Output::ReadReady { ticket, result } => {
                     self.metrics.read_answered(result.err());
                     if let Some(Waiter::Read(reply)) = self.waiters.remove(&ticket) {
-                        let view = result.map(|()| self.view());
+                        let view = result.map(|()| self.views.newest(self.replica.state_machine()));
                         let _ = reply.send(view);
                     }
                 }
@@ -374,14 +371,19 @@ impl Driver {
 
     fn apply(&self, command: LongCommand) {
         let handle = self.handle.clone();
-        let apply = move || handle.push(DriverInput::Applied(command.apply()));
-        self.host.threads.run(Computation::Write, Box::new(apply));
+        let threads = self.host.threads.clone();
+        let has_preview = command.has_preview();
+        let begin = move || {
+            handle.push_all(command.preview().map(DriverInput::Previewed));
+            threads.run(Computation::Write, Box::new(move || handle.push(DriverInput::Applied(command.apply()))));
+        };
+        if has_preview { self.host.threads.run(Computation::Preview, Box::new(begin)) } else { begin() }
     }
 
     /// Ends an iteration: the replica does what the inputs call for, and everything that reads its status is updated.
     fn inbox_empty(&mut self, cx: &mut Context<'_>) {
         self.step(Input::InboxEmpty);
-        self.view = None;
+        self.views.drop_clone();
         let status = self.replica.status();
         if status.conf_changes_are_durable {
             self.follow_membership(cx);
@@ -551,7 +553,7 @@ impl Future for Driver {
         if self.poll_writing(cx) {
             cx.waker().wake_by_ref();
         }
-        if self.exit.is_none() {
+        if self.exit.is_none() && !self.views.has_preview() {
             self.handle.offered_view().offer(self.replica.state_machine());
         }
         self.metrics.driver_ran(self.time().saturating_sub(began));

@@ -99,20 +99,20 @@ impl Gate {
         error
     }
 
-    /// A view that includes every write which any member acknowledged before this call.
+    /// A view that includes every write which any member acknowledged before this call. Only what the action names may be read from it.
     pub async fn read(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
-        let view = self.handle.read().await?;
+        let view = self.handle.read_for(action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
     }
 
-    /// A view of this member's own state, which may lag behind the leader's.
+    /// A view of this member's own state, which may lag behind the leader's. It is limited to the action, too.
     pub async fn view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         // Operators may watch how a member catches up.
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
         }
-        let view = self.handle.view().await?;
+        let view = self.handle.view_for(action).await?;
         if view.auth.is_enabled() && self.is_ahead(who, view.applied()) {
             drop(view);
             return Box::pin(self.read(who, action)).await;
@@ -210,7 +210,7 @@ impl Gate {
     /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or could not be.
     pub async fn raise_no_space(&self, _: &Admitted) -> Result<bool, RequestError> {
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: self.handle.member };
-        let is_new = !self.handle.view().await?.alarms.iter().any(|raised| raised == alarm);
+        let is_new = !self.handle.view_for(Action::Inspect).await?.alarms.iter().any(|raised| raised == alarm);
         // Without the alarm the next request finds out again.
         let raise = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0));
         Ok(is_new && raise.await.is_ok_and(|answer| answer.result.is_ok()))

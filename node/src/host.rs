@@ -156,6 +156,8 @@ pub trait Threads: Send + Sync + 'static {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Computation {
     Read,
+    /// The preview of a write, which takes a small part of its time.
+    Preview,
     Write,
 }
 

@@ -7,7 +7,11 @@ use std::{
 };
 
 use bytes::Bytes;
-use detcd_core::{limits::REQUEST_HEAD_TIMEOUT_MS, replica::Status, state_machine::alarms::AlarmKind};
+use detcd_core::{
+    limits::REQUEST_HEAD_TIMEOUT_MS,
+    replica::Status,
+    state_machine::{alarms::AlarmKind, auth::Action},
+};
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
     header::{ALLOW, CONTENT_TYPE},
@@ -137,11 +141,11 @@ impl Check {
     async fn run(self, handle: &Handle) -> Result<(), String> {
         let read_error = |error| format!("etcdserver: {error}");
         match self {
-            Check::SerializableRead => handle.view().await.map(drop).map_err(read_error),
-            Check::LinearizableRead => handle.read().await.map(drop).map_err(read_error),
+            Check::SerializableRead => handle.view_for(Action::Inspect).await.map(drop).map_err(read_error),
+            Check::LinearizableRead => handle.read_for(Action::Inspect).await.map(drop).map_err(read_error),
             Check::NonLearner if handle.status().is_learner => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
-            Check::DataCorruption => match handle.view().await {
+            Check::DataCorruption => match handle.view_for(Action::Inspect).await {
                 Ok(view) if view.alarms.iter().any(|alarm| alarm.kind == AlarmKind::CORRUPT) => {
                     Err("alarm activated: CORRUPT".to_owned())
                 }
@@ -194,18 +198,18 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
     let serializable = query.split('&').any(|pair| pair == "serializable=true");
     let ignored: Vec<_> = query.split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();
     let read_error = |error| format!("RANGE ERROR:etcdserver: {error}");
-    let alarm = match handle.view().await {
+    let alarm = match handle.view_for(Action::Inspect).await {
         Ok(view) => view.alarms.iter().map(|alarm| alarm.kind.name()).find(|name| !ignored.contains(name)),
         Err(_) => None,
     };
     let reason = if let Some(alarm) = alarm {
         Some(format!("ALARM {alarm}"))
     } else if serializable {
-        handle.view().await.err().map(read_error)
+        handle.view_for(Action::Inspect).await.err().map(read_error)
     } else if handle.status().leader.0 == 0 {
         Some("RAFT NO LEADER".to_owned())
     } else {
-        handle.read().await.err().map(read_error)
+        handle.read_for(Action::Inspect).await.err().map(read_error)
     };
     let (status, health) = match reason {
         None => (StatusCode::OK, "true"),

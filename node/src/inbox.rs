@@ -5,9 +5,10 @@ use detcd_core::{
     consensus::Message,
     error::RequestError,
     mvcc::HistoryHash,
-    replica::{Answer, AppliedLongCommand, Snapshot},
+    replica::{Answer, AppliedLongCommand, PreviewedLongCommand, Snapshot},
     state_machine::{
-        Response, StateMachine,
+        Preview, Response, StateMachine,
+        auth::Action,
         command::{Caller, Command, EncodedCommand},
         membership::{ConfChange, Membership},
     },
@@ -26,6 +27,14 @@ use crate::{
 /// A state machine as of some moment. Reading it blocks no other task.
 pub type View = Arc<StateMachine>;
 
+/// A member's newest state.
+pub enum Newest {
+    Whole(View),
+    Preview(Preview),
+}
+
+pub type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
+
 pub enum DriverInput {
     Tick,
     Message(Message),
@@ -39,11 +48,15 @@ pub enum DriverInput {
     },
     /// Asks for a view that is current (a linearizable read).
     Read {
-        reply: oneshot::Sender<Result<View, RequestError>>,
+        reply: Reply<Newest>,
     },
     /// Asks for a view of this member's state, however old.
     View {
-        reply: oneshot::Sender<Result<View, RequestError>>,
+        reply: Reply<Newest>,
+    },
+    /// The same for a reader that needs more than a preview.
+    WholeView {
+        reply: Reply<View>,
     },
     OpenWatches {
         stream: StreamId,
@@ -77,6 +90,7 @@ pub enum DriverInput {
     },
     /// A long command was applied beside the driver.
     Applied(AppliedLongCommand),
+    Previewed(PreviewedLongCommand),
     SnapshotSent {
         to: MemberId,
         delivered: bool,
@@ -262,21 +276,46 @@ impl Handle {
 
     /// A view that includes every write which any member acknowledged before this call.
     pub async fn read(&self) -> Result<View, RequestError> {
-        let (reply, view) = oneshot::channel();
+        self.read_for(Action::Administer).await
+    }
+
+    /// The same, but it may be wrong in what the action does not read. So it seldom waits for a long command.
+    pub async fn read_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
         }
-        self.push(DriverInput::Read { reply });
-        view.await.unwrap_or(Err(RequestError::Stopped))
+        let newest = self.ask(|reply| DriverInput::Read { reply }).await?;
+        self.enough_for(action, newest).await
     }
 
     /// A view of this member's own state, which may lag behind the leader's.
     pub async fn view(&self) -> Result<View, RequestError> {
+        self.view_for(Action::Administer).await
+    }
+
+    /// See [`Handle::read_for`].
+    pub async fn view_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         if let Some(view) = self.inbox.view.get() {
             return Ok(view);
         }
-        let (reply, view) = oneshot::channel();
-        self.push(DriverInput::View { reply });
-        view.await.unwrap_or(Err(RequestError::Stopped))
+        let newest = self.ask(|reply| DriverInput::View { reply }).await?;
+        self.enough_for(action, newest).await
+    }
+
+    async fn enough_for(&self, action: Action<'_>, newest: Newest) -> Result<View, RequestError> {
+        let view = match newest {
+            Newest::Whole(view) => Some(view),
+            Newest::Preview(preview) => preview.view(action),
+        };
+        match view {
+            Some(view) => Ok(view),
+            None => self.ask(|reply| DriverInput::WholeView { reply }).await,
+        }
+    }
+
+    async fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> DriverInput) -> Result<T, RequestError> {
+        let (reply, answer) = oneshot::channel();
+        self.push(input(reply));
+        answer.await.unwrap_or(Err(RequestError::Stopped))
     }
 }

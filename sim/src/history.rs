@@ -244,6 +244,11 @@ pub enum Outcome {
     Unknown(String),
 }
 
+/// Whether a client gives this error to calls over a broken connection.
+pub fn is_broken_connection(error: &str) -> bool {
+    ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
+}
+
 impl Outcome {
     /// The reason of a failure.
     pub fn trouble(&self) -> Option<&str> {

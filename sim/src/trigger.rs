@@ -30,6 +30,7 @@ pub const NODE_EVENTS: &[&str] = &[
     "stopped",
     "log_restarted",
     "long_command_started",
+    "previewed",
     "conf_change_applied",
     "snapshot_installed",
     "snapshot_sent",

@@ -7,10 +7,10 @@ use detcd_sim::injected_bugs::InjectedBug::{self, *};
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
-/// The scenario that finds it. `None` if it is a bug of the network, of a service, or of the simulator.
+/// The scenario that finds it. `None` if it is a bug of the network, of the driver, of a service, or of the simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
-        DeafMember | SecondCluster => None,
+        DeafMember | SecondCluster | IgnoredPreview => None,
         MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.

@@ -77,7 +77,7 @@ pub enum NodeEvent {
     Committed { index: Index },
     /// The state machine applied an entry. `request` is 0 if the entry is not a client's request.
     Applied { index: Index, term: Term, request: RequestId, revision: Revision, digest: Digest },
-    /// The node began to apply a command on another thread, because it is much work. It applies nothing else meanwhile.
+    /// The node began to apply a command on another thread, because it is much work. The state machine waits for it.
     LongCommandStarted { index: Index, work: usize },
     /// The state machine applied a conf change. `voters` and `learners` are the members from now on. An invalid change
     /// leaves them as they were.
@@ -126,6 +126,8 @@ pub enum NodeEvent {
     Serving,
     /// The node stopped for the given reason.
     Stopped { reason: String },
+    /// The preview of a long command includes an entry that the state machine has not applied yet. For clients it is applied from now on.
+    Previewed { index: Index, term: Term, request: RequestId, revision: Revision },
 }
 
 impl NodeEvent {
@@ -146,6 +148,7 @@ impl NodeEvent {
             NodeEvent::Committed { .. } => "committed",
             NodeEvent::Applied { .. } => "applied",
             NodeEvent::LongCommandStarted { .. } => "long_command_started",
+            NodeEvent::Previewed { .. } => "previewed",
             NodeEvent::ConfChangeApplied { .. } => "conf_change_applied",
             NodeEvent::SnapshotInstalled { .. } => "snapshot_installed",
             NodeEvent::SnapshotSent { .. } => "snapshot_sent",

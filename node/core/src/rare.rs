@@ -20,6 +20,10 @@ rare! {
     StepLeavesWork,
     /// A command that takes long was applied on another thread.
     CommandAppliedAside,
+    /// An entry cannot be applied to the preview of a long command, so all later ones wait.
+    PreviewEndsEarly,
+    /// A read needs more than the preview of a long command has.
+    ReadWaitsForRecords,
     /// A long or large write waits until its member's earlier ones are answered.
     LongWriteWaits,
     /// A proposal waits: there is no leader, or the leader takes none now.

@@ -53,7 +53,7 @@ impl Threads for SystemThreads {
     }
 
     fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>) {
-        if kind == Computation::Write {
+        if kind != Computation::Read {
             return drop(spawn_blocking(work));
         }
         // The priority of a thread cannot be raised again, so each read has a thread of its own. It lives for a

@@ -66,7 +66,8 @@ impl Gate {
     /// The leases that this member knows of, and its revision.
     pub async fn lease_ids(&self, who: &Credentials) -> Result<(Revision, Vec<LeaseId>), RequestError> {
         self.ready().await?;
-        let view = self.view(who, Action::Inspect).await?;
+        self.view(who, Action::Inspect).await?;
+        let view = self.handle.view_for(Action::ListLeases).await?;
         let caller = self.identify(&view.auth, who)?;
         // On another thread, because there may be a million leases.
         background::run(move || {

@@ -6,7 +6,10 @@ use detcd_core::{
     limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX, STEP_WORK_MAX, WAITING_WRITES_BYTES_MAX, WRITE_WORK},
     rare::{self, Rare},
     replica::Answer,
-    state_machine::command::{Command, Op},
+    state_machine::{
+        auth::Action,
+        command::{Command, Op},
+    },
     types::TraceId,
 };
 use futures::future::{Either, select};
@@ -71,7 +74,8 @@ impl Gate {
         let work_max = self.handle.limits.parallel_write_work_max;
         let mut work = WRITE_WORK * command.operations();
         if work <= work_max && command.depends_on_data() {
-            work = self.handle.view().await?.work(command, false);
+            // A preview is good enough for an estimate.
+            work = self.handle.view_for(Action::Inspect).await?.work(command, false);
         }
         if work > work_max {
             return Ok(Some(Turn::Long));

@@ -29,7 +29,7 @@ use super::{
     },
 };
 use crate::{
-    history::{Event, Nanos, NodeNumber, OpId, Outcome, Stamped},
+    history::{Event, Nanos, NodeNumber, OpId, Outcome, Stamped, is_broken_connection},
     model,
 };
 
@@ -66,6 +66,8 @@ pub struct Availability {
     checked_at: Nanos,
     /// The member and the time of each open write.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
+    /// When a write of each client at each node first returned, since that node is healthy.
+    first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
     /// When a write last succeeded.
     served_at: Nanos,
     /// Writes that were called since then and have failed: when the first one was called, and their number.
@@ -100,6 +102,7 @@ impl Availability {
             committed: VecDeque::new(),
             checked_at: Nanos(0),
             writes: BTreeMap::new(),
+            first_returns: BTreeMap::new(),
             served_at: Nanos(0),
             failed_writes: None,
         }
@@ -192,7 +195,10 @@ impl Availability {
 
     fn returned(&mut self, at: Nanos, op: OpId, outcome: &Outcome) -> Finding {
         let Some((node, called_at)) = self.writes.remove(&op) else { return Ok(NOTHING) };
+        let is_first = self.is_first_write(op, node, called_at, at);
         match outcome.trouble() {
+            // A fault may have broken the connection, and the client learns that only now.
+            Some(error) if is_first && is_broken_connection(error) => return Ok(NOTHING),
             Some(error) if !model::is_refusal(error) => {}
             _ => {
                 (self.served_at, self.failed_writes) = (at, None);
@@ -214,6 +220,15 @@ impl Availability {
         let expected = format!("a successful write, as a quorum has been healthy since {quorum_since}");
         let got = format!("all {} writes at healthy members since {since} have failed", count + 1);
         Violation::new("the cluster", expected, got).report()
+    }
+
+    /// Whether no write of this client had returned from the node, since that is healthy, when this one was called.
+    fn is_first_write(&mut self, op: OpId, node: NodeNumber, called_at: Nanos, now: Nanos) -> bool {
+        let first = self.first_returns.entry((op.client(), node)).or_insert(now);
+        if self.healthy.since(node).is_none_or(|since| *first < since) {
+            *first = now;
+        }
+        called_at < *first
     }
 
     fn packet_lost(&mut self, event: &Stamped) {

@@ -38,13 +38,12 @@ use crate::{
     describe,
     history::{
         AlarmKind, Auth, Contest, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped, WAITED_ENOUGH,
+        is_broken_connection,
     },
     model::{self, Model, contest},
 };
 
 const SETTLED: u64 = 5;
-/// Parts of the errors that a client gives to calls over a broken connection.
-const BROKEN_CONNECTION: [&str; 3] = ["connection error", "channel closed", "operation was canceled"];
 
 pub struct BoundedLatency {
     bound_ns: u64,
@@ -119,7 +118,7 @@ impl Checker for BoundedLatency {
         self.latest_config.observe(event);
         self.delays.observe(event);
         let _ = self.replay.observe(event); // `strict_serializability` reports what is wrong with the log
-        if let Event::Node { event: NodeEvent::Applied { .. }, .. } = event.event {
+        if let Event::Node { event: NodeEvent::Applied { .. } | NodeEvent::Previewed { .. }, .. } = event.event {
             // Authentication may have been turned off before the member looked at the call.
             self.calls.retain(|call| !asks_all_members(&self.replay.model, &call.request));
         }
@@ -188,7 +187,7 @@ impl BoundedLatency {
             | Event::Node { event: NodeEvent::ConfChangeApplied { .. }, .. } => {
                 self.measure(event.at);
             }
-            Event::Node { event: NodeEvent::Applied { .. }, .. }
+            Event::Node { event: NodeEvent::Applied { .. } | NodeEvent::Previewed { .. }, .. }
                 if self.calls.iter().any(|call| must_wait(&self.replay.model, &call.request)) =>
             {
                 self.measure(event.at);
@@ -264,7 +263,7 @@ impl BoundedLatency {
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(call.called_at.0.saturating_sub(self.bound_ns));
         let is_learners_error = self.latest_config.is_learners_error(call.node, since, error);
-        let is_broken = call.is_disconnected && BROKEN_CONNECTION.iter().any(|text| error.contains(text));
+        let is_broken = call.is_disconnected && is_broken_connection(error);
         let is_full = self.has_short_queues && error.contains("etcdserver: too many requests");
         is_refusal || is_broken || is_full || !call.request.is_for_learners() && is_learners_error
     }

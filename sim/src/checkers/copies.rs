@@ -57,7 +57,9 @@ impl Checker for Copies {
     fn observe(&mut self, event: &Stamped) -> Finding {
         let is_new_entry = self.replay.observe(event).map_err(Stop::into_undecided)?.is_some();
         match &event.event {
-            Event::Node { event: NodeEvent::Applied { term, .. }, .. } if is_new_entry => {
+            Event::Node { event: NodeEvent::Applied { term, .. } | NodeEvent::Previewed { term, .. }, .. }
+                if is_new_entry =>
+            {
                 self.entries.push((term.0, self.replay.model.state().clone()));
             }
             Event::Node { event: NodeEvent::ConfChangeApplied { index, .. }, .. } => self.conf_changes.push(index.0),

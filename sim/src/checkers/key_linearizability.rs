@@ -92,7 +92,9 @@ impl Checker for KeyLinearizability {
                 self.requests.insert(request.0, op);
                 self.lost_writes.insert(op, call);
             }
-            Event::Node { event: NodeEvent::Applied { request, .. }, .. } => {
+            Event::Node {
+                event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. }, ..
+            } => {
                 if let Some(op) = self.requests.remove(&request.0) {
                     self.applied(event.sequence, op);
                 }

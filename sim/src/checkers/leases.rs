@@ -200,7 +200,9 @@ impl Checker for Leases {
             Event::Node { event: NodeEvent::LeaseExpired { lease, request }, .. } => {
                 self.revocations.insert(request.0, (lease.0, true));
             }
-            Event::Node { event: NodeEvent::Applied { request, .. }, .. } if request.0 != 0 => {
+            Event::Node {
+                event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. }, ..
+            } if request.0 != 0 => {
                 match write.map(|write| (write.op, write.answer)) {
                     Some((op, Ok(Body::Grant { lease, ttl }))) => self.granted(op, lease, ttl),
                     Some((_, Err(_))) => drop(self.revocations.remove(&request.0)),

@@ -81,6 +81,7 @@ impl Checker for SerializableReads {
                 node,
                 event:
                     NodeEvent::Applied { revision, .. }
+                    | NodeEvent::Previewed { revision, .. }
                     | NodeEvent::SnapshotInstalled { revision, .. }
                     | NodeEvent::Recovered { revision, .. },
             } => {

@@ -3,10 +3,12 @@
 //! How it checks: the first member to apply an index defines its term, request, revision and digest. All others must
 //! report the same, whether they apply the entry, start from their files or install a snapshot. After a start and a
 //! snapshot, the simulator also compares every version in the store with the model, because a digest that was read from
-//! a file proves nothing about the rest of the file.
+//! a file proves nothing about the rest of the file. A preview has no digest, and must agree in all else.
 //!
 //! What it does not see: damage in a store that the member's digest does not cover, before the next start or snapshot.
 //! Reads show it to `strict_serializability` and `serializable_reads`.
+use std::collections::BTreeMap;
+
 use detcd_core::event::NodeEvent;
 
 use super::shared::{
@@ -25,6 +27,8 @@ pub struct StateMachineSafety {
     states: Vec<AppliedState>,
     /// The last index that each node has applied since it started.
     applied: PerNode<u64>,
+    /// The first preview of each index that no member has applied yet.
+    previews: BTreeMap<u64, AppliedState>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +64,12 @@ impl StateMachineSafety {
             NodeEvent::Applied { index, term, request, revision, digest } => {
                 let (term, request, revision, digest) = (term.0, request.0, revision.0, digest.0);
                 self.applied(index.0, AppliedState { term, request, revision, digest, first: node })
+            }
+            NodeEvent::Previewed { index, term, request, revision } => {
+                let state =
+                    AppliedState { term: term.0, request: request.0, revision: revision.0, digest: 0, first: node };
+                let applied = self.states.get(index.0 as usize - 1).copied();
+                check_preview(index.0, state, applied.unwrap_or_else(|| *self.previews.entry(index.0).or_insert(state)))
             }
             _ => Ok(NOTHING),
         }
@@ -110,6 +120,8 @@ impl StateMachineSafety {
             let violation = Violation::new(format!("{node} applies an entry"), expected, format!("entry {index}"));
             return violation.at_index(index).report();
         }
+        let counts =
+            self.previews.remove(&index).map_or(Ok(NOTHING), |preview| check_preview(index, preview, state))?;
         let position = index as usize - 1;
         if position == self.states.len() {
             self.states.push(state);
@@ -120,8 +132,17 @@ impl StateMachineSafety {
             let violation = Violation::new(format!("{node} has applied entry {index}"), expected, state.show());
             return violation.at_index(index).at_revision(known.revision).report();
         }
-        Ok(CHECKED)
+        Ok(counts + CHECKED)
     }
+}
+
+fn check_preview(index: u64, preview: AppliedState, other: AppliedState) -> Finding {
+    if (preview.term, preview.request, preview.revision) == (other.term, other.request, other.revision) {
+        return Ok(CHECKED);
+    }
+    let subject = format!("{} has previewed entry {index}", preview.first);
+    let expected = format!("the same as on {}, but for the digest: {}", other.first, other.show());
+    Violation::new(subject, expected, preview.show()).at_index(index).report()
 }
 
 impl AppliedState {

@@ -185,6 +185,9 @@ fn rare_node_event(event: &NodeEvent) -> String {
             format!("has received the snapshot up to entry {} from {:x}", index.0, from.0)
         }
         NodeEvent::SnapshotRejected { reason } => format!("rejects a snapshot: {reason}"),
+        NodeEvent::Previewed { index, request, revision, .. } => {
+            format!("previews entry {} with request {:x}, revision {}", index.0, request.0, revision.0)
+        }
         NodeEvent::LongCommandStarted { index, work } => {
             format!("applies entry {} on another thread: the work of up to {work} records", index.0)
         }

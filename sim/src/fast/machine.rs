@@ -338,6 +338,7 @@ impl World {
             Output::Halt(halt) => self.exit(node, ExitKind::Halted, halt.to_string()),
             Output::Removed => self.exit(node, ExitKind::Removed, "removed".into()),
             Output::Stopped => self.exit(node, ExitKind::Stopped, "asked to".into()),
+            Output::Preview(_) => unreachable!("this world makes no previews"),
             Output::Discard(_) | Output::Compacted { .. } | Output::LoggedIn(_) => {}
         }
     }

@@ -170,6 +170,8 @@ pub enum InjectedBug {
     StoppedTicks,
     /// While a long command is applied, its member does nothing else.
     BlockingCommand,
+    /// A member answers writes from the preview of a long command, and reads from the state before it.
+    IgnoredPreview,
     /// Members drop each snapshot that they receive.
     IgnoredSnapshot,
     /// A leader is never told whether a snapshot has arrived.
@@ -246,7 +248,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 44] = [
+pub const DETECTIONS: [Detection; 45] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -272,6 +274,7 @@ pub const DETECTIONS: [Detection; 44] = [
     checker(InjectedBug::ShortCompaction, "strict_serializability", "", SWARM),
     checker(InjectedBug::EternalLease, "leases", "no client has renewed it", SWARM),
     checker(InjectedBug::BlockingCommand, "availability", "", LONG_COMMANDS),
+    checker(InjectedBug::IgnoredPreview, "strict_serializability", "", &["scenarios/mixed/previews.toml"]),
     checker(InjectedBug::AbruptStop, "failed_calls", "", &["scenarios/crash/rolling-stop.toml"]),
     checker(InjectedBug::LostSnapshotReport, "recovery", "apply index", DAMAGED_SNAPSHOTS),
     checker(InjectedBug::EarlyLock, "contests", "", &["scenarios/api/locks-and-elections.toml"]),
@@ -361,6 +364,7 @@ impl InjectedBug {
             AbruptStop,
             DeafMember,
             BlockingCommand,
+            IgnoredPreview,
             Panic,
             Hang,
             MemoryLeak,

@@ -15,6 +15,7 @@ impl<R: Step> Broken<R> {
     pub fn alter_output(&mut self, output: Output, out: &mut Vec<Output>) {
         match output {
             Output::Persist(persist) => self.alter_persist(persist, out),
+            Output::Preview(_) if self.bug == Bug::IgnoredPreview => {}
             Output::Notify(update) => self.alter_update(update, out),
             Output::Respond { .. } | Output::ReadReady { .. } => self.alter_answer(output, out),
             Output::Send(message) => {

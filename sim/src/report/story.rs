@@ -51,7 +51,9 @@ fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
             own = Some(*request);
             true
         }
-        Event::Node { event: NodeEvent::Applied { request, .. }, .. } => own == Some(*request),
+        Event::Node { event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. }, .. } => {
+            own == Some(*request)
+        }
         Event::Node {
             event: NodeEvent::Acknowledged { request, .. } | NodeEvent::Rejected { request, .. }, ..
         } => own == Some(*request),
@@ -181,7 +183,7 @@ impl Story {
                 self.waiting = self.calls.get(request).copied();
                 true
             }
-            NodeEvent::Applied { index: at, .. } => *at == index,
+            NodeEvent::Applied { index: at, .. } | NodeEvent::Previewed { index: at, .. } => *at == index,
             NodeEvent::RoleChanged { role: Role::Leader, .. } => self.has_begun,
             _ => false,
         }
@@ -190,7 +192,7 @@ impl Story {
 
 fn index_of_revision(history: &[Stamped], wanted: i64) -> Option<u64> {
     history.iter().find_map(|stamped| match &stamped.event {
-        Event::Node { event: NodeEvent::Applied { index, revision, request, .. }, .. }
+        Event::Node { event: NodeEvent::Applied { index, revision, request, .. } | NodeEvent::Previewed { index, revision, request, .. }, .. }
             if revision.0 == wanted && request.0 != 0 =>
         {
             Some(index.0)

@@ -28,7 +28,10 @@ impl<'a> About<'a> {
         for event in story.iter().filter_map(|number| history.get(*number as usize)) {
             match &event.event {
                 Event::Call { op, .. } | Event::Return { op, .. } => drop(about.ops.insert(*op)),
-                Event::Node { event: NodeEvent::Applied { request, .. }, .. } if request.0 != 0 => {
+                Event::Node {
+                    event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. },
+                    ..
+                } if request.0 != 0 => {
                     about.requests.insert(request.0);
                 }
                 _ => {}
@@ -141,7 +144,9 @@ fn revocations(history: &[Stamped]) -> Vec<(u64, i64)> {
                 requests.insert(request.0, lease.0);
                 found.push((*sequence, lease.0));
             }
-            Event::Node { event: NodeEvent::Applied { request, .. }, .. } => {
+            Event::Node {
+                event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. }, ..
+            } => {
                 found.extend(requests.remove(&request.0).map(|lease| (*sequence, lease)));
             }
             _ => {}

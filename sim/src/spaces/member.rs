@@ -286,7 +286,9 @@ impl Running {
                     self.deeds.facts.push(Fact::Committed { index, entry_term: term, term: status.term, voters });
                 }
             }
-            Output::SendSnapshot { .. } | Output::Apply(_) => unreachable!("a small space has too little data for it"),
+            Output::SendSnapshot { .. } | Output::Apply(_) | Output::Preview(_) => {
+                unreachable!("a small space has too little data for it")
+            }
             _ => {}
         }
         Ok(())

@@ -71,8 +71,8 @@ struct SimThreads {
 }
 
 impl Threads for SimThreads {
-    fn run(&self, _: Computation, work: Box<dyn FnOnce() + Send>) {
-        let passing = self.clock.sleep(self.time);
+    fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>) {
+        let passing = self.clock.sleep(if kind == Computation::Preview { self.time / 8 } else { self.time });
         executor::spawn(async move {
             passing.await;
             work();

@@ -3,7 +3,7 @@
 //! A [`Tape`] keeps them in bounded memory, and a [`Player`] steps a replica through them again. A recording is:
 //!
 //! ```text
-//! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Item ... | CRC-32C of all before: u32 LE |
+//! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Reach | Item ... | CRC-32C of all before: u32 LE |
 //! ```
 //!
 //! Every later version begins its recordings with the same line. The parts after it are [images](crate::image).
@@ -25,8 +25,8 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// A version opens only the recordings of its own format.
-pub const FORMAT: u64 = 1;
+/// This version also opens format 1, which has no `Reach` and no previews.
+pub const FORMAT: u64 = 2;
 const FIRST_WORDS: &str = "detcd recording";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +85,8 @@ enum Item {
     Mark(Mark),
     /// The long command that ends at this index was applied. A replay applies it again.
     Applied(Index),
+    /// The same for its preview.
+    Previewed(Index),
     Input(Input),
 }
 
@@ -107,6 +109,7 @@ mod kind {
     pub const LEASE: u64 = 14;
     pub const WATCH: u64 = 15;
     pub const STOP: u64 = 16;
+    pub const PREVIEWED: u64 = 17;
 }
 
 /// Saves the number of a kind, and the fields.
@@ -128,6 +131,7 @@ fn save_mark(mark: Mark, out: &mut Writer<'_>) {
 fn save_input(input: &Input, out: &mut Writer<'_>) {
     match input {
         Input::Applied(command) => save!(out, APPLIED, command.last()),
+        Input::Previewed(command) => save!(out, PREVIEWED, command.last),
         Input::InboxEmpty => save!(out, INBOX_EMPTY),
         Input::Tick { now } => save!(out, TICK, now),
         Input::Message(message) => save!(out, MESSAGE, message),
@@ -150,6 +154,7 @@ fn load_item(bytes: &mut Reader<'_>) -> Result<Item, ImageError> {
         kind::TIME => return bytes.load().map(Item::Time),
         kind::MARK => return bytes.load().map(Item::Mark),
         kind::APPLIED => return bytes.load().map(Item::Applied),
+        kind::PREVIEWED => return bytes.load().map(Item::Previewed),
         kind::INBOX_EMPTY => Input::InboxEmpty,
         kind::TICK => Input::Tick { now: bytes.load()? },
         kind::MESSAGE => Input::Message(bytes.load()?),

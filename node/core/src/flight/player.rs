@@ -12,7 +12,7 @@ use crate::{
 pub enum RecordingError {
     #[error("it is not a recording; expected a file that detcd --flight-recorder has written")]
     NoRecording,
-    #[error("it has format {format}, and this version reads format {FORMAT}; replay it with detcd {version}")]
+    #[error("it has format {format}, and this version reads formats 1 to {FORMAT}; replay it with detcd {version}")]
     OtherFormat { format: u64, version: String },
     #[error("it is damaged or cut off, because its checksum is wrong; copy it again")]
     Checksum,
@@ -49,7 +49,7 @@ pub struct Played {
 impl<'a> Player<'a> {
     pub fn new(recording: &'a [u8]) -> Result<Player<'a>, RecordingError> {
         let (format, version, body) = first_line(recording).ok_or(RecordingError::NoRecording)?;
-        if format != FORMAT {
+        if !(1..=FORMAT).contains(&format) {
             return Err(RecordingError::OtherFormat { format, version: version.to_owned() });
         }
         let (body, crc) = body.split_last_chunk().ok_or(RecordingError::Checksum)?;
@@ -57,7 +57,10 @@ impl<'a> Player<'a> {
             return Err(RecordingError::Checksum);
         }
         let mut items = Reader::new(body);
-        let (header, replica): (Header, Replica) = items.load()?;
+        let (header, mut replica): (Header, Replica) = items.load()?;
+        if format > 1 {
+            replica.restore_reach(items.load()?);
+        }
         let (inputs, mark) = (header.inputs_before, Mark::of(&replica));
         Ok(Player {
             header,
@@ -94,6 +97,11 @@ impl<'a> Player<'a> {
                     let at = self.long_commands.iter().position(|command| command.last() == last);
                     let at = at.ok_or(RecordingError::NoLongCommand { input: number, last })?;
                     Input::Applied(self.long_commands.remove(at).apply())
+                }
+                Item::Previewed(last) => {
+                    let command = self.long_commands.iter().find(|command| command.last() == last);
+                    let previewed = command.and_then(LongCommand::preview);
+                    Input::Previewed(previewed.ok_or(RecordingError::NoLongCommand { input: number, last })?)
                 }
                 Item::Input(input) => input,
             };

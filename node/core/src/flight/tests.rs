@@ -152,7 +152,7 @@ fn each_cut_and_a_flipped_bit_in_each_byte_are_noticed() {
 #[test]
 fn another_format_is_refused_with_the_version_that_opens_it() {
     let error = Player::new(b"detcd recording 0 of 0.1.7\nwhatever follows").err().expect("it is refused");
-    let expected = format!("it has format 0, and this version reads format {FORMAT}; replay it with detcd 0.1.7");
+    let expected = format!("it has format 0, and this version reads formats 1 to {FORMAT}; replay it with detcd 0.1.7");
     assert_eq!(error.to_string(), expected);
 }
 

@@ -20,6 +20,7 @@
 //! - `cleaned <= compacted <= revision`. Each key has at most one record up to the revision `cleaned`.
 mod btree;
 mod compact;
+mod footprint;
 mod image;
 mod load;
 mod range;
@@ -35,6 +36,7 @@ use self::{
     compact::Cleaning,
 };
 pub use compact::HistoryHash;
+pub use footprint::Footprint;
 pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};

@@ -118,6 +118,15 @@ impl Writer<'_> {
     }
 }
 
+/// Whether [`Writer::write_all`] would succeed.
+pub(super) fn can_write(store: &Store, writes: &[Write<'_>]) -> bool {
+    find_changes(store, writes).is_ok()
+}
+
+pub(super) fn in_order_of_keys<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = Write<'a>> {
+    order_of_keys(writes).into_iter().map(|write| writes[write.at as usize])
+}
+
 /// In the order of keys, and then of history.
 fn find_changes<'a>(store: &'a Store, writes: &[Write<'a>]) -> Result<Vec<Change<'a>>, RequestError> {
     let order = order_of_keys(writes);

@@ -85,21 +85,28 @@ impl Replica {
         leases: Vec<LeaseId>,
         out: &mut Vec<Output>,
     ) {
-        let AppliedEntry { request, result, revision, digest, written, .. } = applied;
+        let AppliedEntry { request, revision, digest, written, .. } = applied;
         self.written += written;
-        let granted = matches!(result, Ok(Response::LeaseGrant { .. }));
+        let granted = matches!(applied.result, Ok(Response::LeaseGrant { .. }));
         out.push(Output::Note(NodeEvent::Applied { index, term, request, revision, digest }));
-        if let Ok(Response::LoggedIn(login)) = &result {
-            out.push(Output::LoggedIn(login.clone()));
+        let previewed = self.previews.reach;
+        assert!(index != previewed.index || revision == previewed.revision, "the preview of {index} was wrong");
+        if index > previewed.index {
+            accept_token(&applied, out);
         }
-        if let Some(ticket) = self.proposals.complete(request) {
-            out.push(Output::Note(NodeEvent::Acknowledged { request, index }));
-            out.push(Output::Respond { ticket, answer: Answer { result, revision, term: self.consensus.term() } });
-        }
+        self.answer(index, applied, out);
         if term > term_before {
             self.proposals.expect_losses(term, self.ticks);
         }
         leases.into_iter().for_each(|id| self.lease_applied(id, request, granted, out));
+    }
+
+    pub(super) fn answer(&mut self, index: Index, applied: AppliedEntry, out: &mut Vec<Output>) {
+        let AppliedEntry { request, result, revision, .. } = applied;
+        if let Some(ticket) = self.proposals.complete(request) {
+            out.push(Output::Note(NodeEvent::Acknowledged { request, index }));
+            out.push(Output::Respond { ticket, answer: Answer { result, revision, term: self.consensus.term() } });
+        }
     }
 
     fn apply_conf_change(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<(), String> {
@@ -128,6 +135,7 @@ impl Replica {
     /// Replaces the state machine by a received snapshot that is durable.
     pub(super) fn install(&mut self, snapshot: Snapshot, out: &mut Vec<Output>) {
         self.long_command = None;
+        self.previews.open = None;
         let old = std::mem::replace(&mut self.state_machine, *snapshot.0);
         self.state_machine.leases.set_ttl_min(self.config.lease_ttl_min());
         let (index, term) = (self.state_machine.applied(), self.state_machine.applied_term());
@@ -139,5 +147,11 @@ impl Replica {
         out.push(Output::Note(NodeEvent::SnapshotInstalled { index, term, revision, digest, members }));
         out.push(Output::Discard(Snapshot(Box::new(old))));
         self.proposals.expect_losses(term, self.ticks);
+    }
+}
+
+pub(super) fn accept_token(applied: &AppliedEntry, out: &mut Vec<Output>) {
+    if let Ok(Response::LoggedIn(login)) = &applied.result {
+        out.push(Output::LoggedIn(login.clone()));
     }
 }

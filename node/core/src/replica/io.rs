@@ -27,17 +27,18 @@
 //!   outputs decides about the file. [`Output::Persist`] with a [`Persist::snapshot`] of this index makes it the
 //!   member's own snapshot. [`Output::DropSnapshot`] means that it is not needed. Until then, reject other snapshots of
 //!   the same index.
+//! - **Previews.** A driver need not make any. If it does, no reader may get a state from before the last [`Output::Preview`].
 //! - **End.** After [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`] never step the replica again.
 use std::sync::Arc;
 
-use super::{AppliedLongCommand, LeaseRequest, LongCommand};
+use super::{AppliedLongCommand, LeaseRequest, LongCommand, PreviewedLongCommand};
 use crate::{
     consensus::{LogConflict, Message, Persist},
     error::RequestError,
     event::NodeEvent,
     image,
     state_machine::{
-        Response, StateMachine, WriteCounts,
+        Preview, Response, StateMachine, WriteCounts,
         auth::Login,
         command::{Caller, EncodedCommand},
         membership::ConfChange,
@@ -70,6 +71,8 @@ pub enum Input {
     Read { ticket: Ticket },
     /// This batch and all earlier ones are durable.
     Persisted(PersistId),
+    /// The command of an [`Output::Apply`] has this preview. It comes before [`Input::Applied`], or not at all.
+    Previewed(PreviewedLongCommand),
     /// The command of an [`Output::Apply`] was applied.
     Applied(AppliedLongCommand),
     /// A client renews a lease, or asks how long it has left.
@@ -121,6 +124,8 @@ pub enum Output {
     Persist(Persist),
     /// Apply this command on another thread, and pass the result back as [`Input::Applied`]. There is one at a time.
     Apply(LongCommand),
+    /// Serve reads from this preview until the state machine has applied its index. Reads that need more must wait for that.
+    Preview(Preview),
     /// The store was compacted. Its compacted revision was `previous` before. Hash what the compaction found on another thread, with
     /// [`Store::hash_compaction`](crate::mvcc::Store::hash_compaction).
     Compacted { state_machine: Snapshot, previous: Revision },
@@ -128,7 +133,7 @@ pub enum Output {
     LoggedIn(Arc<Login>),
     /// Answer the proposal, conf change, leader transfer or request about a lease with this ticket.
     Respond { ticket: Ticket, answer: Answer },
-    /// Answer the read with this ticket. If the result is `Ok`, serve it from the state machine as it is now.
+    /// Answer the read with this ticket. If the result is `Ok`, serve it from this member's present state.
     ReadReady { ticket: Ticket, result: Result<(), RequestError> },
     /// Send this update to its watch stream.
     Notify(watch::WatchUpdate),
@@ -178,6 +183,7 @@ pub struct Status {
     /// 0 if none is known.
     pub leader: MemberId,
     pub committed: Index,
+    /// This, `revision` and `bytes` are those of a preview if that is ahead of the state machine.
     pub applied: Index,
     /// The store's revision.
     pub revision: Revision,

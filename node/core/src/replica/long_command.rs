@@ -1,8 +1,8 @@
 //! Commands that take long, such as the deletion of a million keys. Another thread applies them.
 //!
 //! The driver gets the command together with a clone of the state machine, which costs a few pointers. Until the result
-//! is back, this member applies no further entries. Serializable reads see the state before the command, and linearizable
-//! reads that need the command wait for it. Everything else goes on: heartbeats, votes, appends.
+//! is back, the state machine applies no further entries, and clients are answered from a preview (`previews.rs`).
+//! Heartbeats, votes and appends go on.
 //!
 //! The way to the other thread and back takes time, too. So the thread also applies the commands that were committed after the long
 //! one, as many as fit into a step. The more have gathered, the more go together, and a member catches up however slow the way is.
@@ -17,10 +17,10 @@ use crate::{
     limits::{STEP_WORK_MAX, WORK_BYTES},
     rare::{self, Rare},
     state_machine::{
-        AppliedEntry,
+        AppliedEntry, Preview,
         command::{Command, LoggedCommand},
     },
-    types::{Index, LeaseId, Term},
+    types::{Index, LeaseId, RequestId, Term},
 };
 
 /// Committed commands, the first of which takes long, and the state machine to apply them to.
@@ -48,6 +48,15 @@ pub struct AppliedLongCommand {
     applied: Vec<(Index, Term, Vec<LeaseId>, AppliedEntry)>,
 }
 
+/// The preview after the first command of a [`LongCommand`].
+#[derive(Debug, Clone)]
+pub struct PreviewedLongCommand {
+    pub(super) preview: Preview,
+    pub(super) request: RequestId,
+    /// See [`LongCommand::last`].
+    pub(crate) last: Index,
+}
+
 impl AppliedLongCommand {
     /// The index of the last command.
     pub fn last(&self) -> Index {
@@ -59,6 +68,18 @@ impl LongCommand {
     /// The index of the last command.
     pub fn last(&self) -> Index {
         self.commands.last().expect("there is the long one").index
+    }
+
+    pub fn has_preview(&self) -> bool {
+        self.commands[0].command.command.as_ref().is_ok_and(Command::has_preview)
+    }
+
+    /// This decides the compares and sorts the keys, so it is work for another thread, too.
+    pub fn preview(&self) -> Option<PreviewedLongCommand> {
+        let CommittedCommand { index, term, command: LoggedCommand { header, command }, .. } = &self.commands[0];
+        let command = command.as_ref().ok().filter(|command| command.has_preview())?;
+        let preview = self.state_machine.0.preview(*index, *term, &header.caller, command);
+        Some(PreviewedLongCommand { preview, request: header.request, last: self.last() })
     }
 
     /// Applies the commands. This takes long.
@@ -117,6 +138,7 @@ impl Replica {
             // A snapshot replaced the state machine meanwhile.
             return out.push(Output::Discard(state_machine));
         }
+        self.previews.open = None;
         let old = std::mem::replace(&mut self.state_machine, *state_machine.0);
         if self.state_machine.store.revision() > old.store.revision() {
             self.watch_hub.changed_since(old.store.revision());

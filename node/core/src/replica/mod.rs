@@ -16,6 +16,7 @@ mod leases;
 mod long_command;
 mod long_turns;
 mod members_at_start;
+mod previews;
 mod proposals;
 mod reads;
 mod shutdown;
@@ -27,13 +28,13 @@ use std::collections::VecDeque;
 use raft::eraftpb::Entry;
 
 use self::{
-    conf_changes::AppliedConfChange, leases::LeaseLeader, long_turns::LongTurns, proposals::Proposals, reads::Reads,
-    shutdown::Shutdown, transfers::PendingTransfer,
+    conf_changes::AppliedConfChange, leases::LeaseLeader, long_turns::LongTurns, previews::Previews,
+    proposals::Proposals, reads::Reads, shutdown::Shutdown, transfers::PendingTransfer,
 };
 pub use self::{
     io::{Answer, Halt, Input, Output, Peers, Proposal, Snapshot, Status, Work},
     leases::LeaseRequest,
-    long_command::{AppliedLongCommand, LongCommand},
+    long_command::{AppliedLongCommand, LongCommand, PreviewedLongCommand},
     members_at_start::{LogStart, MembersError, SnapshotFileError},
     start::{Config, Recovered, bootstrap_log},
 };
@@ -70,6 +71,7 @@ pub struct Replica {
     applied_conf_changes: Vec<AppliedConfChange>,
     /// The index of the last command that another thread is applying.
     long_command: Option<Index>,
+    previews: Previews,
     long_turns: LongTurns,
     shutdown: Shutdown,
     /// What was applied since the start.
@@ -103,6 +105,7 @@ image!(Replica {
     transfers,
     applied_conf_changes,
     long_command,
+    previews,
     long_turns,
     shutdown,
     written,
@@ -151,6 +154,7 @@ impl Replica {
             transfers: Vec::new(),
             applied_conf_changes: Vec::new(),
             long_command: None,
+            previews: Previews::default(),
             long_turns: LongTurns::default(),
             shutdown: Shutdown::new(removed),
             written: WriteCounts::default(),
@@ -189,9 +193,11 @@ impl Replica {
             Input::Transfer { ticket, to } => self.transfer_leadership(ticket, to, out),
             Input::Read { ticket } => self.reads.add(ticket, self.ticks + self.config.request_ticks(), out),
             Input::Persisted(id) => self.persisted(id, out),
+            Input::Previewed(done) => self.long_command_previewed(done, out),
             Input::Applied(done) => self.long_command_applied(done, out),
             Input::Lease(request) => self.lease_request(request, out),
-            Input::Watch { stream, request } => {
+            Input::Watch { stream, mut request } => {
+                self.reach().adjust_request(&mut request);
                 self.watch_hub.handle(stream, request, &self.state_machine.store, &mut self.buffers.watch_updates);
                 self.emit_watch_updates(out);
             }
@@ -224,14 +230,15 @@ impl Replica {
     }
 
     pub fn status(&self) -> Status {
+        let reach = self.reach();
         Status {
             term: self.consensus.term(),
             leader: self.consensus.leader(),
             committed: self.consensus.committed(),
-            applied: self.state_machine.applied(),
-            revision: self.state_machine.store.revision(),
+            applied: reach.index,
+            revision: reach.revision,
             cleaned: self.state_machine.store.cleaned(),
-            bytes: self.state_machine.store.bytes() + self.state_machine.leases.bytes(),
+            bytes: reach.bytes,
             watches: self.watch_hub.count(),
             written: self.written,
             is_learner: self.state_machine.membership.get(self.config.id).is_some_and(|own| own.is_learner),
@@ -245,7 +252,12 @@ impl Replica {
     pub fn unfinished(&self) -> Option<Work> {
         if self.has_ended {
             None
-        } else if self.has_readies || self.can_apply() || self.can_propose() || self.can_begin_long_turn() {
+        } else if self.has_readies
+            || self.can_apply()
+            || self.can_preview()
+            || self.can_propose()
+            || self.can_begin_long_turn()
+        {
             Some(Work::Entries)
         } else {
             let store = &self.state_machine.store;
@@ -340,6 +352,7 @@ impl Replica {
         if self.has_ended {
             return;
         }
+        self.preview_committed(out);
         self.end_long_turn();
         // A conf change may have given raft something to do.
         self.process_readies(out);
@@ -350,7 +363,7 @@ impl Replica {
             // A sole voter confirms the round at once.
             self.process_readies(out);
         }
-        self.reads.serve(self.state_machine.applied(), out);
+        self.reads.serve(self.reach().index, out);
         self.answer_applied_lease_requests(out);
         self.watch_hub.catch_up(&self.state_machine.store, &mut self.buffers.watch_updates);
         self.emit_watch_updates(out);
@@ -486,7 +499,9 @@ impl Replica {
     }
 
     fn emit_watch_updates(&mut self, out: &mut Vec<Output>) {
-        out.extend(self.buffers.watch_updates.drain(..).map(Output::Notify));
+        let reach = self.reach();
+        let updates = self.buffers.watch_updates.drain(..).filter_map(|update| reach.adjust_update(update));
+        out.extend(updates.map(Output::Notify));
     }
 
     fn reject(&self, ticket: Ticket, request: RequestId, error: RequestError, out: &mut Vec<Output>) {

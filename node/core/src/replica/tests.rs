@@ -17,6 +17,7 @@ mod congestion;
 mod leases;
 mod long_commands;
 mod long_turns;
+mod previews;
 mod read_index;
 mod untrusted;
 

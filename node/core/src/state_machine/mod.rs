@@ -17,6 +17,7 @@ pub mod conf_state;
 mod deferred_range;
 mod digest;
 pub mod membership;
+mod preview;
 mod txn;
 pub mod v2store;
 pub mod version;
@@ -39,6 +40,7 @@ use self::{
 pub use self::{
     deferred_range::DeferredRange,
     digest::hash_bytes,
+    preview::Preview,
     txn::{DeferredTxn, OpResponse, Response},
 };
 use crate::{

@@ -115,21 +115,43 @@ fn choose<'a>(compares: &Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
     ChosenTxn { succeeded, ops, nested: nested.collect() }
 }
 
+impl<'a> ChosenTxn<'a> {
+    /// Visits the operations in order, without the transactions that contain them.
+    fn try_for_each(&self, visit: &mut impl FnMut(&'a Op) -> Result<(), RequestError>) -> Result<(), RequestError> {
+        let mut nested = self.nested.iter();
+        self.ops.iter().try_for_each(|op| match op {
+            Op::Txn(_) => nested.next().expect("each was chosen").try_for_each(visit),
+            op => visit(op),
+        })
+    }
+}
+
 /// Checks each operation against the store as it was before the transaction, as etcd does.
 fn check(store: &Store, leases: &Leases, chosen: &ChosenTxn<'_>) -> Result<(), RequestError> {
-    let mut nested = chosen.nested.iter();
-    for op in chosen.ops {
-        match op {
-            Op::Txn(_) => check(store, leases, nested.next().expect("each was chosen"))?,
-            Op::Range(range) => check_range(store, range)?,
-            Op::Put(put) if put.keeps_something() && store.get(&put.key).is_none() => {
-                return Err(RequestError::KeyNotFound);
-            }
-            Op::Put(put) => leases.check(put.lease)?,
-            Op::Delete(_) => {}
-        }
+    chosen.try_for_each(&mut |op| match op {
+        Op::Put(put) if put.keeps_something() && store.get(&put.key).is_none() => Err(RequestError::KeyNotFound),
+        op => check_without_keys(store, leases, op),
+    })
+}
+
+fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
+    match op {
+        Op::Range(range) => check_range(store, range),
+        Op::Put(put) => leases.check(put.lease),
+        Op::Delete(_) | Op::Txn(_) => Ok(()),
     }
-    Ok(())
+}
+
+/// The writes of the chosen branches. They may still fail for a missing key, which [`Store::footprint`] finds faster than [`check`].
+pub(super) fn chosen_writes<'a>(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<Vec<Write<'a>>, RequestError> {
+    let mut writes = Vec::new();
+    choose(&Compares::of(store, txn), txn).try_for_each(&mut |op| {
+        if !matches!(op, Op::Range(_)) {
+            writes.push(as_write(op));
+        }
+        check_without_keys(store, leases, op)
+    })?;
+    Ok(writes)
 }
 
 /// In a replicated transaction etcd also rejects negative revisions if they are below the compacted one.

@@ -132,6 +132,7 @@ impl Cluster {
                 let stamp = persist.snapshot.as_ref().map(|record| self.checkers.committed_stamp(record.index));
                 self.disks[at].start(persist, stamp.map(Option::unwrap_or_default));
             }
+            Output::Preview(_) => unreachable!("schedules make no previews"),
             Output::Apply(command) => after.obsolete = self.members[at].long_command.replace(command),
             Output::Halt(halt) => self.checkers.halted(member, &halt)?,
             Output::Removed => {

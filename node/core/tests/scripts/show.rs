@@ -52,6 +52,7 @@ impl Names {
             }
             Output::DropSnapshot { index } => format!("drops the snapshot of {index}"),
             Output::Compacted { previous, .. } => format!("hashes the history since the compaction at {previous}"),
+            Output::Preview(_) => unreachable!("scripts make no previews"),
             Output::Apply(_) => "applies a long command aside".to_owned(),
             Output::Discard(_) | Output::LoggedIn(_) => return None,
             Output::Halt(halt) => format!("halts: {halt}"),

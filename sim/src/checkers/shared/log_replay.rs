@@ -1,7 +1,7 @@
 //! Replays the applied log on the model of the store: at which index each client's write took effect, and its answer.
 //!
 //! A node reports which request it proposes for which call, so a write is found in the log by its request. The first
-//! node that applies an entry moves the replay on. Whether later nodes apply the same is checked by
+//! node that applies an entry, also to a preview, moves the replay on. Whether later nodes apply the same is checked by
 //! `state_machine_safety`.
 use std::collections::BTreeMap;
 
@@ -83,9 +83,12 @@ impl LogReplay {
                 self.identities.insert(*request, identity.clone());
                 Ok(None)
             }
-            Event::Node { event: NodeEvent::Applied { index, request, revision, .. }, .. } if index.0 > self.index => {
-                self.apply(index.0, request.0, revision.0).map(Some)
-            }
+            Event::Node {
+                event:
+                    NodeEvent::Applied { index, request, revision, .. }
+                    | NodeEvent::Previewed { index, request, revision, .. },
+                ..
+            } if index.0 > self.index => self.apply(index.0, request.0, revision.0).map(Some),
             _ => Ok(None),
         }
     }

@@ -64,7 +64,10 @@ fn update(member: &mut Member, event: &NodeEvent) -> bool {
         NodeEvent::Committed { index } | NodeEvent::LogRestarted { index, .. } => {
             member.raft.committed = member.raft.committed.max(index.0);
         }
-        NodeEvent::Applied { index, .. } => member.raft.applied = index.0,
+        // After a preview the member must not answer from an earlier state.
+        NodeEvent::Applied { index, .. } | NodeEvent::Previewed { index, .. } => {
+            member.raft.applied = member.raft.applied.max(index.0)
+        }
         NodeEvent::ConfChangeApplied { voters, learners, .. } => set_members(member, voters, learners),
         NodeEvent::SnapshotInstalled { index, members, .. } => {
             member.raft.applied = index.0;

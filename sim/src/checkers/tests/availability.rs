@@ -9,7 +9,7 @@ use super::{
     CONFIG, History, breaks_both, check,
     cluster::{self, MS},
 };
-use crate::history::{Event, ExitKind, Host, Nanos, NodeNumber, Phase, Stamped};
+use crate::history::{Event, ExitKind, Host, Lease, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped};
 
 const AVAILABILITY: &str = "availability";
 
@@ -112,4 +112,35 @@ fn a_removed_member_that_goes_on_breaks_availability() {
     assert!(matches!(run(true), Verdict::Holds { .. }));
     let Verdict::Violated(violation) = run(false) else { panic!("n4 runs on") };
     assert_eq!(violation.subject, "n4");
+}
+
+#[test]
+fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
+    let node = NodeNumber(1);
+    let is_violated = |clients: u64, error: &str| {
+        let voters = vec![MemberId(1)];
+        let change = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: vec![], valid: true };
+        let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
+        let mut events = vec![
+            (0, Event::Started { node, member: 1 }),
+            (0, Event::Node { node, event: change }),
+            (0, Event::Node { node, event: leads }),
+            (0, Event::Healthy { nodes: [node].into(), unaffected: [node].into(), is_changing: false }),
+        ];
+        for number in 1..=6 {
+            let client = number % clients;
+            let op = OpId::new(client, number);
+            let ms = 3 * number * CONFIG.election_ms;
+            events.push((
+                ms,
+                Event::Call { op, client, node, request: Request::Revoke(Lease { lease: 1 }), token: None },
+            ));
+            events.push((ms + 1, Event::Return { op, outcome: Outcome::Unknown(error.into()) }));
+        }
+        let events = events.into_iter().map(|(ms, event)| Stamped { at: Nanos(ms * MS), sequence: 0, event });
+        matches!(check(AVAILABILITY, &events.collect::<Vec<_>>()), Verdict::Violated(_))
+    };
+    assert!(!is_violated(6, "Unknown: connection error"));
+    assert!(is_violated(1, "Unknown: connection error"));
+    assert!(is_violated(6, "Unavailable: etcdserver: request timed out"));
 }

@@ -159,4 +159,4 @@ impl Auth {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

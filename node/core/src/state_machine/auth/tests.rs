@@ -26,7 +26,7 @@ fn change_password(name: &str, hash: &str) -> AuthChange {
 }
 
 /// Authentication is enabled. Ann has a role for each list of permissions.
-fn with_roles(roles: &[Vec<Permission>]) -> Auth {
+pub fn with_roles(roles: &[Vec<Permission>]) -> Auth {
     let mut changes = vec![add_user(ROOT), grant_role(ROOT, ROOT), add_user("ann"), AuthChange::Enable];
     for (number, permissions) in roles.iter().enumerate() {
         let name = number.to_string();

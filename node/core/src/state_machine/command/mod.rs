@@ -35,6 +35,11 @@ impl Put {
     pub fn keeps_something(&self) -> bool {
         self.ignore_value || self.ignore_lease
     }
+
+    /// Whether it needs nothing of the stored key, neither to write nor for its result.
+    pub fn is_blind(&self) -> bool {
+        !self.previous && !self.keeps_something()
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,7 +114,7 @@ impl Op {
     /// Whether it only puts, and needs nothing of the stored keys for that or for its result.
     pub fn is_blind(&self) -> bool {
         match self {
-            Op::Put(put) => !put.previous && !put.keeps_something(),
+            Op::Put(put) => put.is_blind(),
             Op::Txn(txn) => txn.is_blind(),
             Op::Range(_) | Op::Delete(_) => false,
         }

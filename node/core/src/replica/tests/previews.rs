@@ -1,0 +1,91 @@
+use std::mem::take;
+
+use super::*;
+use crate::{
+    mvcc::KeyRange,
+    state_machine::command::Delete,
+    types::{Revision, StreamId, WatchId},
+    watch::{Create, Filter, Payload, Request},
+};
+
+fn deletion(ticket: u64) -> Input {
+    proposal_of(ticket, Command::Delete(Delete { range: KeyRange::single("k".into()), previous: false }))
+}
+
+/// A sole member whose request 1 deletes a key in revision 3. That takes long, and has its preview.
+fn previewing() -> Vec<TestMember> {
+    let mut members = cluster(1);
+    elect(&mut members, 0);
+    run(&mut members, [proposal(0, 10)]);
+    members[0].keeps_long_commands = true;
+    members[0].replica.config.limits.step_work_max = 1;
+    run(&mut members, [deletion(1)]);
+    members[0].replica.config.limits = Limits::DEFAULT;
+    let previewed = members[0].long_commands[0].preview().expect("a deletion has one");
+    run(&mut members, [Input::Previewed(previewed)]);
+    members
+}
+
+fn run(members: &mut [TestMember], inputs: impl IntoIterator<Item = Input>) -> Vec<Output> {
+    members[0].step_all(inputs);
+    exchange(members);
+    take(&mut members[0].outputs)
+}
+
+fn finish(members: &mut [TestMember]) -> Vec<Output> {
+    let command = members[0].long_commands.pop().expect("it has begun");
+    run(members, [Input::Applied(command.apply())])
+}
+
+/// The ticket and the revision of each answer to a write.
+fn answers(outputs: &[Output]) -> Vec<(u64, i64)> {
+    let answers = outputs.iter().filter_map(|output| match output {
+        Output::Respond { ticket, answer } => Some((ticket.0, answer.revision.0)),
+        _ => None,
+    });
+    answers.collect()
+}
+
+#[test]
+fn puts_and_reads_do_not_wait_for_a_long_command() {
+    let mut members = previewing();
+    assert_eq!(answers(&run(&mut members, [proposal(2, 10), proposal(3, 1 << 20)])), [(2, 4), (3, 5)]);
+    let ticket = Ticket(4);
+    assert!(run(&mut members, [Input::Read { ticket }]).contains(&Output::ReadReady { ticket, result: Ok(()) }));
+    assert_eq!(members[0].replica.status().revision, Revision(5));
+    assert!(members[0].replica.status().bytes > 1 << 20, "the quota counts these puts");
+    assert_eq!(answers(&finish(&mut members)), [(1, 3)]);
+    assert_eq!(answers(&finish(&mut members)), [], "the large put was answered");
+    assert_eq!(members[0].replica.state_machine.store.revision(), Revision(5));
+}
+
+#[test]
+fn nothing_passes_a_command_that_needs_the_records_of_the_long_one() {
+    let mut members = previewing();
+    assert_eq!(answers(&run(&mut members, [deletion(2), proposal(3, 10)])), []);
+    assert_eq!(members[0].replica.unfinished(), None);
+    assert_eq!(answers(&finish(&mut members)), [(1, 3), (2, 3), (3, 4)]);
+}
+
+#[test]
+fn a_watch_from_now_on_begins_after_the_last_answer() {
+    let updates = |outputs: Vec<Output>| {
+        outputs.into_iter().filter_map(|output| if let Output::Notify(update) = output { Some(update) } else { None })
+    };
+    let watch = |request| Input::Watch { stream: StreamId(1), request };
+    let create = Create {
+        id: WatchId(0),
+        range: KeyRange::single("k".into()),
+        start: Revision(0),
+        filter: Filter::default(),
+        previous: false,
+        progress: false,
+    };
+    let mut members = previewing();
+    run(&mut members, [proposal(2, 10)]);
+    let early = updates(run(&mut members, [watch(Request::Create(create)), watch(Request::Progress), proposal(3, 10)]));
+    assert_eq!(early.map(|update| (update.revision.0, update.payload)).collect::<Vec<_>>(), [(4, Payload::Created)]);
+    let late: Vec<_> = updates(finish(&mut members)).map(|update| update.payload).collect();
+    let [Payload::Events(events)] = &late[..] else { panic!("{late:?}") };
+    assert!(events.iter().map(|event| event.record.modified()).eq([Revision(5)]));
+}

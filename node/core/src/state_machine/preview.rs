@@ -1,0 +1,173 @@
+//! A preview: the state machine after a long command, before the records of that command exist.
+//!
+//! It has the revision that the command leads to, and the command's footprint. All other keys are right. So later commands and reads
+//! that need no key of the footprint have the same results on the preview as on the state machine.
+//!
+//! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
+use std::{fmt, sync::Arc};
+
+use imbl::OrdSet;
+
+use super::{
+    AppliedEntry, StateMachine,
+    auth::Action,
+    command::{Caller, Command, LoggedCommand, Op, Put, Txn},
+    txn::chosen_writes,
+};
+use crate::{
+    mvcc::{Footprint, Write},
+    types::{Index, LeaseId, Term},
+};
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Preview {
+    state: Arc<StateMachine>,
+    footprint: Arc<Footprint>,
+    /// Leases that may have more keys than `state` knows. Any lease may have lost those in the footprint.
+    grown: OrdSet<LeaseId>,
+}
+
+impl Command {
+    /// Whether it may change many keys.
+    pub fn has_preview(&self) -> bool {
+        matches!(self, Command::Delete(_) | Command::Txn(_) | Command::LeaseRevoke { .. })
+    }
+}
+
+impl StateMachine {
+    /// The preview after the next entry. [`Command::has_preview`] must hold.
+    pub fn preview(&self, index: Index, term: Term, caller: &Caller, command: &Command) -> Preview {
+        let mut state = self.clone();
+        state.begin_entry(index, term);
+        let mut grown = OrdSet::new();
+        let footprint = self.check(caller, command).ok().and_then(|()| match command {
+            Command::Delete(delete) => self.store.footprint(&[Write::Delete(&delete.range)]),
+            Command::Txn(txn) => {
+                let writes = chosen_writes(&self.store, &self.leases, txn).ok()?;
+                grown = leases_of(&writes);
+                self.store.footprint(&writes)
+            }
+            Command::LeaseRevoke { id } => {
+                let keys = state.leases.revoke(*id).ok()?;
+                let deletes = keys.iter().any(|key| self.store.get(key).is_some());
+                deletes.then(|| Footprint::of_keys(keys.iter().map(|key| &**key)))
+            }
+            _ => unreachable!("this command has no preview"),
+        });
+        if footprint.is_some() {
+            state.store.skip_revision();
+        }
+        Preview { state: Arc::new(state), footprint: Arc::new(footprint.unwrap_or_default()), grown }
+    }
+}
+
+fn leases_of(writes: &[Write<'_>]) -> OrdSet<LeaseId> {
+    let leases = writes.iter().filter_map(|write| if let Write::Put { lease, .. } = write { *lease } else { None });
+    let mut leases: Vec<_> = leases.collect();
+    leases.sort_unstable();
+    leases.dedup();
+    leases.into()
+}
+
+impl Preview {
+    /// The index of the last entry that it includes.
+    pub fn index(&self) -> Index {
+        self.state.applied()
+    }
+
+    /// For numbers and estimates, and not for keys.
+    pub(crate) fn state(&self) -> &StateMachine {
+        &self.state
+    }
+
+    /// A state that is right as far as this action reads it. `None` if the action must wait for the state machine.
+    pub fn view(&self, action: Action<'_>) -> Option<Arc<StateMachine>> {
+        let is_right = match action {
+            Action::Read(range) => !self.footprint.overlaps(range),
+            Action::Txn(txn) => self.knows_keys_of(txn, &mut Vec::new()),
+            Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
+            Action::Propose(_) | Action::Apply(_) | Action::Administer => false,
+            Action::ReadKeys(_) | Action::RenewLease(_) | Action::ListLeases => false,
+        };
+        is_right.then(|| self.state.clone())
+    }
+
+    /// As [`StateMachine::apply`]. `None` if this command, and so all after it, must wait for the state machine.
+    pub fn apply(&mut self, index: Index, term: Term, logged: LoggedCommand, serving: bool) -> Option<AppliedEntry> {
+        if let Ok(command) = &logged.command {
+            let mut leased = Vec::new();
+            if !self.knows_data_of(command, &mut leased) || !self.knows_rights(&logged.header.caller, command, &leased)
+            {
+                return None;
+            }
+            // The old record of such a key may name the same lease, and then the put does not attach it here.
+            self.grown.extend(leased.iter().filter(|put| self.footprint.contains(&put.key)).map(|put| put.lease));
+        }
+        Some(Arc::make_mut(&mut self.state).apply(index, term, logged, serving))
+    }
+
+    /// Also collects the puts that name a lease.
+    fn knows_data_of<'a>(&self, command: &'a Command, leased: &mut Vec<&'a Put>) -> bool {
+        match command {
+            Command::Put(put) => self.knows_key_of(put, leased),
+            Command::Range(range) => !self.footprint.overlaps(&range.range),
+            Command::Delete(delete) => !self.footprint.overlaps(&delete.range),
+            Command::Txn(txn) => self.knows_keys_of(txn, leased),
+            Command::LeaseRevoke { id } => self.state.leases.get(*id).is_none_or(|lease| {
+                !self.grown.contains(id) && !lease.keys.iter().any(|key| self.footprint.contains(key))
+            }),
+            Command::LeaseGrant { .. } | Command::LeaseCheckpoint { .. } | Command::LogIn { .. } | Command::Nothing => {
+                true
+            }
+            // The rest of the member follows these, and it sees only the state machine.
+            Command::Compact { .. }
+            | Command::RaiseAlarm(_)
+            | Command::DisarmAlarm(_)
+            | Command::MemberAttributes { .. }
+            | Command::Downgrade(_)
+            | Command::ClusterVersion { .. }
+            | Command::Auth(_) => false,
+        }
+    }
+
+    /// Both branches count.
+    fn knows_keys_of<'a>(&self, txn: &'a Txn, leased: &mut Vec<&'a Put>) -> bool {
+        let knows = |op: &'a Op| match op {
+            Op::Put(put) => self.knows_key_of(put, leased),
+            Op::Range(range) => !self.footprint.overlaps(&range.range),
+            Op::Delete(delete) => !self.footprint.overlaps(&delete.range),
+            Op::Txn(txn) => self.knows_keys_of(txn, leased),
+        };
+        !txn.compare.iter().any(|compare| self.footprint.overlaps(&compare.range))
+            && txn.success.iter().chain(&txn.failure).all(knows)
+    }
+
+    fn knows_key_of<'a>(&self, put: &'a Put, leased: &mut Vec<&'a Put>) -> bool {
+        leased.extend((put.lease != LeaseId(0)).then_some(put));
+        put.is_blind() || !self.footprint.contains(&put.key)
+    }
+
+    /// A put needs the right to all keys of its lease. A caller that has it still has it if the lease loses keys.
+    fn knows_rights(&self, caller: &Caller, command: &Command, leased: &[&Put]) -> bool {
+        let permits = |action| self.state.auth.permit(&self.state.leases, caller, action).is_ok();
+        leased.is_empty()
+            || permits(Action::Administer)
+            || !leased.iter().any(|put| self.grown.contains(&put.lease)) && permits(Action::Apply(command))
+    }
+}
+
+impl PartialEq for Preview {
+    fn eq(&self, other: &Preview) -> bool {
+        (self.index(), self.state.digest()) == (other.index(), other.state.digest())
+    }
+}
+
+impl fmt::Debug for Preview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Preview({})", self.index())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,73 @@
+//! The views that the driver gives to readers. None is older than what this member had answered when its reader asked.
+use std::{collections::VecDeque, sync::Arc};
+
+use detcd_core::{
+    error::RequestError,
+    limits::PENDING_READS_MAX,
+    rare::{self, Rare},
+    state_machine::{Preview, StateMachine},
+    types::Index,
+};
+
+use crate::{
+    background,
+    inbox::{Newest, Reply, View},
+};
+
+#[derive(Default)]
+pub struct Views {
+    /// A clone of the state machine, made when a read first needs one after a step.
+    view: Option<View>,
+    /// The replica's last one, while it is ahead of the state machine.
+    preview: Option<Preview>,
+    /// Readers that wait until the state machine has applied this index, in its order.
+    waiting: VecDeque<(Index, Reply<View>)>,
+}
+
+impl Views {
+    /// To be called before each step, because writes must copy what a living clone shares with the state machine.
+    pub fn drop_clone(&mut self) {
+        self.view = None;
+    }
+
+    /// To be called after each step, before its outputs.
+    pub fn follow(&mut self, state: &StateMachine) {
+        // It may be the last to have the store from before the long command.
+        self.preview.take_if(|preview| preview.index() <= state.applied()).into_iter().for_each(background::discard);
+        while let Some((_, reply)) = self.waiting.pop_front_if(|(index, _)| *index <= state.applied()) {
+            let _ = reply.send(Ok(self.clone_of(state))); // the caller may have given up
+        }
+    }
+
+    pub fn set_preview(&mut self, preview: Preview) {
+        self.preview.replace(preview).into_iter().for_each(background::discard);
+    }
+
+    pub fn has_preview(&self) -> bool {
+        self.preview.is_some()
+    }
+
+    pub fn newest(&mut self, state: &StateMachine) -> Newest {
+        match &self.preview {
+            Some(preview) => Newest::Preview(preview.clone()),
+            None => Newest::Whole(self.clone_of(state)),
+        }
+    }
+
+    /// Replies once the state machine has all entries that the preview has now.
+    pub fn send_whole(&mut self, state: &StateMachine, reply: Reply<View>) {
+        let view = match &self.preview {
+            None => Ok(self.clone_of(state)),
+            Some(_) if self.waiting.len() >= PENDING_READS_MAX => Err(RequestError::TooManyRequests),
+            Some(preview) => {
+                rare::reached(Rare::ReadWaitsForRecords);
+                return self.waiting.push_back((preview.index(), reply));
+            }
+        };
+        let _ = reply.send(view); // the caller may have given up
+    }
+
+    fn clone_of(&mut self, state: &StateMachine) -> View {
+        self.view.get_or_insert_with(|| Arc::new(state.clone())).clone()
+    }
+}
