@@ -90,9 +90,9 @@ pub enum Attack {
     SlowestTxns,
     /// 16 clients write 64,000 keys in each transaction, and read a range after each
     TxnsWithRanges,
-    /// 16 clients compare 160,000 keys in each transaction, one by one, before they write
+    /// 16 clients compare 128,000 keys in each transaction, one by one, before they write
     ManyCompares,
-    /// The same with 104,000 ranges
+    /// The same with 88,000 ranges
     ManyRangeCompares,
     /// 16 clients write 128,000 keys in each transaction, and keep their values
     ManyKeptValues,

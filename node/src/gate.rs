@@ -112,10 +112,18 @@ impl Gate {
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
         }
-        let view = self.handle.view_for(action).await?;
+        let mut view = self.handle.view_for(action).await?;
+        // In a preview the lease may have keys that it has lost.
+        if matches!(action, Action::RenewLease(_))
+            && self
+                .identify(&view.auth, who)
+                .is_ok_and(|caller| view.auth.permit(&view.leases, &caller, action).is_err())
+        {
+            view = self.handle.view().await?;
+        }
         if view.auth.is_enabled() && self.is_ahead(who, view.applied()) {
             drop(view);
-            return Box::pin(self.read(who, action)).await;
+            view = Box::pin(self.handle.read()).await?;
         }
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)

@@ -142,12 +142,12 @@ pub fn txn_with_ranges(_: u64) -> Call {
 }
 
 pub fn many_compares(_: u64) -> Call {
-    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(20, |_| Bytes::new())));
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(16, |_| Bytes::new())));
     Call::FramedTxn(FRAME.clone())
 }
 
 pub fn many_range_compares(_: u64) -> Call {
-    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(13, |key| short_key(key + 50_000))));
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(11, |key| short_key(key + 50_000))));
     Call::FramedTxn(FRAME.clone())
 }
 
@@ -171,7 +171,13 @@ fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
 /// Each compare holds if its keys exist. `end` gives the end of its range.
 fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
     let result = CompareResult::NotEqual as i32;
-    let compare = |key| Compare { result, key: short_key(key), range_end: end(key), ..Default::default() };
+    let compare = |key| Compare {
+        result,
+        target_union: Some(TargetUnion::Version(0)),
+        key: short_key(key),
+        range_end: end(key),
+        ..Default::default()
+    };
     let mut txn = nest(each, |lowest, _, key| lowest.compare.push(compare(key)));
     txn.success.push(op(Op::RequestPut(short_put(0))));
     txn

@@ -229,7 +229,7 @@ fn mistakes_of_two_fields_together() {
     x.toml:2: expect.outcome = 'stops': a quorum always remains; expected converges, or a fault with keep_quorum = false
 
     expect.must_observe = ['disc_stalled']
-    x.toml:2: expect.must_observe = ['disc_stalled']: there is no event "disc_stalled"; expected some of recovered, role_changed, proposed, appended, conf_change_appended, persist_started, persisted, sent, received, committed, applied, acknowledged, rejected, read_confirmed, segment_started, peer_connected, peer_lost, lease_expired, disk_stalled, serving, stopped, log_restarted, long_command_started, conf_change_applied, snapshot_installed, snapshot_sent, snapshot_reported, snapshot_received, snapshot_rejected, log_compacted, checkpoint_started, checkpoint_done, checkpoint_failed, segment_removed, leader_transfer_started, removed, repairing
+    x.toml:2: expect.must_observe = ['disc_stalled']: there is no event "disc_stalled"; expected some of recovered, role_changed, proposed, appended, conf_change_appended, persist_started, persisted, sent, received, committed, applied, acknowledged, rejected, read_confirmed, segment_started, peer_connected, peer_lost, lease_expired, disk_stalled, serving, stopped, log_restarted, long_command_started, previewed, conf_change_applied, snapshot_installed, snapshot_sent, snapshot_reported, snapshot_received, snapshot_rejected, log_compacted, checkpoint_started, checkpoint_done, checkpoint_failed, segment_removed, leader_transfer_started, removed, repairing
 
     bounds.recovery_ms = 16_000
     x.toml:2: bounds.recovery_ms = 16_000: expected at most recovery_phase_ms = 15000

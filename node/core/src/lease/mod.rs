@@ -116,7 +116,7 @@ impl Leases {
         self.by_id.remove(&id).map(|lease| lease.keys).ok_or(RequestError::LeaseNotFound)
     }
 
-    /// Attaches `key` to a lease, if that lease exists. The key must not be attached to a lease yet.
+    /// Attaches `key` to a lease, if that lease exists. Outside a preview, the key must not be attached to a lease yet.
     pub(crate) fn attach(&mut self, key: &[u8], to: LeaseId) {
         if let Some(lease) = self.by_id.get_mut(&to) {
             lease.keys.insert(Key::from(key));

@@ -1,69 +1,55 @@
 //! The footprint of some writes: the keys that they may change. To find it takes a small part of the time of the writes.
-use std::ops::Range;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use imbl::OrdSet;
 
 use super::{
-    KeyRange, RangeEnd, Store, Write,
-    write_all::{can_write, in_order_of_keys},
+    Key, KeyRange, RangeEnd, Store, Write,
+    key_order::{Ranked, sort_keys},
+    write_all::can_write,
 };
 
-/// A set of keys.
+/// A set of keys. Each part has the form that is the fastest to make.
 #[derive(Debug, Default)]
 pub struct Footprint {
-    /// Places in `bytes`, in ascending order of their keys. The first border begins a range of the set, the second ends it, and so on.
-    /// The last range may have no end.
-    borders: Vec<Range<usize>>,
-    bytes: Vec<u8>,
+    put: SortedKeys,
+    /// Those of puts that keep the value or the lease.
+    kept: SortedKeys,
+    deleted: Ranges,
+    revoked: OrdSet<Key>,
 }
 
 impl Footprint {
-    /// The keys must ascend.
-    pub fn of_keys<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Footprint {
-        let mut footprint = Footprint::default();
-        keys.for_each(|key| footprint.add(key, &RangeEnd::Single));
-        footprint
+    pub fn of_revocation(keys: OrdSet<Key>) -> Footprint {
+        Footprint { revoked: keys, ..Footprint::default() }
+    }
+
+    fn of(writes: &[Write<'_>]) -> Footprint {
+        let [mut put, mut kept] = <[Keys; 2]>::default();
+        let mut deleted = Vec::new();
+        for write in writes {
+            match *write {
+                Write::Put { key, value: Some(_), lease: Some(_) } => put.push(key),
+                Write::Put { key, .. } => kept.push(key),
+                Write::Delete(range) => deleted.extend((!range.is_empty()).then_some(range)),
+            }
+        }
+        Footprint { put: put.sorted(), kept: kept.sorted(), deleted: Ranges::of(&deleted), revoked: OrdSet::new() }
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
-        self.borders_up_to(key) % 2 == 1
+        self.first_from(key) == Some(key)
     }
 
     pub fn overlaps(&self, range: &KeyRange) -> bool {
-        let passed = self.borders_up_to(&range.start);
-        let next = self.borders.get(passed).map(|border| self.key(border));
-        !range.is_empty() && (passed % 2 == 1 || next.is_some_and(|next| range.contains(next)))
+        self.first_from(&range.start).is_some_and(|first| range.contains(first))
     }
 
-    fn borders_up_to(&self, key: &[u8]) -> usize {
-        self.borders.partition_point(|border| self.key(border) <= key)
-    }
-
-    fn key(&self, border: &Range<usize>) -> &[u8] {
-        &self.bytes[border.clone()]
-    }
-
-    /// Adds a range that is not empty, and does not start below an earlier one.
-    fn add(&mut self, start: &[u8], end: &RangeEnd) {
-        if self.borders.len() % 2 == 1 {
-            return;
-        }
-        let first = self.keep(start);
-        let end = match end {
-            // The next key is this one and a zero.
-            RangeEnd::Single => Some(first.start..self.keep(&[0]).end),
-            RangeEnd::Before(end) => Some(self.keep(end)),
-            RangeEnd::Unbounded => None,
-        };
-        match self.borders.last().map(|last| self.key(last)).filter(|last| *last >= start) {
-            Some(last) if end.as_ref().is_some_and(|end| self.key(end) <= last) => return,
-            Some(_) => drop(self.borders.pop()),
-            None => self.borders.push(first),
-        }
-        self.borders.extend(end);
-    }
-
-    fn keep(&mut self, bytes: &[u8]) -> Range<usize> {
-        self.bytes.extend_from_slice(bytes);
-        self.bytes.len() - bytes.len()..self.bytes.len()
+    /// Its least key that is not below this one.
+    fn first_from<'a>(&'a self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let revoked = self.revoked.get_next(key).map(|key| &**key);
+        let firsts = [self.put.first_from(key), self.kept.first_from(key), self.deleted.first_from(key), revoked];
+        firsts.into_iter().flatten().min()
     }
 }
 
@@ -71,27 +57,15 @@ impl Store {
     /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
     /// something of a key that does not exist.
     pub fn footprint(&self, writes: &[Write<'_>]) -> Option<Footprint> {
-        let mut footprint = Footprint { borders: Vec::with_capacity(2 * writes.len()), bytes: Vec::new() };
-        let mut deleted = Footprint::default();
-        let mut kept = Vec::new();
-        let mut changes = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        for write in in_order_of_keys(writes) {
-            match write {
-                Write::Put { key, value, lease } => {
-                    kept.extend((value.is_none() || lease.is_none()).then_some(key));
-                    footprint.add(key, &RangeEnd::Single);
-                }
-                Write::Delete(range) if range.is_empty() => {}
-                Write::Delete(range) => {
-                    changes = changes || self.count(range) > 0;
-                    footprint.add(&range.start, &range.end);
-                    deleted.add(&range.start, &range.end);
-                }
-            }
-        }
+        let footprint = Footprint::of(writes);
+        let Footprint { put, kept, deleted, .. } = &footprint;
+        let has_keys = |(start, end): (&[u8], Option<&[u8]>)| {
+            self.keys.count_live(Included(start), end.map_or(Unbounded, Excluded)) > 0
+        };
+        let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
         let mut stored = self.keys.get_ascending();
         let all_exist = kept.iter().all(|key| stored(key).is_some_and(|record| !record.is_tombstone()));
-        let may_keep_deleted = kept.iter().any(|key| deleted.contains(key));
+        let may_keep_deleted = kept.iter().any(|key| deleted.first_from(key) == Some(key));
         (changes && all_exist && (!may_keep_deleted || can_write(self, writes))).then_some(footprint)
     }
 
@@ -101,25 +75,125 @@ impl Store {
     }
 }
 
+/// A list of keys in one buffer.
+#[derive(Debug, Default)]
+struct Keys {
+    bytes: Vec<u8>,
+    ends: Vec<u32>,
+}
+
+impl Keys {
+    fn push(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.ends.push(self.bytes.len().try_into().expect("the keys are those of one request, which is below 4 GiB"));
+    }
+
+    fn get(&self, at: u32) -> &[u8] {
+        let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
+        &self.bytes[start as usize..self.ends[at as usize] as usize]
+    }
+
+    fn sorted(self) -> SortedKeys {
+        SortedKeys { order: sort_keys(self.ends.len(), |at| self.get(at as u32)), keys: self }
+    }
+}
+
+#[derive(Debug, Default)]
+struct SortedKeys {
+    keys: Keys,
+    order: Vec<Ranked>,
+}
+
+impl SortedKeys {
+    fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.order.iter().map(|ranked| self.keys.get(ranked.at))
+    }
+
+    fn first_from(&self, key: &[u8]) -> Option<&[u8]> {
+        let below = self.order.partition_point(|ranked| self.keys.get(ranked.at) < key);
+        self.order.get(below).map(|ranked| self.keys.get(ranked.at))
+    }
+}
+
+#[derive(Debug, Default)]
+struct Ranges {
+    starts: Keys,
+    /// Empty for a range without an end.
+    ends: Keys,
+    /// The places of the start and the end of each range that is left when all that overlap are joined, in ascending order.
+    joined: Vec<(u32, u32)>,
+}
+
+impl Ranges {
+    /// None of them may be empty.
+    fn of(list: &[&KeyRange]) -> Ranges {
+        let mut ranges = Ranges::default();
+        for range in list {
+            ranges.starts.push(&range.start);
+            match &range.end {
+                RangeEnd::Single => ranges.ends.push(&[&range.start[..], &[0]].concat()),
+                RangeEnd::Before(end) => ranges.ends.push(end),
+                RangeEnd::Unbounded => ranges.ends.push(&[]),
+            }
+        }
+        let mut joined: Vec<(u32, u32)> = Vec::new();
+        for Ranked { at, .. } in sort_keys(list.len(), |at| ranges.starts.get(at as u32)) {
+            match joined.last_mut().filter(|(_, last)| !ranges.ends_by(*last, ranges.starts.get(at))) {
+                Some((_, last)) if ranges.end(at).is_none_or(|end| ranges.ends_by(*last, end)) => *last = at,
+                Some(_) => {}
+                None => joined.push((at, at)),
+            }
+        }
+        Ranges { joined, ..ranges }
+    }
+
+    fn end(&self, at: u32) -> Option<&[u8]> {
+        Some(self.ends.get(at)).filter(|end| !end.is_empty())
+    }
+
+    fn ends_by(&self, at: u32, key: &[u8]) -> bool {
+        self.end(at).is_some_and(|end| end <= key)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.joined.iter().map(|(start, end)| (self.starts.get(*start), self.end(*end)))
+    }
+
+    fn first_from<'a>(&'a self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let below = self.joined.partition_point(|(_, end)| self.ends_by(*end, key));
+        self.joined.get(below).map(|(start, _)| self.starts.get(*start).max(key))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use proptest::{collection::vec, prelude::*};
+    use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 
     use super::*;
+    use crate::types::LeaseId;
+
+    fn key(len_min: usize) -> impl Strategy<Value = Bytes> {
+        vec(0..3u8, len_min..3).prop_map(Bytes::from)
+    }
 
     fn range() -> impl Strategy<Value = KeyRange> {
-        let key = |len| vec(0..3u8, len).prop_map(Bytes::from);
-        (key(1..3), key(0..3)).prop_map(|(start, end)| KeyRange::new(start, end))
+        (key(1), key(0)).prop_map(|(start, end)| KeyRange::new(start, end))
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig { cases: 1_000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
         #[test]
-        fn a_footprint_has_exactly_the_keys_of_its_ranges(mut ranges in vec(range(), 0..5), asked in vec(range(), 20)) {
+        fn a_footprint_has_exactly_the_keys_of_its_writes(
+            mut ranges in vec(range(), 0..5),
+            puts in vec((key(1), any::<bool>()), 0..4),
+            asked in vec(range(), 20),
+        ) {
+            let writes = puts.iter().map(|(key, sets)| Write::Put { key, value: Some(b""), lease: sets.then_some(LeaseId(0)) });
+            let footprint = Footprint::of(&writes.chain(ranges.iter().map(Write::Delete)).collect::<Vec<_>>());
+            ranges.extend(puts.into_iter().map(|(key, _)| KeyRange::single(key)));
             ranges.retain(|range| !range.is_empty());
-            ranges.sort_by_key(|range| range.start.clone());
-            let mut footprint = Footprint::default();
-            ranges.iter().for_each(|range| footprint.add(&range.start, &range.end));
             for asked in asked {
                 let has_start = ranges.iter().any(|range| range.contains(&asked.start));
                 let overlaps = has_start && !asked.is_empty() || ranges.iter().any(|range| asked.contains(&range.start));

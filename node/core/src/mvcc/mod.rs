@@ -22,6 +22,7 @@ mod btree;
 mod compact;
 mod footprint;
 mod image;
+mod key_order;
 mod load;
 mod range;
 mod record;

@@ -11,7 +11,10 @@ use std::{
     hint::black_box,
 };
 
-use super::{KeyRange, RangeEnd, Record, Store, Writer};
+use super::{
+    KeyRange, RangeEnd, Record, Store, Writer,
+    key_order::{Ranked, sort_keys},
+};
 use crate::{error::RequestError, types::LeaseId};
 
 /// Records that are brought into the processor's cache together.
@@ -42,15 +45,6 @@ impl<'a> Write<'a> {
 pub struct Moved {
     pub from: LeaseId,
     pub record: Record,
-}
-
-/// A write in the order of keys. `at` is its place in the transaction.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct Sorted<'a> {
-    /// The first eight bytes in which the keys differ. Mostly they decide.
-    number: u64,
-    key: &'a [u8],
-    at: u32,
 }
 
 /// A record that the write `at` makes.
@@ -123,36 +117,33 @@ pub(super) fn can_write(store: &Store, writes: &[Write<'_>]) -> bool {
     find_changes(store, writes).is_ok()
 }
 
-pub(super) fn in_order_of_keys<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = Write<'a>> {
-    order_of_keys(writes).into_iter().map(|write| writes[write.at as usize])
-}
-
 /// In the order of keys, and then of history.
 fn find_changes<'a>(store: &'a Store, writes: &[Write<'a>]) -> Result<Vec<Change<'a>>, RequestError> {
-    let order = order_of_keys(writes);
+    let order = sort_keys(writes.len(), |at| writes[at].first_key());
+    let key_of = |write: &Ranked| writes[write.at as usize].first_key();
     let mut search = Search { changes: Vec::with_capacity(writes.len()), ..Search::default() };
     let mut stored = store.keys.get_ascending();
     // The stored keys from the present one on, as long as a range is open.
     let mut following = None;
     let mut fetched = 0;
-    let mut groups = order.chunk_by(|a, b| a.number == b.number && a.key == b.key).peekable();
+    let mut groups = order.chunk_by(|a, b| a.number == b.number && key_of(a) == key_of(b)).peekable();
     let mut done = 0;
     while let Some(group) = groups.next() {
         if done >= fetched {
             fetched = order.len().min(done + FETCHED_TOGETHER);
             // As `Record::prefetch` does.
-            let touch = |write: &Sorted<'_>| writes[write.at as usize].first_key().first().copied().unwrap_or(0);
+            let touch = |write| key_of(write).first().copied().unwrap_or(0);
             black_box(order[done..fetched].iter().fold(0, |all, write| all | touch(write)));
         }
         done += group.len();
-        let key = group[0].key;
+        let key = key_of(&group[0]);
         search.begin(key, stored(key));
         for write in group {
             search.take(write.at, writes[write.at as usize])?;
         }
         search.delete_before(u32::MAX);
         // The stored keys up to the next write.
-        let next = groups.peek().map(|group| group[0].key);
+        let next = groups.peek().map(|group| key_of(&group[0]));
         while !search.open.is_empty() {
             let records = following.get_or_insert_with(|| store.live_between(key, None).peekable());
             let Some(record) = records.next_if(|record| next.is_none_or(|next| record.key() < next)) else { break };
@@ -211,22 +202,6 @@ impl<'a> Search<'a> {
         self.has_changed = true;
         self.exists_since = exists_since;
     }
-}
-
-fn order_of_keys<'a>(writes: &[Write<'a>]) -> Vec<Sorted<'a>> {
-    let keys = writes.iter().map(Write::first_key);
-    let first = keys.clone().next().unwrap_or_default();
-    let common = |most: usize, key: &[u8]| first[..most].iter().zip(key).take_while(|(a, b)| a == b).count();
-    let common = keys.clone().fold(first.len(), common);
-    let sorted = |(key, at): (&'a [u8], u32)| {
-        let bytes = key[common..].iter().chain(&[0; 8]).take(8);
-        Sorted { number: bytes.fold(0, |number, byte| number << 8 | u64::from(*byte)), key, at }
-    };
-    let mut order: Vec<_> = keys.zip(0..).map(sorted).collect();
-    // Numbers alone are compared much faster.
-    order.sort_unstable_by_key(|write| write.number);
-    order.chunk_by_mut(|a, b| a.number == b.number).for_each(<[_]>::sort_unstable);
-    order
 }
 
 /// The place of each change in history, and the change at each place. The changes of one write keep their order.

@@ -13,7 +13,10 @@ use crate::{
     image::image_by,
     limits::{STEP_WORK_MAX, WORK_BYTES},
     rare::{self, Rare},
-    state_machine::{Preview, StateMachine, command::LoggedCommand},
+    state_machine::{
+        Preview, StateMachine,
+        command::{Command, LoggedCommand},
+    },
     types::{Index, RequestId, Revision, Term},
     watch::{Payload, Request, WatchUpdate},
 };
@@ -102,6 +105,10 @@ impl Replica {
         let entry = entry.filter(|entry| entry.entry_type == EntryType::EntryNormal)?;
         let index = Index(entry.index);
         let logged = LoggedCommand::decode(entry.data.clone()).ok()?;
+        // The leader still has the deadline of an earlier lease with this id, and would revoke the new one by it.
+        if matches!(logged.command, Ok(Command::LeaseGrant { id, .. }) if self.state_machine.leases.get(id).is_some()) {
+            return None;
+        }
         let serving = self.proposals.is_waiting(logged.header.request);
         let records = logged.command.as_ref().map_or(0, |command| preview.state().work(command, serving));
         // Not the configured limit, for the same reason as in `start_long_command`.

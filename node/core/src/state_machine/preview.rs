@@ -3,6 +3,9 @@
 //! It has the revision that the command leads to, and the command's footprint. All other keys are right. So later commands and reads
 //! that need no key of the footprint have the same results on the preview as on the state machine.
 //!
+//! The rights to a lease are those to its keys. While authentication is on, a lease has all its keys in a preview, and perhaps some more of
+//! the footprint. So what a preview permits is permitted, but its denial may be wrong.
+//!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
 use std::{fmt, sync::Arc};
 
@@ -24,7 +27,7 @@ use crate::{
 pub struct Preview {
     state: Arc<StateMachine>,
     footprint: Arc<Footprint>,
-    /// Leases that may have more keys than `state` knows. Any lease may have lost those in the footprint.
+    /// The leases to which the long command attaches keys.
     grown: OrdSet<LeaseId>,
 }
 
@@ -46,12 +49,16 @@ impl StateMachine {
             Command::Txn(txn) => {
                 let writes = chosen_writes(&self.store, &self.leases, txn).ok()?;
                 grown = leases_of(&writes);
-                self.store.footprint(&writes)
+                let footprint = self.store.footprint(&writes)?;
+                if self.auth.is_enabled() {
+                    attachments(&writes).for_each(|(key, lease)| state.leases.attach(key, lease));
+                }
+                Some(footprint)
             }
             Command::LeaseRevoke { id } => {
                 let keys = state.leases.revoke(*id).ok()?;
                 let deletes = keys.iter().any(|key| self.store.get(key).is_some());
-                deletes.then(|| Footprint::of_keys(keys.iter().map(|key| &**key)))
+                deletes.then(|| Footprint::of_revocation(keys))
             }
             _ => unreachable!("this command has no preview"),
         });
@@ -62,9 +69,15 @@ impl StateMachine {
     }
 }
 
+fn attachments<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = (&'a [u8], LeaseId)> {
+    writes.iter().filter_map(|write| match *write {
+        Write::Put { key, lease: Some(lease), .. } if lease != LeaseId(0) => Some((key, lease)),
+        _ => None,
+    })
+}
+
 fn leases_of(writes: &[Write<'_>]) -> OrdSet<LeaseId> {
-    let leases = writes.iter().filter_map(|write| if let Write::Put { lease, .. } = write { *lease } else { None });
-    let mut leases: Vec<_> = leases.collect();
+    let mut leases: Vec<_> = attachments(writes).map(|(_, lease)| lease).collect();
     leases.sort_unstable();
     leases.dedup();
     leases.into()
@@ -87,8 +100,10 @@ impl Preview {
             Action::Read(range) => !self.footprint.overlaps(range),
             Action::Txn(txn) => self.knows_keys_of(txn, &mut Vec::new()),
             Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
-            Action::Propose(_) | Action::Apply(_) | Action::Administer => false,
-            Action::ReadKeys(_) | Action::RenewLease(_) | Action::ListLeases => false,
+            Action::Propose(_) | Action::Apply(_) | Action::ReadKeys(_) | Action::Administer => false,
+            // A lease would expire while its renewal waits. The caller must not trust a denial.
+            Action::RenewLease(_) => true,
+            Action::ListLeases => !self.state.auth.is_enabled(),
         };
         is_right.then(|| self.state.clone())
     }
@@ -97,12 +112,14 @@ impl Preview {
     pub fn apply(&mut self, index: Index, term: Term, logged: LoggedCommand, serving: bool) -> Option<AppliedEntry> {
         if let Ok(command) = &logged.command {
             let mut leased = Vec::new();
-            if !self.knows_data_of(command, &mut leased) || !self.knows_rights(&logged.header.caller, command, &leased)
-            {
+            let permit = || self.state.auth.permit(&self.state.leases, &logged.header.caller, Action::Apply(command));
+            if !self.knows_data_of(command, &mut leased) || !leased.is_empty() && permit().is_err() {
                 return None;
             }
-            // The old record of such a key may name the same lease, and then the put does not attach it here.
-            self.grown.extend(leased.iter().filter(|put| self.footprint.contains(&put.key)).map(|put| put.lease));
+            // The old record of such a key may name the same lease, and then the put would not attach it here.
+            for put in leased.iter().filter(|put| self.footprint.contains(&put.key)) {
+                Arc::make_mut(&mut self.state).leases.attach(&put.key, put.lease);
+            }
         }
         Some(Arc::make_mut(&mut self.state).apply(index, term, logged, serving))
     }
@@ -146,14 +163,6 @@ impl Preview {
     fn knows_key_of<'a>(&self, put: &'a Put, leased: &mut Vec<&'a Put>) -> bool {
         leased.extend((put.lease != LeaseId(0)).then_some(put));
         put.is_blind() || !self.footprint.contains(&put.key)
-    }
-
-    /// A put needs the right to all keys of its lease. A caller that has it still has it if the lease loses keys.
-    fn knows_rights(&self, caller: &Caller, command: &Command, leased: &[&Put]) -> bool {
-        let permits = |action| self.state.auth.permit(&self.state.leases, caller, action).is_ok();
-        leased.is_empty()
-            || permits(Action::Administer)
-            || !leased.iter().any(|put| self.grown.contains(&put.lease)) && permits(Action::Apply(command))
     }
 }
 

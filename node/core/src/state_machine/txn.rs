@@ -116,6 +116,10 @@ fn choose<'a>(compares: &Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
 }
 
 impl<'a> ChosenTxn<'a> {
+    fn operations(&self) -> usize {
+        self.ops.len() + self.nested.iter().map(ChosenTxn::operations).sum::<usize>()
+    }
+
     /// Visits the operations in order, without the transactions that contain them.
     fn try_for_each(&self, visit: &mut impl FnMut(&'a Op) -> Result<(), RequestError>) -> Result<(), RequestError> {
         let mut nested = self.nested.iter();
@@ -144,8 +148,9 @@ fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), Req
 
 /// The writes of the chosen branches. They may still fail for a missing key, which [`Store::footprint`] finds faster than [`check`].
 pub(super) fn chosen_writes<'a>(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<Vec<Write<'a>>, RequestError> {
-    let mut writes = Vec::new();
-    choose(&Compares::of(store, txn), txn).try_for_each(&mut |op| {
+    let chosen = choose(&Compares::of(store, txn), txn);
+    let mut writes = Vec::with_capacity(chosen.operations());
+    chosen.try_for_each(&mut |op| {
         if !matches!(op, Op::Range(_)) {
             writes.push(as_write(op));
         }

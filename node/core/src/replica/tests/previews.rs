@@ -12,11 +12,15 @@ fn deletion(ticket: u64) -> Input {
     proposal_of(ticket, Command::Delete(Delete { range: KeyRange::single("k".into()), previous: false }))
 }
 
-/// A sole member whose request 1 deletes a key in revision 3. That takes long, and has its preview.
+fn grant(ticket: u64, id: i64) -> Input {
+    proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60 })
+}
+
+/// A sole member with lease 1, whose request 1 deletes a key in revision 3. That takes long, and has its preview.
 fn previewing() -> Vec<TestMember> {
     let mut members = cluster(1);
     elect(&mut members, 0);
-    run(&mut members, [proposal(0, 10)]);
+    run(&mut members, [proposal(0, 10), grant(9, 1)]);
     members[0].keeps_long_commands = true;
     members[0].replica.config.limits.step_work_max = 1;
     run(&mut members, [deletion(1)]);
@@ -65,6 +69,14 @@ fn nothing_passes_a_command_that_needs_the_records_of_the_long_one() {
     assert_eq!(answers(&run(&mut members, [deletion(2), proposal(3, 10)])), []);
     assert_eq!(members[0].replica.unfinished(), None);
     assert_eq!(answers(&finish(&mut members)), [(1, 3), (2, 3), (3, 4)]);
+}
+
+#[test]
+fn a_lease_is_granted_again_only_when_the_deadline_of_the_earlier_one_is_gone() {
+    let mut members = previewing();
+    let revoke = proposal_of(2, Command::LeaseRevoke { id: LeaseId(1) });
+    assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(2, 3), (3, 3)]);
+    assert_eq!(answers(&finish(&mut members)), [(1, 3), (4, 3)]);
 }
 
 #[test]

@@ -11,7 +11,14 @@ use prost::{
 };
 
 use super::{Op, Put, Txn, entry::HEADER_BYTES};
-use crate::{limits::TXN_DEPTH_MAX, proto::etcdserverpb as pb};
+use crate::{
+    limits::TXN_DEPTH_MAX,
+    proto::etcdserverpb::{
+        self as pb,
+        range_request::{SortOrder, SortTarget},
+    },
+    types::LeaseId,
+};
 
 /// Fields of `InternalRaftRequest`.
 const TXN: u32 = 6;
@@ -25,9 +32,8 @@ const RANGE: u32 = 1;
 const PUT: u32 = 2;
 const DELETE: u32 = 3;
 const NESTED: u32 = 4;
-/// Fields of `PutRequest`.
-const KEY: u32 = 1;
-const VALUE: u32 = 2;
+/// The fields of `RangeRequest` after its key and the end of its range. No other operation has as many.
+const NUMBERS_MAX: usize = 11;
 
 /// The encoded transaction of an entry, and its header.
 pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
@@ -67,76 +73,129 @@ fn as_field(number: u32, message: Vec<u8>) -> Vec<u8> {
 
 /// `None` if the form is not plain.
 pub fn decode(txn: &Bytes) -> Option<Txn> {
-    Reader { whole: txn, keeps: true, left: usize::MAX }.txn(txn, TXN_DEPTH_MAX)
+    decode_part(txn, txn, TXN_DEPTH_MAX)
+}
+
+fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
+    let depth = depth.checked_sub(1)?;
+    let mut txn = Txn::default();
+    txn.success.reserve_exact(count_fields(message, SUCCESS));
+    while !message.is_empty() {
+        let (ops, op) = match take_field(&mut message)? {
+            (COMPARE, compare) => {
+                txn.compare.push(decode_plain::<pb::Compare>(whole, compare)?.into());
+                continue;
+            }
+            (SUCCESS, op) => (&mut txn.success, op),
+            (FAILURE, op) => (&mut txn.failure, op),
+            _ => return None,
+        };
+        match only_field(op)? {
+            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth)?)),
+            (kind, op) => ops.push(Flat::default().read(kind, op)?.to_op(kind, whole)),
+        }
+    }
+    Some(txn)
 }
 
 /// [`Txn::operations`] of an encoded transaction. `None` if they are more than `max`, or the form is not plain. This needs no memory.
 pub fn count_operations(txn: &Bytes, max: usize) -> Option<usize> {
-    let mut reader = Reader { whole: txn, keeps: false, left: max };
-    reader.txn(txn, TXN_DEPTH_MAX)?;
-    Some(max - reader.left)
+    Some(max - count_down(txn, txn, TXN_DEPTH_MAX, max)?)
 }
 
-struct Reader<'a> {
-    whole: &'a Bytes,
-    /// If not, the transactions that it returns are empty.
-    keeps: bool,
-    /// It gives up after so many further operations.
-    left: usize,
+/// Subtracts the operations from `left`.
+fn count_down(whole: &Bytes, mut message: &[u8], depth: usize, mut left: usize) -> Option<usize> {
+    let depth = depth.checked_sub(1)?;
+    while !message.is_empty() {
+        left = left.checked_sub(1)?;
+        match take_field(&mut message)? {
+            (COMPARE, compare) => drop(decode_plain::<pb::Compare>(whole, compare)?),
+            (SUCCESS | FAILURE, op) => match only_field(op)? {
+                (NESTED, nested) => left = count_down(whole, nested, depth, left)?,
+                (kind, op) => _ = Flat::default().read(kind, op)?,
+            },
+            _ => return None,
+        }
+    }
+    Some(left)
 }
 
-impl Reader<'_> {
-    fn txn(&mut self, mut message: &[u8], depth: usize) -> Option<Txn> {
-        let depth = depth.checked_sub(1)?;
-        let mut txn = Txn::default();
-        if self.keeps {
-            txn.success.reserve_exact(count_fields(message, SUCCESS));
-        }
-        while !message.is_empty() {
-            self.left = self.left.checked_sub(1)?;
-            let keeps = self.keeps;
-            match take_field(&mut message)? {
-                (COMPARE, compare) => {
-                    let compare: pb::Compare = decode_plain(self.whole, compare)?;
-                    txn.compare.extend(keeps.then(|| compare.into()));
-                }
-                (SUCCESS, op) => txn.success.extend(keeps.then_some(self.op(op, depth)?)),
-                (FAILURE, op) => txn.failure.extend(keeps.then_some(self.op(op, depth)?)),
-                _ => return None,
-            }
-        }
-        Some(txn)
-    }
+/// A range, a put or a deletion. Each has bytes in its first two fields, and numbers in the others.
+#[derive(Default)]
+struct Flat<'a> {
+    bytes: [&'a [u8]; 2],
+    numbers: [u64; NUMBERS_MAX],
+}
 
-    fn op(&mut self, mut message: &[u8], depth: usize) -> Option<Op> {
-        let (field, op) = take_field(&mut message).filter(|_| message.is_empty())?;
-        match field {
-            RANGE => Some(Op::Range(Box::new(decode_plain::<pb::RangeRequest>(self.whole, op)?.try_into().ok()?))),
-            PUT => self.put(op).map(Op::Put),
-            DELETE => Some(Op::Delete(decode_plain::<pb::DeleteRangeRequest>(self.whole, op)?.into())),
-            NESTED => self.txn(op, depth).map(Op::Txn),
-            _ => None,
-        }
-    }
-
-    /// The largest transactions consist of puts. Those with no more than a key and a value need no message either.
-    fn put(&self, message: &[u8]) -> Option<Put> {
-        let put = match key_and_value(message) {
-            Some(_) if !self.keeps => return Some(pb::PutRequest::default().into()),
-            Some(parts) => {
-                let [key, value] = parts.map(|part| self.whole.slice_ref(part));
-                pb::PutRequest { key, value, ..Default::default() }
-            }
-            None => decode_plain(self.whole, message)?,
+impl<'a> Flat<'a> {
+    /// `None` also for an operation that members reject.
+    #[inline(always)]
+    fn read(&mut self, kind: u32, mut message: &'a [u8]) -> Option<&Self> {
+        let numbers = match kind {
+            RANGE => &mut self.numbers[..],
+            PUT => &mut self.numbers[..4],
+            DELETE => &mut self.numbers[..1],
+            _ => return None,
         };
-        (!put.key.is_empty()).then(|| put.into())
+        while let [key, rest @ ..] = message {
+            if key & 7 == WireType::Varint as u8 {
+                message = rest;
+                *numbers.get_mut(usize::from(key >> 3).checked_sub(3)?)? = decode_varint(&mut message).ok()?;
+            } else {
+                let (number, bytes) = take_field(&mut message)?;
+                *self.bytes.get_mut(number as usize - 1)? = bytes;
+            }
+        }
+        let is_valid = match (kind, &self.numbers) {
+            (RANGE, [_, _, order, target, ..]) => {
+                *order <= SortOrder::Descend as u64 && *target <= SortTarget::Value as u64
+            }
+            _ => kind == DELETE || !self.bytes[0].is_empty(),
+        };
+        is_valid.then_some(self)
+    }
+
+    #[inline(always)]
+    fn to_op(&self, kind: u32, whole: &Bytes) -> Op {
+        let key = whole.slice_ref(self.bytes[0]);
+        let second = if self.bytes[1].is_empty() { Bytes::new() } else { whole.slice_ref(self.bytes[1]) };
+        let number = |field: usize| self.numbers[field - 3] as i64;
+        let flag = |field| number(field) != 0;
+        match kind {
+            PUT => Op::Put(Put {
+                key,
+                value: second,
+                lease: LeaseId(number(3)),
+                previous: flag(4),
+                ignore_value: flag(5),
+                ignore_lease: flag(6),
+            }),
+            DELETE => Op::Delete(pb::DeleteRangeRequest { key, range_end: second, prev_kv: flag(3) }.into()),
+            _ => {
+                let range = pb::RangeRequest {
+                    key,
+                    range_end: second,
+                    limit: number(3),
+                    revision: number(4),
+                    sort_order: number(5) as i32,
+                    sort_target: number(6) as i32,
+                    serializable: flag(7),
+                    keys_only: flag(8),
+                    count_only: flag(9),
+                    min_mod_revision: number(10),
+                    max_mod_revision: number(11),
+                    min_create_revision: number(12),
+                    max_create_revision: number(13),
+                };
+                Op::Range(Box::new(range.try_into().expect("`read` has checked its order")))
+            }
+        }
     }
 }
 
-fn key_and_value(mut put: &[u8]) -> Option<[&[u8]; 2]> {
-    let (KEY, key @ [_, ..]) = take_field(&mut put)? else { return None };
-    let (VALUE, value) = (if put.is_empty() { (VALUE, put) } else { take_field(&mut put)? }) else { return None };
-    put.is_empty().then_some([key, value])
+#[inline(always)]
+fn only_field(mut message: &[u8]) -> Option<(u32, &[u8])> {
+    take_field(&mut message).filter(|_| message.is_empty())
 }
 
 /// Decodes a part of `whole`, unless it has unknown fields.
@@ -145,8 +204,19 @@ fn decode_plain<M: Message + Default>(whole: &Bytes, part: &[u8]) -> Option<M> {
 }
 
 /// Takes the number and the content of the first field, if that is a message.
-#[inline]
+#[inline(always)]
 fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
+    match *message {
+        // Nearly always the key and the length have one byte each.
+        [key @ 8..128, length @ ..128, rest @ ..] if key & 7 == WireType::LengthDelimited as u8 => {
+            *message = rest;
+            Some((u32::from(key >> 3), message.split_off(..usize::from(*length))?))
+        }
+        _ => take_long_field(message),
+    }
+}
+
+fn take_long_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     let (number, WireType::LengthDelimited) = decode_key(message).ok()? else { return None };
     let length = usize::try_from(decode_varint(message).ok()?).ok()?;
     Some((number, message.split_off(..length)?))
@@ -175,10 +245,32 @@ mod tests {
     }
 
     fn txn() -> impl Strategy<Value = pb::TxnRequest> {
-        let plain = (0..3, key(), key(), any::<i64>()).prop_map(|(kind, key, range_end, number)| match kind {
-            0 => Request::RequestRange(pb::RangeRequest { key, range_end, limit: number, ..Default::default() }),
-            1 => Request::RequestPut(pb::PutRequest { key, value: range_end, lease: number, ..Default::default() }),
-            _ => Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv: number > 0 }),
+        let parts = (0..3, [key(), key()], any::<[i64; 6]>(), any::<[bool; 3]>(), [0..3, 0..5]);
+        let plain = parts.prop_map(|(kind, [key, second], numbers, flags, [sort_order, sort_target])| match kind {
+            0 => Request::RequestRange(pb::RangeRequest {
+                key,
+                range_end: second,
+                limit: numbers[0],
+                revision: numbers[1],
+                sort_order,
+                sort_target,
+                serializable: flags[0],
+                keys_only: flags[1],
+                count_only: flags[2],
+                min_mod_revision: numbers[2],
+                max_mod_revision: numbers[3],
+                min_create_revision: numbers[4],
+                max_create_revision: numbers[5],
+            }),
+            1 => Request::RequestPut(pb::PutRequest {
+                key,
+                value: second,
+                lease: numbers[0],
+                prev_kv: flags[0],
+                ignore_value: flags[1],
+                ignore_lease: flags[2],
+            }),
+            _ => Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end: second, prev_kv: flags[0] }),
         });
         txn_of(plain.prop_recursive(3, 20, 4, |op| txn_of(op).prop_map(Request::RequestTxn)).boxed())
     }

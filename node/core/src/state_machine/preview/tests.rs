@@ -118,6 +118,10 @@ impl Member {
     fn compare(&self, preview: &Preview) {
         let store = &self.0.store;
         assert_eq!(preview.state.store.revision(), store.revision());
+        for renewal in [1, 2].map(LeaseId).map(Action::RenewLease) {
+            let permits = |state: &StateMachine| state.auth.permit(&state.leases, &self.caller(false), renewal).is_ok();
+            assert!(!permits(&preview.view(renewal).expect("a renewal does not wait")) || permits(&self.0));
+        }
         for range in (1..=KEYS).map(key).map(KeyRange::single) {
             let Some(view) = preview.view(Action::Read(&range)) else { continue };
             for revision in (0..=store.revision().0).map(Revision) {
@@ -133,11 +137,15 @@ proptest! {
 
     #[test]
     fn a_preview_answers_as_the_state_machine_does_or_not_at_all(
+        has_users in any::<bool>(),
         puts in vec(put(), 0..12),
         (long, is_root) in (command_with_preview(), weighted(0.8)),
         later in vec((command(), weighted(0.6)), 20),
     ) {
         let mut member = Member::with(puts);
+        if !has_users {
+            member.0.auth = Arc::default();
+        }
         let mut preview = member.apply_long(long, is_root);
         for (command, is_root) in later {
             member.passes(&mut preview, command, is_root);
