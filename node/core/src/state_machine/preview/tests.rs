@@ -6,6 +6,7 @@ use crate::{
     mvcc::{KeyRange, RangeOptions},
     proto::{authpb::Permission, etcdserverpb as pb},
     state_machine::{
+        OpResponse, Response,
         auth::tests::with_roles,
         command::{Compare, Delete, Header, Range, Relation, Target},
     },
@@ -70,6 +71,18 @@ fn grant(id: i64) -> Command {
     Command::LeaseGrant { id: LeaseId(id), ttl: 9 }
 }
 
+/// Whether a range is deferred depends on an estimate, which differs in a preview.
+fn read_now(response: Response) -> Response {
+    match response {
+        Response::DeferredRange(range) => Response::Range { result: range.read(), keys_only: range.keys_only() },
+        Response::Txn { succeeded, responses } => {
+            let responses = responses.into_iter().map(|op| OpResponse { response: read_now(op.response), ..op });
+            Response::Txn { succeeded, responses: responses.collect() }
+        }
+        response => response,
+    }
+}
+
 /// A state machine with the leases 1 and 2. Ann may read and write the keys below 6.
 struct Member(StateMachine);
 
@@ -110,7 +123,7 @@ impl Member {
     fn passes(&mut self, preview: &mut Preview, command: Command, is_root: bool) -> bool {
         let logged = self.logged(command.clone(), is_root);
         let Some(previewed) = preview.apply(self.next(), TERM, logged, true) else { return false };
-        assert_eq!(previewed.result, self.apply(command, is_root).result);
+        assert_eq!(previewed.result.map(read_now), self.apply(command, is_root).result.map(read_now));
         self.compare(preview);
         true
     }
