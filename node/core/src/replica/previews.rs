@@ -109,6 +109,8 @@ impl Replica {
         if matches!(logged.command, Ok(Command::LeaseGrant { id, .. }) if self.state_machine.leases.get(id).is_some()) {
             return None;
         }
+        // For the same reason its client must not grant the lease again yet.
+        let revokes = matches!(logged.command, Ok(Command::LeaseRevoke { .. }));
         let serving = self.proposals.is_waiting(logged.header.request);
         let records = logged.command.as_ref().map_or(0, |command| preview.state().work(command, serving));
         // Not the configured limit, for the same reason as in `start_long_command`.
@@ -116,7 +118,7 @@ impl Replica {
             return None;
         }
         let applied = preview.apply(index, Term(entry.term), logged, serving)?;
-        if self.extend_reach(preview, applied.request, out) {
+        if self.extend_reach(preview, applied.request, out) && !revokes {
             accept_token(&applied, out);
             self.answer(index, applied, out);
         }

@@ -75,8 +75,8 @@ fn nothing_passes_a_command_that_needs_the_records_of_the_long_one() {
 fn a_lease_is_granted_again_only_when_the_deadline_of_the_earlier_one_is_gone() {
     let mut members = previewing();
     let revoke = proposal_of(2, Command::LeaseRevoke { id: LeaseId(1) });
-    assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(2, 3), (3, 3)]);
-    assert_eq!(answers(&finish(&mut members)), [(1, 3), (4, 3)]);
+    assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(3, 3)]);
+    assert_eq!(answers(&finish(&mut members)), [(1, 3), (2, 3), (4, 3)]);
 }
 
 #[test]
