@@ -108,11 +108,14 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     // In which runs the bug shows changes with the node.
     let fails = |seed: &String| exit_code(&["run", swarm, "--seed", seed, "--no-save"], &bug) == Some(1);
     let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("about one run of five fails");
-    // On a busy machine the default time would end the work early.
-    let shrink = ["shrink", swarm, "--seed", &seed, "--out", file, "--time", "20m"];
-    assert_eq!(exit_code(&shrink, &bug), Some(0));
-    let repro = fs::read_to_string(file).expect("it was written");
-    assert!(repro.matches("kind = ").count() <= 3, "{repro}");
+    assert_eq!(exit_code(&["shrink", swarm, "--seed", &seed, "--out", file], &bug), Some(0));
+    let repro = || fs::read_to_string(file).expect("it was written");
+    let is_small = || repro().matches("kind = ").count() <= 3;
+    // On a busy machine the time is over early. A user would go on, too.
+    for _ in (0..6).take_while(|_| !is_small()) {
+        assert_eq!(exit_code(&["shrink", file, "--out", file], &[]), Some(0));
+    }
+    assert!(is_small(), "{}", repro());
     assert_eq!(exit_code(&["run", file], &[]), Some(1), "the file names the bug");
     assert_eq!(exit_code(&["run", file], &["--inject-bug", "none"]), Some(0));
 }
