@@ -68,6 +68,10 @@ pub enum Attack {
     Pages,
     /// 16 clients read the ten keys with the largest values
     Sorted,
+    /// 16 clients ask for the hash of all data
+    Hashes,
+    /// 16 clients save snapshots
+    Snapshots,
     /// 5,000 connections on which nothing is sent
     IdleConnections,
     /// 200 clients connect, make one call and leave
@@ -94,6 +98,10 @@ pub enum Attack {
     ManyCompares,
     /// The same with 88,000 ranges
     ManyRangeCompares,
+    /// The same with 56,000 ranges that cover all keys, and with every field and relation
+    ManyMixedCompares,
+    /// 16 clients nest 368,000 empty transactions in each, before they write
+    ManyNestedTxns,
     /// 16 clients write 128,000 keys in each transaction, and keep their values
     ManyKeptValues,
     /// 16 clients delete 104,000 ranges in each transaction
@@ -114,7 +122,7 @@ pub enum Attack {
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 32] = [
+    pub const ALL: [Attack; 36] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -126,6 +134,8 @@ impl Attack {
         Attack::ReadUnread,
         Attack::Pages,
         Attack::Sorted,
+        Attack::Hashes,
+        Attack::Snapshots,
         Attack::IdleConnections,
         Attack::Reconnect,
         Attack::TlsHandshakes,
@@ -145,6 +155,8 @@ impl Attack {
         Attack::TxnsWithRanges,
         Attack::ManyCompares,
         Attack::ManyRangeCompares,
+        Attack::ManyMixedCompares,
+        Attack::ManyNestedTxns,
         Attack::ManyKeptValues,
         Attack::ManyDeletions,
     ];
@@ -224,6 +236,8 @@ impl Attacker {
             Attack::ReadUnread => self.read_unread().await,
             Attack::Pages => self.repeat(COPIES, calls::page).await,
             Attack::Sorted => self.repeat(COPIES, calls::sorted).await,
+            Attack::Hashes => self.repeat(COPIES, |_| Call::Hash).await,
+            Attack::Snapshots => self.repeat(COPIES, |_| Call::Snapshot).await,
             Attack::IdleConnections => self.idle_connections().await,
             Attack::Reconnect => self.reconnect().await,
             Attack::TlsHandshakes => self.tls_handshakes().await,
@@ -237,6 +251,8 @@ impl Attacker {
             Attack::TxnsWithRanges => self.repeat(COPIES, calls::txn_with_ranges).await,
             Attack::ManyCompares => self.repeat(COPIES, calls::many_compares).await,
             Attack::ManyRangeCompares => self.repeat(COPIES, calls::many_range_compares).await,
+            Attack::ManyMixedCompares => self.repeat(COPIES, calls::many_mixed_compares).await,
+            Attack::ManyNestedTxns => self.repeat(COPIES, calls::many_nested_txns).await,
             Attack::ManyKeptValues => self.repeat(COPIES, calls::many_kept_values).await,
             Attack::ManyDeletions => self.repeat(COPIES, calls::many_deletions).await,
             Attack::KeptValues => self.once(calls::kept_values).await,

@@ -284,6 +284,8 @@ struct LargeArguments {
 #[derive(Args)]
 struct HostileArguments {
     /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    ///
+    /// If its name ends in +auth, authentication is on. Attacks that need the role root fail then.
     #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
     competitors: Vec<Competitor>,
     /// Number of rounds; the table shows their medians
@@ -319,6 +321,9 @@ struct AttackArguments {
     /// Seconds to attack
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
+    /// The token of a user, if authentication is on
+    #[arg(long)]
+    token: Option<http::HeaderValue>,
 }
 
 #[derive(Args)]
@@ -359,7 +364,8 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, F
             check_names(&options.competitors).map(|()| Command::Growth(options))
         }
         Ok(Cli { arguments: Arguments::Hostile(arguments) }) => Ok(Command::Hostile(arguments.try_into()?)),
-        Ok(Cli { arguments: Arguments::Attack(AttackArguments { attack, endpoints, seconds }) }) => {
+        Ok(Cli { arguments: Arguments::Attack(AttackArguments { attack, endpoints, seconds, token }) }) => {
+            let endpoints = endpoints.into_iter().map(|endpoint| endpoint.with_token(token.clone())).collect();
             Ok(Command::Attack(AttackOptions { attack, endpoints, seconds }))
         }
         Ok(Cli { arguments: Arguments::Burn { cores } }) => Ok(Command::Burn { cores }),

@@ -33,6 +33,10 @@ impl Endpoint {
     pub fn with_token(self, token: Option<HeaderValue>) -> Endpoint {
         Endpoint { token, ..self }
     }
+
+    pub fn token(&self) -> Option<&str> {
+        self.token.as_ref()?.to_str().ok()
+    }
 }
 
 impl FromStr for Endpoint {
@@ -103,7 +107,7 @@ impl Connection {
         let builder = http::Request::builder().uri(uri).method(if is_grpc { "POST" } else { "GET" });
         let builder =
             if is_grpc { builder.header("content-type", "application/grpc").header("te", "trailers") } else { builder };
-        self.channel.clone().sender.send_request(builder.body(body).expect("a valid path")).await
+        tower::Service::call(&mut self.channel.clone(), builder.body(body).expect("a valid path")).await
     }
 }
 

@@ -29,6 +29,7 @@ use crate::{
     process::{CpuTime, Memory},
     report::{Measure, Reading},
     stats::Latencies,
+    users,
 };
 
 const CLIENTS: u64 = 20;
@@ -85,6 +86,9 @@ async fn run_round(
         ("ETCD_METRICS", "extensive".to_owned()),
     ];
     let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
+    if competitor.name.ends_with(users::SUFFIX) {
+        cluster.enable_auth().await?;
+    }
     write(&cluster, attack::BULK, options.keys, options.keys, 0).await?;
     cluster.wait_until_idle().await?;
     let time = Duration::from_secs(options.seconds);
@@ -167,7 +171,11 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
                 _ => write(cluster, attack::LEASED, LEASED_KEYS, LEASED_KEYS, attack::LEASE).await?,
             }
         }
-        Attack::ManyCompares | Attack::ManyRangeCompares | Attack::ManyKeptValues | Attack::ManyDeletions => {
+        Attack::ManyCompares
+        | Attack::ManyRangeCompares
+        | Attack::ManyMixedCompares
+        | Attack::ManyKeptValues
+        | Attack::ManyDeletions => {
             let put = |number| attack::short_put(number as u32);
             fill::write(&cluster.endpoints(), 0..attack::SHORT_KEYS.into(), put).await?;
         }
@@ -254,10 +262,11 @@ async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<(
 
 async fn run_attacker(options: &HostileOptions, cluster: &Cluster, attack: Attack) -> Result<Damage, Failure> {
     let endpoints = if attack.needs_tls() { cluster.tls_endpoints() } else { cluster.endpoints() };
+    let token = endpoints[0].token().map(|token| format!("--token={token}"));
     let endpoints: Vec<_> = endpoints.iter().map(|endpoint| endpoint.to_string()).collect();
     let (seconds, endpoints) = (options.seconds.to_string(), endpoints.join(","));
     let arguments = ["attack".into(), attack.name(), "--endpoints".into(), endpoints, "--seconds".into(), seconds];
-    let output = wait(spawn(&arguments)?).await?;
+    let output = wait(spawn(&Vec::from_iter(arguments.into_iter().chain(token)))?).await?;
     serde_json::from_str(&output).map_err(|error| Failure::Run(format!("the attacker printed {output:?}: {error}")))
 }
 

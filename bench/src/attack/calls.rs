@@ -3,8 +3,8 @@ use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest, RequestOp,
-    TxnRequest,
+    Compare, DeleteRangeRequest, HashKvRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
+    RequestOp, SnapshotRequest, TxnRequest,
     compare::{CompareResult, CompareTarget, TargetUnion},
     range_request::{SortOrder, SortTarget},
     request_op::Request as Op,
@@ -39,6 +39,8 @@ pub enum Call {
     Delete(DeleteRangeRequest),
     Revoke(i64),
     LeaseKeys(i64),
+    Hash,
+    Snapshot,
 }
 
 impl Call {
@@ -57,6 +59,12 @@ impl Call {
             Call::Delete(delete) => connection.kv.delete_range(delete).await.map(drop),
             Call::LeaseKeys(id) => {
                 connection.lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await.map(drop)
+            }
+            Call::Hash => connection.maintenance.hash_kv(HashKvRequest::default()).await.map(drop),
+            Call::Snapshot => {
+                let mut parts = connection.maintenance.snapshot(SnapshotRequest {}).await?.into_inner();
+                while parts.message().await?.is_some() {}
+                Ok(())
             }
             Call::Revoke(id) => connection.lease.lease_revoke(LeaseRevokeRequest { id }).await.map(drop),
         }
@@ -148,6 +156,49 @@ pub fn many_compares(_: u64) -> Call {
 
 pub fn many_range_compares(_: u64) -> Call {
     static FRAME: LazyLock<Bytes> = LazyLock::new(|| framed(&full_of_compares(11, |key| short_key(key + 50_000))));
+    Call::FramedTxn(FRAME.clone())
+}
+
+/// The first compare is of all keys, and holds. Each of the others is alone in its transaction, so no result spares another compare.
+pub fn many_mixed_compares(_: u64) -> Call {
+    fn frame() -> Bytes {
+        let mut txn = nest(7, |lowest, at, key| {
+            let (target, operand) = operand(at, key.into());
+            let compare = vec![Compare {
+                result: (at / 5 % 4) as i32,
+                target: target as i32,
+                key: short_key(key),
+                range_end: short_key(key + 50_000),
+                target_union: Some(operand),
+            }];
+            lowest.success.push(op(Op::RequestTxn(TxnRequest { compare, ..Default::default() })));
+        });
+        let all = Bytes::from_static(&[0]);
+        let result = CompareResult::Greater as i32;
+        txn.compare.push(Compare { result, key: all.clone(), range_end: all, ..Default::default() });
+        txn.success.push(op(Op::RequestPut(short_put(0))));
+        framed(&txn)
+    }
+    static FRAME: LazyLock<Bytes> = LazyLock::new(frame);
+    Call::FramedTxn(FRAME.clone())
+}
+
+fn operand(field: u32, number: i64) -> (CompareTarget, TargetUnion) {
+    match field % 5 {
+        0 => (CompareTarget::Mod, TargetUnion::ModRevision(number % 16_000)),
+        1 => (CompareTarget::Create, TargetUnion::CreateRevision(number % 16_000)),
+        2 => (CompareTarget::Version, TargetUnion::Version(number % 100)),
+        3 => (CompareTarget::Lease, TargetUnion::Lease(number % 100)),
+        _ => (CompareTarget::Value, TargetUnion::Value(format!("v{:02}", number % 100).into())),
+    }
+}
+
+pub fn many_nested_txns(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut txn = full_txn(45, |_, _| Op::RequestTxn(TxnRequest::default()));
+        txn.success.push(op(Op::RequestPut(short_put(0))));
+        framed(&txn)
+    });
     Call::FramedTxn(FRAME.clone())
 }
 

@@ -96,6 +96,11 @@ impl Log {
         self.between(after, last).any(|slot| slot.kind == EntryType::EntryConfChange)
     }
 
+    /// The data of the normal entries after index `after` and up to `last`. Compacted entries do not count.
+    pub fn commands(&self, after: u64, last: u64) -> impl Iterator<Item = &[u8]> {
+        self.between(after, last).filter(|slot| slot.kind == EntryType::EntryNormal).map(|slot| &slot.data[..])
+    }
+
     fn between(&self, after: u64, last: u64) -> impl Iterator<Item = &Slot> {
         let [from, to] = [after, last].map(|index| index.clamp(self.before.0, self.last()) - self.before.0);
         self.entries.range(from as usize..to.max(from) as usize)

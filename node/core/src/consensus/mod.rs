@@ -40,7 +40,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use raft::{
     Progress, ProgressState, StateRole,
-    eraftpb::{self, MessageType},
+    eraftpb::{self, EntryType, MessageType},
 };
 
 pub use raft::eraftpb::Entry;
@@ -496,6 +496,13 @@ impl Consensus {
     pub fn next_committed(&self, applied: Index) -> Option<Entry> {
         // The commit index is that of the last ready, because the records that belong to it are being written since.
         if applied < self.noted_commit { self.raft.store().entry(applied.0 + 1) } else { None }
+    }
+
+    /// The data of all normal entries after `applied`, whether they are committed or not.
+    pub fn commands_after(&self, applied: Index) -> impl Iterator<Item = &[u8]> {
+        let unstable = &self.raft.raft_log.unstable;
+        let newest = unstable.entries.iter().filter(|entry| entry.entry_type == EntryType::EntryNormal);
+        self.raft.store().commands(applied.0, unstable.offset - 1).chain(newest.map(|entry| &entry.data[..]))
     }
 
     /// Whether [`Consensus::next_committed`] returns an entry.

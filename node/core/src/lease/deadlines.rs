@@ -165,22 +165,26 @@ impl Deadlines {
         }
     }
 
-    /// Takes up to `max` leases that have expired. The caller revokes each with the request that it gets from `next_request`.
+    pub fn has_expired(&self) -> bool {
+        let first = self.leading.as_ref().and_then(|leading| leading.queue.first());
+        first.is_some_and(|(deadline, _)| *deadline <= self.now)
+    }
+
+    /// Takes up to `max` leases that have expired and are not `spared`. The caller revokes each with the request that it gets from
+    /// `next_request`.
     pub fn take_expired(
         &mut self,
         max: usize,
+        spared: &BTreeSet<LeaseId>,
         mut next_request: impl FnMut() -> RequestId,
     ) -> Vec<(LeaseId, RequestId)> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
-        let mut taken = Vec::new();
-        while taken.len() < max
-            && let Some((deadline, id)) = leading.queue.first().copied()
-            && deadline <= self.now
-        {
-            let request = next_request();
-            leading.forget(id);
-            leading.being_revoked.insert(id, request);
-            taken.push((id, request));
+        let expired = leading.queue.iter().take_while(|(deadline, _)| *deadline <= self.now).map(|(_, id)| *id);
+        let taken: Vec<_> =
+            expired.filter(|id| !spared.contains(id)).take(max).map(|id| (id, next_request())).collect();
+        for (id, request) in &taken {
+            leading.forget(*id);
+            leading.being_revoked.insert(*id, *request);
         }
         taken
     }
@@ -280,7 +284,7 @@ mod tests {
                 while self.deadlines.has_leases_without_deadline() {
                     self.deadlines.add_missing_deadlines(&self.leases, 2);
                 }
-                let expired = self.deadlines.take_expired(9, || REVOCATION);
+                let expired = self.deadlines.take_expired(9, &BTreeSet::new(), || REVOCATION);
                 if !expired.is_empty() {
                     return (expired.into_iter().map(|(id, _)| id.0).collect(), self.now - 70_000);
                 }

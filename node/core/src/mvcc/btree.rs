@@ -14,6 +14,7 @@
 //! - All leaves have the same depth. A branch has at least one child, and one separator less than children.
 //! - Every record below a child of a branch is at or above the separator before that child, and below the separator after it.
 mod bulk;
+mod cursor;
 
 use std::{
     borrow::Borrow,
@@ -26,7 +27,7 @@ use std::{
 
 use xxhash_rust::xxh3::xxh3_64;
 
-pub use self::bulk::Builder;
+pub use self::{bulk::Builder, cursor::Cursor};
 use super::{Key, Position, Record};
 
 /// The largest number of records in a leaf and of children of a branch. A write copies up to this many in each node on

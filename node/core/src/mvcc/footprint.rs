@@ -1,6 +1,4 @@
 //! The footprint of some writes: the keys that they may change. To find it takes a small part of the time of the writes.
-use std::ops::Bound::{Excluded, Included, Unbounded};
-
 use imbl::OrdSet;
 
 use super::{
@@ -59,12 +57,14 @@ impl Store {
     pub fn footprint(&self, writes: &[Write<'_>]) -> Option<Footprint> {
         let footprint = Footprint::of(writes);
         let Footprint { put, kept, deleted, .. } = &footprint;
+        let mut cursor = self.cursor();
         let has_keys = |(start, end): (&[u8], Option<&[u8]>)| {
-            self.keys.count_live(Included(start), end.map_or(Unbounded, Excluded)) > 0
+            cursor.skip_to(start);
+            cursor.next_before(end).is_some()
         };
         let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
-        let mut stored = self.keys.get_ascending();
-        let all_exist = kept.iter().all(|key| stored(key).is_some_and(|record| !record.is_tombstone()));
+        let mut stored = self.get_ascending();
+        let all_exist = kept.iter().all(|key| stored(key).is_some());
         let may_keep_deleted = kept.iter().any(|key| deleted.first_from(key) == Some(key));
         (changes && all_exist && (!may_keep_deleted || can_write(self, writes))).then_some(footprint)
     }
@@ -86,6 +86,12 @@ impl Keys {
     fn push(&mut self, key: &[u8]) {
         self.bytes.extend_from_slice(key);
         self.ends.push(self.bytes.len().try_into().expect("the keys are those of one request, which is below 4 GiB"));
+    }
+
+    /// Pushes the least key that is greater than this one.
+    fn push_next_after(&mut self, key: &[u8]) {
+        self.bytes.extend_from_slice(key);
+        self.push(&[0]);
     }
 
     fn get(&self, at: u32) -> &[u8] {
@@ -131,7 +137,7 @@ impl Ranges {
         for range in list {
             ranges.starts.push(&range.start);
             match &range.end {
-                RangeEnd::Single => ranges.ends.push(&[&range.start[..], &[0]].concat()),
+                RangeEnd::Single => ranges.ends.push_next_after(&range.start),
                 RangeEnd::Before(end) => ranges.ends.push(end),
                 RangeEnd::Unbounded => ranges.ends.push(&[]),
             }

@@ -36,8 +36,10 @@ use self::{
     btree::{BTree, ByKey, ByPosition},
     compact::Cleaning,
 };
+pub use btree::Cursor;
 pub use compact::HistoryHash;
 pub use footprint::Footprint;
+pub(crate) use key_order::sort_keys;
 pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};

@@ -3,7 +3,7 @@ use std::{cmp::Ordering, ops::Bound};
 
 use bytes::Bytes;
 
-use super::{Position, Record, Store};
+use super::{Cursor, Position, Record, Store};
 use crate::{error::RequestError, image, types::Revision};
 
 /// The end of a range of keys.
@@ -126,9 +126,15 @@ impl Store {
         records(range, || self.get(&range.start), several)
     }
 
-    /// The same for the keys from `start` to before `end`, which must be above it.
-    pub fn live_between<'a>(&'a self, start: &'a [u8], end: Option<&'a [u8]>) -> impl Iterator<Item = &'a Record> {
-        self.keys.live_range(Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded))
+    /// The same for many ranges in ascending order.
+    pub fn cursor(&self) -> Cursor<'_> {
+        self.keys.cursor()
+    }
+
+    /// Returns a function like [`Store::get`] for keys that never descend. For many keys it is faster.
+    pub fn get_ascending<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<&'a Record> {
+        let mut newest = self.keys.get_ascending();
+        move |key| newest(key).filter(|record| !record.is_tombstone())
     }
 
     /// The records that existed in `range` at `revision`, in ascending order of keys. [`Store::check_revision`] must

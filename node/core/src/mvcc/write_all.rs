@@ -123,8 +123,7 @@ fn find_changes<'a>(store: &'a Store, writes: &[Write<'a>]) -> Result<Vec<Change
     let key_of = |write: &Ranked| writes[write.at as usize].first_key();
     let mut search = Search { changes: Vec::with_capacity(writes.len()), ..Search::default() };
     let mut stored = store.keys.get_ascending();
-    // The stored keys from the present one on, as long as a range is open.
-    let mut following = None;
+    let mut following = store.cursor();
     let mut fetched = 0;
     let mut groups = order.chunk_by(|a, b| a.number == b.number && key_of(a) == key_of(b)).peekable();
     let mut done = 0;
@@ -144,15 +143,17 @@ fn find_changes<'a>(store: &'a Store, writes: &[Write<'a>]) -> Result<Vec<Change
         search.delete_before(u32::MAX);
         // The stored keys up to the next write.
         let next = groups.peek().map(|group| key_of(&group[0]));
-        while !search.open.is_empty() {
-            let records = following.get_or_insert_with(|| store.live_between(key, None).peekable());
-            let Some(record) = records.next_if(|record| next.is_none_or(|next| record.key() < next)) else { break };
+        if !search.open.is_empty() {
+            following.skip_to(key);
+        }
+        while !search.open.is_empty()
+            && let Some(record) = following.next_before(next)
+        {
             if record.key() > key {
                 search.begin(record.key(), Some(record));
                 search.delete_before(u32::MAX);
             }
         }
-        following.take_if(|_| search.open.is_empty());
     }
     Ok(search.changes)
 }

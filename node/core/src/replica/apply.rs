@@ -57,7 +57,8 @@ impl Replica {
             self.start_long_command(next, out);
             return Ok(0);
         }
-        let CommittedCommand { index, term, command, serving, work } = next;
+        let CommittedCommand { index, term, content, serving, work } = next;
+        let command = content.into_decoded();
         let leases = command.leases();
         let (term_before, previous) = (self.state_machine.applied_term(), self.state_machine.store.compacted());
         let mut applied = self.state_machine.apply(index, term, command, serving);

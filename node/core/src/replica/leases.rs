@@ -8,13 +8,16 @@
 //!   renew a lease whose revocation is already in the log.
 //! - Revocations enter the log only through the leader that found the leases expired. They are never forwarded.
 //!
+//! A revocation names only an id. So the leader revokes no lease while its log has entries that will give the id to a new one.
+//!
 //! A request waits until this member has applied what was committed when the request came. So it sees every grant and revocation that
 //! was acknowledged before. An old leader that does not know of its successor may miss those of the last election timeout.
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
 };
 
+use prost::Message;
 use raft::eraftpb::Entry;
 
 use super::{Answer, Config, Output, Replica};
@@ -27,7 +30,7 @@ use crate::{
     state_machine::{
         Response,
         alarms::AlarmKind,
-        command::{Command, Header},
+        command::{Command, Header, LeaseFields},
     },
     types::{Index, LeaseId, Millis, RequestId, Term, Ticket},
 };
@@ -312,14 +315,27 @@ impl Replica {
         oldest.is_some_and(|received| received.0 + self.config.election_ms / 2 < deadlines.last_tick().0)
     }
 
+    /// The ids that entries which are not applied yet revoke and then grant. A revocation after these would end the new lease.
+    fn granted_again(&self) -> BTreeSet<LeaseId> {
+        let mut revoked = BTreeSet::new();
+        let mut granted = BTreeSet::new();
+        for data in self.consensus.commands_after(self.state_machine.applied()) {
+            let LeaseFields { grant, revoke } = LeaseFields::decode(data).unwrap_or_default();
+            revoked.extend(revoke.map(|revoke| revoke.id));
+            granted.extend(grant.filter(|grant| revoked.contains(&grant.id)).map(|grant| LeaseId(grant.id)));
+        }
+        granted
+    }
+
     fn revoke_expired(&mut self, out: &mut Vec<Output>) {
         // A corrupt cluster revokes nothing.
         let is_allowed = self.consensus.can_propose() && !self.state_machine.alarms.is_raised(AlarmKind::CORRUPT);
         let room = LEASE_REVOCATIONS_MAX.saturating_sub(self.lease_leader.deadlines.being_revoked());
-        if !is_allowed || room == 0 || self.renewals_wait_for_long() {
+        if !is_allowed || room == 0 || !self.lease_leader.deadlines.has_expired() || self.renewals_wait_for_long() {
             return;
         }
-        let expired = self.lease_leader.deadlines.take_expired(room, || self.proposals.next_id());
+        let spared = self.granted_again();
+        let expired = self.lease_leader.deadlines.take_expired(room, &spared, || self.proposals.next_id());
         let root = self.state_machine.auth.root();
         let revoke = |(lease, request)| {
             out.push(Output::Note(NodeEvent::LeaseExpired { lease, request }));

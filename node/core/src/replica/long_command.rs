@@ -9,16 +9,17 @@
 //!
 //! The result is the same as if the replica had applied the commands itself. A member that crashes in between applies them
 //! again after the restart.
+use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Output, Replica, Snapshot};
 use crate::{
     event::NodeEvent,
-    limits::{STEP_WORK_MAX, WORK_BYTES},
+    limits::{STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
     rare::{self, Rare},
     state_machine::{
-        AppliedEntry, Preview,
-        command::{Command, LoggedCommand},
+        AppliedEntry, Preview, StateMachine,
+        command::{Command, LargeTxn, LoggedCommand},
     },
     types::{Index, LeaseId, RequestId, Term},
 };
@@ -34,11 +35,37 @@ pub struct LongCommand {
 pub(super) struct CommittedCommand {
     pub index: Index,
     pub term: Term,
-    pub command: LoggedCommand,
+    pub content: Content,
     /// Whether a client of this member waits for the result.
     pub serving: bool,
     /// See [`crate::limits::STEP_WORK_MAX`].
     pub work: usize,
+}
+
+/// The other thread decodes a large transaction. If the driver did, the followers would learn of the commit only afterwards.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Content {
+    Decoded(LoggedCommand),
+    Encoded(LargeTxn),
+}
+
+impl Content {
+    fn decoded(&mut self) -> &LoggedCommand {
+        match self {
+            Content::Decoded(logged) => logged,
+            Content::Encoded(txn) => {
+                *self = Content::Decoded(txn.decode());
+                self.decoded()
+            }
+        }
+    }
+
+    pub fn into_decoded(self) -> LoggedCommand {
+        match self {
+            Content::Decoded(logged) => logged,
+            Content::Encoded(txn) => txn.decode(),
+        }
+    }
 }
 
 /// The state machine after a [`LongCommand`], and what each command did.
@@ -71,21 +98,27 @@ impl LongCommand {
     }
 
     pub fn has_preview(&self) -> bool {
-        self.commands[0].command.command.as_ref().is_ok_and(Command::has_preview)
+        match &self.commands[0].content {
+            Content::Decoded(logged) => logged.command.as_ref().is_ok_and(Command::has_preview),
+            Content::Encoded(_) => true,
+        }
     }
 
-    /// This decides the compares and sorts the keys, so it is work for another thread, too.
-    pub fn preview(&self) -> Option<PreviewedLongCommand> {
-        let CommittedCommand { index, term, command: LoggedCommand { header, command }, .. } = &self.commands[0];
+    /// This decodes the command, decides its compares and sorts its keys, so it is work for another thread, too.
+    pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
+        let last = self.last();
+        let CommittedCommand { index, term, content, .. } = &mut self.commands[0];
+        let LoggedCommand { header, command } = content.decoded();
         let command = command.as_ref().ok().filter(|command| command.has_preview())?;
         let preview = self.state_machine.0.preview(*index, *term, &header.caller, command);
-        Some(PreviewedLongCommand { preview, request: header.request, last: self.last() })
+        Some(PreviewedLongCommand { preview, request: header.request, last })
     }
 
     /// Applies the commands. This takes long.
     pub fn apply(self) -> AppliedLongCommand {
         let LongCommand { mut state_machine, commands } = self;
-        let apply = |CommittedCommand { index, term, command, serving, .. }: CommittedCommand| {
+        let apply = |CommittedCommand { index, term, content, serving, .. }: CommittedCommand| {
+            let command = content.into_decoded();
             let leases = command.leases();
             let mut applied = state_machine.0.apply(index, term, command, serving);
             // Watches read the changes from the store's history. This thread drops the list, because that may take long.
@@ -99,11 +132,24 @@ impl LongCommand {
 
 impl Replica {
     pub(super) fn committed_command(&self, entry: Entry) -> Result<CommittedCommand, String> {
-        let (index, term, bytes) = (Index(entry.index), Term(entry.term), entry.data.len());
-        let command = LoggedCommand::decode(entry.data).map_err(|error| error.to_string())?;
-        let serving = self.proposals.is_waiting(command.header.request);
-        let records = command.command.as_ref().map_or(0, |command| self.state_machine.work(command, serving));
-        Ok(CommittedCommand { index, term, command, serving, work: records + bytes / WORK_BYTES })
+        let bytes = entry.data.len();
+        let (content, serving, records) = self.read_entry(entry.data, &self.state_machine)?;
+        let work = records + bytes / WORK_BYTES;
+        Ok(CommittedCommand { index: Index(entry.index), term: Term(entry.term), content, serving, work })
+    }
+
+    /// The command, whether a client of this member waits for it, and its work on this state.
+    pub(super) fn read_entry(&self, data: Bytes, state: &StateMachine) -> Result<(Content, bool, usize), String> {
+        if let Some(txn) = LargeTxn::of(&data) {
+            let serving = self.proposals.is_waiting(txn.request);
+            // The work may be more, but that changes nothing.
+            let work = WRITE_WORK * txn.operations;
+            return Ok((Content::Encoded(txn), serving, work));
+        }
+        let logged = LoggedCommand::decode(data).map_err(|error| error.to_string())?;
+        let serving = self.proposals.is_waiting(logged.header.request);
+        let work = logged.command.as_ref().map_or(0, |command| state.work(command, serving));
+        Ok((Content::Decoded(logged), serving, work))
     }
 
     pub(super) fn start_long_command(&mut self, first: CommittedCommand, out: &mut Vec<Output>) {
@@ -128,7 +174,9 @@ impl Replica {
     fn command_after(&self, index: Index) -> Option<CommittedCommand> {
         let entry = self.consensus.next_committed(index).filter(|entry| entry.entry_type == EntryType::EntryNormal)?;
         let next = self.committed_command(entry).ok()?;
-        (!matches!(next.command.command, Ok(Command::Compact { .. }))).then_some(next)
+        let compacts =
+            matches!(next.content, Content::Decoded(LoggedCommand { command: Ok(Command::Compact { .. }), .. }));
+        (!compacts).then_some(next)
     }
 
     pub(super) fn long_command_applied(&mut self, done: AppliedLongCommand, out: &mut Vec<Output>) {

@@ -15,10 +15,10 @@ use crate::{
     image,
     limits::{
         DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, PARALLEL_WRITE_WORK_MAX, SLOW_OPERATIONS_PER_MS,
-        STEP_WORK_MAX, WRITE_WORK,
+        WRITE_WORK,
     },
     rare::{self, Rare},
-    state_machine::command::LoggedCommand,
+    state_machine::command::{LargeTxn, LoggedCommand},
     types::{Index, Term},
 };
 
@@ -66,11 +66,9 @@ impl Replica {
             EntryType::EntryConfChange => return conf_change_entry::decode(&entry.data).ok().map(|_| 0),
             EntryType::EntryConfChangeV2 => return None,
         }
-        if entry.data.len() > STEP_WORK_MAX
-            && let Some(operations) = LoggedCommand::count_operations(&entry.data)
-            && WRITE_WORK * operations > PARALLEL_WRITE_WORK_MAX
-        {
-            return Some(WRITE_WORK * operations);
+        let least_work = LargeTxn::of(&entry.data).map_or(0, |txn| WRITE_WORK * txn.operations);
+        if least_work > PARALLEL_WRITE_WORK_MAX {
+            return Some(least_work);
         }
         let command = LoggedCommand::decode(entry.data.clone()).ok()?.command.ok()?;
         Some(self.state_machine.work(&command, false))
@@ -109,7 +107,7 @@ impl Replica {
             }
         } else if self.can_begin_long_turn() {
             let (entry, _) = self.long_turns.waiting.pop_front().expect("`can_begin_long_turn` found one");
-            let slow_ms = (LoggedCommand::count_operations(&entry.data).unwrap_or(0) / SLOW_OPERATIONS_PER_MS) as u64;
+            let slow_ms = LargeTxn::of(&entry.data).map_or(0, |txn| txn.operations / SLOW_OPERATIONS_PER_MS) as u64;
             let pause = (slow_ms / self.config.heartbeat_ms).min(LONG_WRITE_PAUSE_TICKS_MAX);
             self.long_turns.pause_until = self.ticks + pause;
             self.consensus.append_own(vec![entry]);

@@ -13,10 +13,7 @@ use crate::{
     image::image_by,
     limits::{STEP_WORK_MAX, WORK_BYTES},
     rare::{self, Rare},
-    state_machine::{
-        Preview, StateMachine,
-        command::{Command, LoggedCommand},
-    },
+    state_machine::{Preview, StateMachine},
     types::{Index, RequestId, Revision, Term},
     watch::{Payload, Request, WatchUpdate},
 };
@@ -104,21 +101,13 @@ impl Replica {
         let entry = self.consensus.next_committed(preview.index());
         let entry = entry.filter(|entry| entry.entry_type == EntryType::EntryNormal)?;
         let index = Index(entry.index);
-        let logged = LoggedCommand::decode(entry.data.clone()).ok()?;
-        // The leader still has the deadline of an earlier lease with this id, and would revoke the new one by it.
-        if matches!(logged.command, Ok(Command::LeaseGrant { id, .. }) if self.state_machine.leases.get(id).is_some()) {
-            return None;
-        }
-        // For the same reason its client must not grant the lease again yet.
-        let revokes = matches!(logged.command, Ok(Command::LeaseRevoke { .. }));
-        let serving = self.proposals.is_waiting(logged.header.request);
-        let records = logged.command.as_ref().map_or(0, |command| preview.state().work(command, serving));
+        let (content, serving, records) = self.read_entry(entry.data.clone(), preview.state()).ok()?;
         // Not the configured limit, for the same reason as in `start_long_command`.
         if records > STEP_WORK_MAX {
             return None;
         }
-        let applied = preview.apply(index, Term(entry.term), logged, serving)?;
-        if self.extend_reach(preview, applied.request, out) && !revokes {
+        let applied = preview.apply(index, Term(entry.term), content.into_decoded(), serving)?;
+        if self.extend_reach(preview, applied.request, out) {
             accept_token(&applied, out);
             self.answer(index, applied, out);
         }

@@ -9,8 +9,6 @@
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
 use std::{fmt, sync::Arc};
 
-use imbl::OrdSet;
-
 use super::{
     AppliedEntry, StateMachine,
     auth::Action,
@@ -27,8 +25,8 @@ use crate::{
 pub struct Preview {
     state: Arc<StateMachine>,
     footprint: Arc<Footprint>,
-    /// The leases to which the long command attaches keys.
-    grown: OrdSet<LeaseId>,
+    /// The leases to which the long command attaches keys, in ascending order.
+    grown: Arc<[LeaseId]>,
 }
 
 impl Command {
@@ -43,7 +41,7 @@ impl StateMachine {
     pub fn preview(&self, index: Index, term: Term, caller: &Caller, command: &Command) -> Preview {
         let mut state = self.clone();
         state.begin_entry(index, term);
-        let mut grown = OrdSet::new();
+        let mut grown = Arc::default();
         let footprint = self.check(caller, command).ok().and_then(|()| match command {
             Command::Delete(delete) => self.store.footprint(&[Write::Delete(&delete.range)]),
             Command::Txn(txn) => {
@@ -76,7 +74,7 @@ fn attachments<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = (&'a [u8], Leas
     })
 }
 
-fn leases_of(writes: &[Write<'_>]) -> OrdSet<LeaseId> {
+fn leases_of(writes: &[Write<'_>]) -> Arc<[LeaseId]> {
     let mut leases: Vec<_> = attachments(writes).map(|(_, lease)| lease).collect();
     leases.sort_unstable();
     leases.dedup();
@@ -132,7 +130,7 @@ impl Preview {
             Command::Delete(delete) => !self.footprint.overlaps(&delete.range),
             Command::Txn(txn) => self.knows_keys_of(txn, leased),
             Command::LeaseRevoke { id } => self.state.leases.get(*id).is_none_or(|lease| {
-                !self.grown.contains(id) && !lease.keys.iter().any(|key| self.footprint.contains(key))
+                self.grown.binary_search(id).is_err() && !lease.keys.iter().any(|key| self.footprint.contains(key))
             }),
             Command::LeaseGrant { .. } | Command::LeaseCheckpoint { .. } | Command::LogIn { .. } | Command::Nothing => {
                 true

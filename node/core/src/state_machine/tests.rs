@@ -319,7 +319,8 @@ proptest! {
             prop_assert_eq!(changes, expected);
             prop_assert!(other.leases.iter().eq(answering.leases.iter()));
             for (id, lease) in other.leases.iter() {
-                let named = other.store.live_between(b"", None).filter(|record| record.lease() == id);
+                let mut cursor = other.store.cursor();
+                let named = std::iter::from_fn(|| cursor.next_before(None)).filter(|record| record.lease() == id);
                 prop_assert!(named.map(Record::key).eq(lease.keys.iter().map(|key| &key[..])));
             }
         }

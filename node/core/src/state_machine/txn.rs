@@ -108,8 +108,8 @@ struct ChosenTxn<'a> {
 
 /// Evaluates the compares of the transaction and of the nested transactions in the chosen branches. All of them see the
 /// store as it was before the transaction.
-fn choose<'a>(compares: &Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
-    let succeeded = txn.compare.iter().all(|compare| compares.holds(compare));
+fn choose<'a>(compares: &mut Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
+    let succeeded = compares.hold(txn);
     let ops = if succeeded { &txn.success } else { &txn.failure };
     let nested = ops.iter().filter_map(|op| if let Op::Txn(txn) = op { Some(choose(compares, txn)) } else { None });
     ChosenTxn { succeeded, ops, nested: nested.collect() }
@@ -148,7 +148,7 @@ fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), Req
 
 /// The writes of the chosen branches. They may still fail for a missing key, which [`Store::footprint`] finds faster than [`check`].
 pub(super) fn chosen_writes<'a>(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<Vec<Write<'a>>, RequestError> {
-    let chosen = choose(&Compares::of(store, txn), txn);
+    let chosen = choose(&mut Compares::of(store, txn), txn);
     let mut writes = Vec::with_capacity(chosen.operations());
     chosen.try_for_each(&mut |op| {
         if !matches!(op, Op::Range(_)) {
@@ -188,7 +188,7 @@ impl Executor<'_> {
     /// etcd crashes then. Other errors change nothing.
     pub fn txn(&mut self, txn: &Txn) -> Result<Response, RequestError> {
         let store = self.writer.store();
-        let chosen = choose(&Compares::of(store, txn), txn);
+        let chosen = choose(&mut Compares::of(store, txn), txn);
         check(store, self.leases, &chosen)?;
         let mut queued = Vec::new();
         let response = self.run(&chosen, &mut queued)?;

@@ -34,6 +34,34 @@ fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
     assert!(members[0].replica.state_machine.leases.get(LEASE).is_some());
 }
 
+/// The first lease expires after 25 ticks. The two entries reach the leader around that time, and are committed two ticks later.
+#[test]
+fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one() {
+    let grant = |ticket| proposal_of(ticket, Command::LeaseGrant { id: LEASE, ttl: 2 });
+    for ticks in 20..30 {
+        let mut members = cluster(3);
+        elect(&mut members, 0);
+        let wait = |members: &mut [TestMember], ticks| {
+            exchange(members);
+            for _ in 0..ticks {
+                members[0].tick();
+                exchange(members);
+            }
+            members[0].replica.state_machine.leases.get(LEASE).is_some()
+        };
+        members[0].step_all([grant(1)]);
+        wait(&mut members, ticks);
+        members[1].step_all([proposal_of(2, Command::LeaseRevoke { id: LEASE }), grant(3)]);
+        let forwarded = members[1].sent_to(1).into_iter().map(|message| Input::Message(Message(message)));
+        members[0].now += limits::HEARTBEAT_MS;
+        let tick = Input::Tick { now: Millis(members[0].now) };
+        members[0].step_all(forwarded.chain([tick]));
+        members[0].tick();
+        assert!(wait(&mut members, 20), "granted again after {ticks} ticks, it lives for its time");
+        assert!(!wait(&mut members, 10), "and then it expires");
+    }
+}
+
 /// The renewal must first remove the lease's checkpoint, but uncommitted entries leave no room for that. No tick comes after them.
 #[test]
 fn a_renewal_that_waits_for_room_in_the_log_is_answered_once_there_is_some() {

@@ -3,7 +3,8 @@ use std::mem::take;
 use super::*;
 use crate::{
     mvcc::KeyRange,
-    state_machine::command::Delete,
+    proto::etcdserverpb::PutRequest,
+    state_machine::command::{Delete, Op, Txn},
     types::{Revision, StreamId, WatchId},
     watch::{Create, Filter, Payload, Request},
 };
@@ -72,11 +73,26 @@ fn nothing_passes_a_command_that_needs_the_records_of_the_long_one() {
 }
 
 #[test]
-fn a_lease_is_granted_again_only_when_the_deadline_of_the_earlier_one_is_gone() {
+fn leases_are_revoked_and_granted_again_in_a_preview() {
     let mut members = previewing();
     let revoke = proposal_of(2, Command::LeaseRevoke { id: LeaseId(1) });
-    assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(3, 3)]);
-    assert_eq!(answers(&finish(&mut members)), [(1, 3), (2, 3), (4, 3)]);
+    assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(2, 3), (3, 3), (4, 3)]);
+    assert_eq!(answers(&finish(&mut members)), [(1, 3)]);
+}
+
+#[test]
+fn a_large_transaction_waits_for_an_earlier_long_command_and_has_a_preview_of_its_own() {
+    let put = |number: usize| PutRequest { key: number.to_string().into(), ..PutRequest::default() };
+    let success = (0..=limits::STEP_WORK_MAX).map(|number| Op::Put(put(number).into())).collect();
+    let large = proposal_of(2, Command::Txn(Txn { success, ..Txn::default() }));
+    let mut members = previewing();
+    assert_eq!(answers(&run(&mut members, [large, proposal(3, 10)])), []);
+    assert_eq!(answers(&finish(&mut members)), [(1, 3)]);
+    assert!(members[0].long_commands[0].has_preview());
+    let previewed = members[0].long_commands[0].preview().expect("a transaction has one");
+    assert_eq!(answers(&run(&mut members, [Input::Previewed(previewed)])), [(3, 5)]);
+    assert_eq!(answers(&finish(&mut members)), [(2, 4)]);
+    assert_eq!(members[0].replica.state_machine.store.live_keys(), limits::STEP_WORK_MAX + 2);
 }
 
 #[test]

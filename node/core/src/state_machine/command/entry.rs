@@ -91,11 +91,6 @@ impl LoggedCommand {
         self.command.as_ref().map_or_else(|_| Vec::new(), Command::leases)
     }
 
-    /// [`count_operations`](super::count_operations) of the transaction in the data of an entry. If there is a result, the data can be decoded.
-    pub fn count_operations(data: &Bytes) -> Option<usize> {
-        plain_txn::count_operations(&plain_txn::split_entry(data)?.0, usize::MAX)
-    }
-
     /// Decodes the data of a normal entry. An error means that this version cannot apply the entry, so the member must
     /// stop.
     pub fn decode(data: Bytes) -> Result<LoggedCommand, CommandError> {
@@ -125,6 +120,38 @@ impl LoggedCommand {
             },
         }
     }
+}
+
+/// The data of an entry with a transaction that has more operations than a step may decode.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LargeTxn {
+    data: Bytes,
+    pub request: RequestId,
+    /// See [`Txn::operations`].
+    pub operations: usize,
+}
+
+impl LargeTxn {
+    /// `None` for any other entry. This takes a small part of the time of decoding it.
+    pub fn of(data: &Bytes) -> Option<LargeTxn> {
+        // An operation has several bytes.
+        let (txn, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
+        let operations = plain_txn::count_operations(&txn, usize::MAX).filter(|count| *count > STEP_WORK_MAX)?;
+        Some(LargeTxn { data: data.clone(), request: RequestId(header.id), operations })
+    }
+
+    pub fn decode(&self) -> LoggedCommand {
+        LoggedCommand::decode(self.data.clone()).expect("what was counted can be decoded")
+    }
+}
+
+/// The fields of an entry that begin and end a lease. To decode them takes no time, however large other fields are.
+#[derive(Clone, PartialEq, Message)]
+pub struct LeaseFields {
+    #[prost(message, optional, tag = "8")]
+    pub grant: Option<pb::LeaseGrantRequest>,
+    #[prost(message, optional, tag = "9")]
+    pub revoke: Option<pb::LeaseRevokeRequest>,
 }
 
 impl Command {

@@ -7,7 +7,7 @@ mod plain_txn;
 use bytes::Bytes;
 
 pub use self::auth::AuthChange;
-pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LoggedCommand};
+pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LargeTxn, LeaseFields, LoggedCommand};
 pub use self::plain_txn::{count_operations, decode as decode_plain_txn};
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
@@ -163,13 +163,19 @@ impl Txn {
 
     /// The compares that may concern several keys, in both branches and in nested transactions.
     pub fn range_compares(&self) -> Vec<&Compare> {
-        let mut compares: Vec<_> = self.compare.iter().filter(|compare| compare.is_of_range()).collect();
+        let mut compares = Vec::new();
+        self.for_each_txn(&mut |txn| compares.extend(txn.compare.iter().filter(|compare| compare.is_of_range())));
+        compares
+    }
+
+    /// Visits this transaction, and then those that are nested in its two branches, in order.
+    pub fn for_each_txn<'a>(&'a self, visit: &mut impl FnMut(&'a Txn)) {
+        visit(self);
         for op in self.success.iter().chain(&self.failure) {
-            if let Op::Txn(txn) = op {
-                compares.extend(txn.range_compares());
+            if let Op::Txn(nested) = op {
+                nested.for_each_txn(visit);
             }
         }
-        compares
     }
 
     /// Whether it has such a put, in either branch or in a nested transaction.

@@ -10,11 +10,12 @@ use prost::{
     encoding::{self, WireType, decode_key, decode_varint},
 };
 
-use super::{Op, Put, Txn, entry::HEADER_BYTES};
+use super::{Compare, Op, Put, Txn, entry::HEADER_BYTES};
 use crate::{
     limits::TXN_DEPTH_MAX,
     proto::etcdserverpb::{
         self as pb,
+        compare::TargetUnion,
         range_request::{SortOrder, SortTarget},
     },
     types::LeaseId,
@@ -32,6 +33,16 @@ const RANGE: u32 = 1;
 const PUT: u32 = 2;
 const DELETE: u32 = 3;
 const NESTED: u32 = 4;
+/// Fields of `Compare`.
+const RESULT: u32 = 1;
+const TARGET: u32 = 2;
+const KEY: u32 = 3;
+const VERSION: u32 = 4;
+const CREATED: u32 = 5;
+const MODIFIED: u32 = 6;
+const VALUE: u32 = 7;
+const LEASE: u32 = 8;
+const RANGE_END: u32 = 64;
 /// The fields of `RangeRequest` after its key and the end of its range. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
 
@@ -79,11 +90,14 @@ pub fn decode(txn: &Bytes) -> Option<Txn> {
 fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
     let mut txn = Txn::default();
-    txn.success.reserve_exact(count_fields(message, SUCCESS));
+    let [compares, success, failure] = count_fields(message);
+    txn.compare.reserve_exact(compares);
+    txn.success.reserve_exact(success);
+    txn.failure.reserve_exact(failure);
     while !message.is_empty() {
         let (ops, op) = match take_field(&mut message)? {
             (COMPARE, compare) => {
-                txn.compare.push(decode_plain::<pb::Compare>(whole, compare)?.into());
+                txn.compare.push(FlatCompare::read(compare)?.to_compare(whole));
                 continue;
             }
             (SUCCESS, op) => (&mut txn.success, op),
@@ -99,19 +113,19 @@ fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
 }
 
 /// [`Txn::operations`] of an encoded transaction. `None` if they are more than `max`, or the form is not plain. This needs no memory.
-pub fn count_operations(txn: &Bytes, max: usize) -> Option<usize> {
-    Some(max - count_down(txn, txn, TXN_DEPTH_MAX, max)?)
+pub fn count_operations(txn: &[u8], max: usize) -> Option<usize> {
+    Some(max - count_down(txn, TXN_DEPTH_MAX, max)?)
 }
 
 /// Subtracts the operations from `left`.
-fn count_down(whole: &Bytes, mut message: &[u8], depth: usize, mut left: usize) -> Option<usize> {
+fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize> {
     let depth = depth.checked_sub(1)?;
     while !message.is_empty() {
         left = left.checked_sub(1)?;
         match take_field(&mut message)? {
-            (COMPARE, compare) => drop(decode_plain::<pb::Compare>(whole, compare)?),
+            (COMPARE, compare) => _ = FlatCompare::read(compare)?,
             (SUCCESS | FAILURE, op) => match only_field(op)? {
-                (NESTED, nested) => left = count_down(whole, nested, depth, left)?,
+                (NESTED, nested) => left = count_down(nested, depth, left)?,
                 (kind, op) => _ = Flat::default().read(kind, op)?,
             },
             _ => return None,
@@ -158,7 +172,7 @@ impl<'a> Flat<'a> {
     #[inline(always)]
     fn to_op(&self, kind: u32, whole: &Bytes) -> Op {
         let key = whole.slice_ref(self.bytes[0]);
-        let second = if self.bytes[1].is_empty() { Bytes::new() } else { whole.slice_ref(self.bytes[1]) };
+        let second = part_of(whole, self.bytes[1]);
         let number = |field: usize| self.numbers[field - 3] as i64;
         let flag = |field| number(field) != 0;
         match kind {
@@ -193,6 +207,78 @@ impl<'a> Flat<'a> {
     }
 }
 
+/// The fields of a `Compare`.
+#[derive(Default)]
+struct FlatCompare<'a> {
+    result: u64,
+    target: u64,
+    key: &'a [u8],
+    range_end: &'a [u8],
+    /// The field that has the operand. It is in one of the next two.
+    operand_field: u32,
+    number: u64,
+    value: &'a [u8],
+}
+
+impl<'a> FlatCompare<'a> {
+    #[inline(always)]
+    fn read(mut message: &'a [u8]) -> Option<FlatCompare<'a>> {
+        let mut compare = FlatCompare::default();
+        while let [key, rest @ ..] = message {
+            if key & 7 == WireType::Varint as u8 {
+                message = rest;
+                let number = decode_varint(&mut message).ok()?;
+                match u32::from(key >> 3) {
+                    RESULT => compare.result = number,
+                    TARGET => compare.target = number,
+                    field @ (VERSION | CREATED | MODIFIED | LEASE) => {
+                        compare.operand_field = field;
+                        compare.number = number;
+                    }
+                    _ => return None,
+                }
+            } else {
+                match take_field(&mut message)? {
+                    (KEY, key) => compare.key = key,
+                    (RANGE_END, end) => compare.range_end = end,
+                    (VALUE, value) => {
+                        compare.operand_field = VALUE;
+                        compare.value = value;
+                    }
+                    _ => return None,
+                }
+            }
+        }
+        Some(compare)
+    }
+
+    #[inline(always)]
+    fn to_compare(&self, whole: &Bytes) -> Compare {
+        let number = self.number as i64;
+        let target_union = match self.operand_field {
+            VERSION => Some(TargetUnion::Version(number)),
+            CREATED => Some(TargetUnion::CreateRevision(number)),
+            MODIFIED => Some(TargetUnion::ModRevision(number)),
+            LEASE => Some(TargetUnion::Lease(number)),
+            VALUE => Some(TargetUnion::Value(part_of(whole, self.value))),
+            _ => None,
+        };
+        Compare::from(pb::Compare {
+            result: self.result as i32,
+            target: self.target as i32,
+            key: part_of(whole, self.key),
+            range_end: part_of(whole, self.range_end),
+            target_union,
+        })
+    }
+}
+
+/// Most second keys and values are empty, and then need no call.
+#[inline(always)]
+fn part_of(whole: &Bytes, part: &[u8]) -> Bytes {
+    if part.is_empty() { Bytes::new() } else { whole.slice_ref(part) }
+}
+
 #[inline(always)]
 fn only_field(mut message: &[u8]) -> Option<(u32, &[u8])> {
     take_field(&mut message).filter(|_| message.is_empty())
@@ -222,8 +308,13 @@ fn take_long_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     Some((number, message.split_off(..length)?))
 }
 
-fn count_fields(mut message: &[u8], wanted: u32) -> usize {
-    std::iter::from_fn(|| take_field(&mut message)).filter(|(number, _)| *number == wanted).count()
+/// The lengths of the three lists of a transaction.
+fn count_fields(mut message: &[u8]) -> [usize; 3] {
+    let mut counts = [0; 3];
+    while let Some((number @ COMPARE..=FAILURE, _)) = take_field(&mut message) {
+        counts[(number - COMPARE) as usize] += 1;
+    }
+    counts
 }
 
 #[cfg(test)]
@@ -237,10 +328,20 @@ mod tests {
         vec(any::<u8>(), 1..3).prop_map(Bytes::from)
     }
 
+    fn compare() -> impl Strategy<Value = pb::Compare> {
+        let parts = ([-1..5, -1..6], key(), prop::option::of(key()), any::<i64>(), 0..6usize);
+        parts.prop_map(|([result, target], key, end, number, operand)| {
+            use TargetUnion::*;
+            let operands =
+                [Version(number), CreateRevision(number), ModRevision(number), Lease(number), Value(key.clone())];
+            let target_union = operands.into_iter().nth(operand);
+            pb::Compare { result, target, key, range_end: end.unwrap_or_default(), target_union }
+        })
+    }
+
     fn txn_of(op: impl Strategy<Value = Request> + Clone) -> impl Strategy<Value = pb::TxnRequest> {
-        let compare = (key(), 0..5).prop_map(|(key, target)| pb::Compare { key, target, ..Default::default() });
         let ops = vec(op.prop_map(|request| pb::RequestOp { request: Some(request) }), 0..4);
-        let parts = (vec(compare, 0..3), ops.clone(), ops);
+        let parts = (vec(compare(), 0..3), ops.clone(), ops);
         parts.prop_map(|(compare, success, failure)| pb::TxnRequest { compare, success, failure })
     }
 
