@@ -14,6 +14,8 @@ mod credentials;
 mod leases;
 mod long_writes;
 mod refusals;
+#[cfg(test)]
+mod tests;
 mod watches;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -108,25 +110,40 @@ impl Gate {
 
     /// A view of this member's own state, which may lag behind the leader's. It is limited to the action, too.
     pub async fn view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        let view = self.own_view(who, action).await?;
+        self.decide(&view.auth, &view.leases, who, action)?;
+        Ok(view)
+    }
+
+    /// The same before the decision. It is new enough to know the client's token.
+    async fn own_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         // Operators may watch how a member catches up.
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
         }
-        let mut view = self.handle.view_for(action).await?;
-        // In a preview the lease may have keys that it has lost.
-        if matches!(action, Action::RenewLease(_))
-            && self
-                .identify(&view.auth, who)
-                .is_ok_and(|caller| view.auth.permit(&view.leases, &caller, action).is_err())
-        {
-            view = self.handle.view().await?;
-        }
+        let view = self.handle.view_for(action).await?;
         if view.auth.is_enabled() && self.is_ahead(who, view.applied()) {
             drop(view);
-            view = Box::pin(self.handle.read()).await?;
+            return Box::pin(self.handle.read_for(action)).await;
         }
-        self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
+    }
+
+    /// For an action that may name a lease. In a preview that may have keys which it has lost, so a denial waits for the whole state.
+    async fn decide_with_leases(
+        &self,
+        mut view: View,
+        who: &Credentials,
+        action: Action<'_>,
+    ) -> Result<Caller, RequestError> {
+        if let Ok(caller) = self.identify(&view.auth, who) {
+            match view.auth.permit(&view.leases, &caller, action) {
+                Ok(()) => return Ok(caller),
+                Err(RequestError::PermissionDenied) => view = self.handle.view().await?,
+                Err(_) => {}
+            }
+        }
+        self.decide(&view.auth, &view.leases, who, action)
     }
 
     /// Waits until this member's own state may decide. After its start it goes through old states, in which other rights held, and it may
@@ -144,11 +161,11 @@ impl Gate {
         Ok(())
     }
 
-    /// A linearizable read for a call that outlasts a change of the leader.
+    /// A linearizable read of the rights, and of no keys, for a call that outlasts a change of the leader.
     async fn present(&self) -> Result<View, RequestError> {
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
         loop {
-            match self.handle.read().await {
+            match self.handle.read_for(Action::Inspect).await {
                 Err(RequestError::LeaderChanged) if self.clock.now() < end => {}
                 result => return result,
             }
@@ -201,7 +218,7 @@ impl Gate {
             return Ok(caller);
         }
         match Box::pin(self.present()).await {
-            Ok(view) => self.decide(&view.auth, &view.leases, who, action),
+            Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
             // After a timeout the client could not know that nothing was proposed.
             Err(_) => Err(RequestError::NoLeader),

@@ -33,12 +33,9 @@ impl Gate {
         call: LeaseCall,
         ask: impl FnOnce(AdmittedCall) -> Asking,
     ) -> Result<LeaseState, RequestError> {
-        let action = if call == LeaseCall::KeepAlive { Action::RenewLease(id) } else { Action::Inspect };
-        if !self.handle.has_caught_up() {
-            let view = Box::pin(self.present()).await?;
-            self.decide(&view.auth, &view.leases, who, action)?;
-        } else if self.handle.auth().is_enabled() {
-            Box::pin(self.view(who, action)).await?;
+        if !self.handle.has_caught_up() || self.handle.auth().is_enabled() {
+            let action = if call == LeaseCall::KeepAlive { Action::RenewLease(id) } else { Action::Inspect };
+            Box::pin(self.admit_call(who, action)).await?;
         }
         let state = ask(AdmittedCall { id, call }).await?;
         if state.keys.is_empty() {
@@ -56,6 +53,11 @@ impl Gate {
             Ok(state)
         })
         .await
+    }
+
+    async fn admit_call(&self, who: &Credentials, action: Action<'_>) -> Result<(), RequestError> {
+        let view = if self.handle.has_caught_up() { self.own_view(who, action).await } else { self.present().await };
+        self.decide_with_leases(view?, who, action).await.map(drop)
     }
 
     /// Asks this member, which must be the leader.

@@ -1,0 +1,143 @@
+//! Which calls wait while the driver has only a preview.
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    task::{Context, Poll, Waker},
+};
+
+use detcd_core::{
+    mvcc::KeyRange,
+    proto::{
+        authpb::{Permission, permission},
+        etcdserverpb as pb,
+    },
+    state_machine::{
+        Preview, Response, StateMachine,
+        auth::{Login, ROOT},
+        command::{AuthChange, Delete, Header, LoggedCommand},
+    },
+    types::{Index, LeaseId, Term},
+};
+
+use super::*;
+use crate::{
+    inbox::{DriverInput, LeaseCall, LeaseState, Newest},
+    lease_keys::LeaseKeys,
+    testing,
+    tokens::simple,
+};
+
+/// Ann may write only the key of the first lease. The long command deletes that of the second.
+const KEYS: [&str; 3] = ["own", "deleted", "foreign"];
+
+fn apply(state: &mut StateMachine, command: Command) -> Response {
+    let header = Header { caller: state.auth.root(), ..Header::default() };
+    let logged = LoggedCommand { header, command: Ok(command) };
+    state.apply(Index(state.applied().0 + 1), Term(1), logged, true).result.unwrap()
+}
+
+fn put(key: &'static str, lease: i64) -> Command {
+    Command::Put(pb::PutRequest { key: key.into(), lease, ..Default::default() }.into())
+}
+
+fn with_users() -> StateMachine {
+    let mut state = StateMachine::default();
+    for (lease, key) in (1..).zip(KEYS) {
+        apply(&mut state, Command::LeaseGrant { id: LeaseId(lease), ttl: 60 });
+        apply(&mut state, put(key, lease));
+    }
+    let mut change = |change| apply(&mut state, Command::Auth(change));
+    for name in [ROOT, "ann"] {
+        change(AuthChange::AddUser(pb::AuthUserAddRequest { name: name.into(), ..Default::default() }));
+        change(AuthChange::AddRole(pb::AuthRoleAddRequest { name: name.into() }));
+        change(AuthChange::GrantRole(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() }));
+    }
+    let perm_type = permission::Type::Readwrite as i32;
+    let perm = Some(Permission { perm_type, key: KEYS[0].into(), ..Default::default() });
+    change(AuthChange::GrantPermission(pb::AuthRoleGrantPermissionRequest { name: "ann".into(), perm }));
+    change(AuthChange::Enable);
+    state
+}
+
+/// A member that learns of Ann's log-in and of the long command only with a linearizable read.
+struct Member {
+    gate: Gate,
+    ann: Credentials,
+    login: Arc<Login>,
+    before: View,
+    preview: Preview,
+    after: View,
+}
+
+impl Member {
+    fn new() -> Member {
+        let mut state = with_users();
+        let before = Arc::new(state.clone());
+        let gate = Gate::new(testing::handle_of(testing::handle().status(), &state), &testing::host());
+        let log_in = Command::LogIn { user: "ann".into(), secret: "secret".into() };
+        let Response::LoggedIn(login) = apply(&mut state, log_in) else { panic!("a log-in returns itself") };
+        let ann = Credentials { token: simple::token_of(&login).parse().ok(), certificate_name: None };
+        let long = Command::Delete(Delete { range: KeyRange::single(KEYS[1].into()), previous: false });
+        let preview = state.preview(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &long);
+        apply(&mut state, long);
+        Member { gate, ann, login, before, preview, after: Arc::new(state) }
+    }
+
+    /// The error of the call, and whether it has waited for the long command.
+    fn run<T>(&self, call: impl Future<Output = Result<T, RequestError>>) -> (Option<RequestError>, bool) {
+        let mut call = pin!(call);
+        let mut cx = Context::from_waker(Waker::noop());
+        let mut has_waited = false;
+        loop {
+            if let Poll::Ready(result) = call.as_mut().poll(&mut cx) {
+                return (result.err(), has_waited);
+            }
+            let mut inputs = VecDeque::new();
+            self.gate.handle.drain(&mut cx, &mut inputs);
+            let lags = self.gate.identify(&self.before.auth, &self.ann).is_err();
+            match inputs.pop_front() {
+                Some(DriverInput::View { reply }) if lags => drop(reply.send(Ok(Newest::Whole(self.before.clone())))),
+                Some(DriverInput::View { reply } | DriverInput::Read { reply }) => {
+                    self.gate.handle.issuer.simple.add(self.login.clone(), Duration::ZERO);
+                    drop(reply.send(Ok(Newest::Preview(self.preview.clone()))));
+                }
+                Some(DriverInput::WholeView { reply }) => has_waited = reply.send(Ok(self.after.clone())).is_ok(),
+                _ => panic!("the call waits for no view"),
+            }
+        }
+    }
+}
+
+/// For each of the three leases.
+const EXPECTED: [(Option<RequestError>, bool); 3] =
+    [(None, false), (None, true), (Some(RequestError::PermissionDenied), true)];
+
+#[test]
+fn a_renewal_waits_for_a_long_command_only_if_the_preview_denies_it() {
+    for has_caught_up in [false, true] {
+        let renew = |lease| {
+            let member = Member::new();
+            if has_caught_up {
+                member.gate.handle.set_caught_up();
+            }
+            let ask = async |_| Ok(LeaseState { granted_ttl: 60, ttl_left: 60, keys: LeaseKeys::default() });
+            member.run(member.gate.call_lease(&member.ann, LeaseId(lease), LeaseCall::KeepAlive, ask))
+        };
+        assert_eq!([1, 2, 3].map(renew), EXPECTED, "has caught up: {has_caught_up}");
+    }
+}
+
+#[test]
+fn a_put_with_a_new_token_waits_for_a_long_command_only_if_the_preview_denies_it() {
+    let admit = |lease| {
+        let member = Member::new();
+        member.run(member.gate.admit(&member.ann, put(KEYS[0], lease)))
+    };
+    assert_eq!([1, 2, 3].map(admit), EXPECTED);
+}
+
+#[test]
+fn a_log_in_does_not_wait_for_a_long_command() {
+    let member = Member::new();
+    assert_eq!(member.run(member.gate.present_auth()), (None, false));
+}
