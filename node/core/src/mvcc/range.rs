@@ -4,7 +4,7 @@ use std::{cmp::Ordering, ops::Bound};
 use bytes::Bytes;
 
 use super::{Cursor, Position, Record, Store};
-use crate::{error::RequestError, image, types::Revision};
+use crate::{error::RequestError, image, limits::WORK_BYTES, types::Revision};
 
 /// The end of a range of keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -180,8 +180,15 @@ impl Store {
         Some(record)
     }
 
-    /// The most records that [`Store::range`] reads for these arguments.
+    /// The most work of [`Store::range`] for these arguments, in records that are read.
     pub fn range_cost(&self, range: &KeyRange, options: &RangeOptions) -> usize {
+        let compares_values = options.target == SortTarget::Value && range.end != RangeEnd::Single;
+        // Any of the store's bytes may be in these values. Few clients sort by them, so a closer bound is not worth its time.
+        let bytes = if compares_values { self.bytes as usize } else { 0 };
+        self.records_read(range, options) + bytes / WORK_BYTES
+    }
+
+    fn records_read(&self, range: &KeyRange, options: &RangeOptions) -> usize {
         let is_single = range.end == RangeEnd::Single;
         if !options.is_current() {
             let keys = self.keys_at_most(range);
@@ -316,6 +323,7 @@ fn sort(records: &mut [Record], options: &RangeOptions) {
     };
     match (options.target, options.order) {
         (SortTarget::Key, Order::Unspecified | Order::Ascending) => {}
+        (SortTarget::Key, Order::Descending) => records.reverse(),
         (_, Order::Unspecified | Order::Ascending) => records.sort_by(|a, b| compare(a, b)),
         (_, Order::Descending) => records.sort_by(|a, b| compare(b, a)),
     }

@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::{
-    mvcc::{RangeEnd, RangeOptions},
+    mvcc::{RangeEnd, RangeOptions, SortTarget},
     types::MemberId,
 };
 
@@ -173,6 +173,25 @@ fn the_work_of_a_very_large_transaction_includes_the_keys_that_it_may_delete() {
     };
     let of_puts = work_with(Op::Put(put("y", "")));
     assert_eq!(work_with(Op::Delete(delete("a", RangeEnd::Unbounded))), of_puts + 3 * crate::limits::WRITE_WORK);
+}
+
+#[test]
+fn a_few_keys_are_much_work_if_they_are_long_and_deleted_or_sorted_by_long_values() {
+    for (bytes, is_much) in [(100, false), (1 << 20, true)] {
+        let id = LeaseId(7);
+        let long = |byte| Bytes::from(vec![byte; bytes]);
+        let leased = |byte| Command::Put(Put { key: long(byte), value: long(0), lease: id, ..put("", "") });
+        let (state, _) = run(vec![Command::LeaseGrant { id, ttl: 5 }, leased(b'a'), leased(b'b')]);
+        let all = delete("a", RangeEnd::Unbounded);
+        let cost = |target| state.store.range_cost(&all.range, &RangeOptions { target, ..RangeOptions::default() });
+        assert_eq!(cost(SortTarget::Value) > STEP_WORK_MAX, is_much);
+        assert_eq!(cost(SortTarget::Created), 2);
+        let nested = Op::Txn(Txn { failure: vec![Op::Delete(all.clone())], ..Txn::default() });
+        let txn = Txn { success: vec![nested], ..Txn::default() };
+        for command in [Command::Delete(all), Command::Txn(txn), Command::LeaseRevoke { id }] {
+            assert_eq!(state.work(&command, false) > STEP_WORK_MAX, is_much, "{command:?}");
+        }
+    }
 }
 
 #[test]

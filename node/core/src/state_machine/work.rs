@@ -1,19 +1,49 @@
 //! Estimates the work of a command before it runs.
 //!
-//! The unit is one record that is read. A write counts as two. An estimate takes a few searches for each operation, however many
-//! records there are.
+//! The unit is one record that is read. A write counts as two. An estimate takes a few searches for each operation, and reads a few
+//! thousand records at the most.
 use super::{
     StateMachine,
     command::{Command, Delete, Op, Put, Range, Target, Txn},
 };
 use crate::{
-    limits::{APPLIED_RANGE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
+    limits::{APPLIED_RANGE_WORK_MAX, PARALLEL_WRITE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
     mvcc::{KeyRange, RangeEnd},
 };
 
 impl StateMachine {
-    /// The work of a command, at the most. `serving` is as in [`StateMachine::apply`].
+    /// The work of a command, at the most, unless that exceeds [`PARALLEL_WRITE_WORK_MAX`]. `serving` is as in [`StateMachine::apply`].
     pub fn work(&self, command: &Command, serving: bool) -> usize {
+        match self.record_work(command, serving) {
+            work @ ..=PARALLEL_WRITE_WORK_MAX => work + self.deleted_bytes(command) / WORK_BYTES,
+            // It is long in any case.
+            work => work,
+        }
+    }
+
+    /// The bytes of long keys that the command may delete without naming them. A tombstone has a copy of its key.
+    fn deleted_bytes(&self, command: &Command) -> usize {
+        let mut ranges = Vec::new();
+        match command {
+            Command::LeaseRevoke { id } => {
+                let keys = self.leases.get(*id).into_iter().flat_map(|lease| &lease.keys);
+                return keys.map(|key| long_bytes(key)).sum();
+            }
+            Command::Delete(delete) => ranges.extend(several_keys(delete)),
+            Command::Txn(txn) => txn.for_each_txn(&mut |txn| {
+                let ops = txn.success.iter().chain(&txn.failure);
+                ranges
+                    .extend(ops.filter_map(|op| if let Op::Delete(delete) = op { several_keys(delete) } else { None }));
+            }),
+            _ => return 0,
+        }
+        let mut records = ranges.into_iter().flat_map(|range| self.store.live(range));
+        let bytes = records.by_ref().take(PARALLEL_WRITE_WORK_MAX).map(|record| long_bytes(record.key())).sum();
+        // All branches together may have many more keys than the one that runs.
+        if records.next().is_some() { self.store.bytes() as usize } else { bytes }
+    }
+
+    fn record_work(&self, command: &Command, serving: bool) -> usize {
         let read_max = if serving { APPLIED_RANGE_WORK_MAX } else { 0 };
         match command {
             Command::Range(range) => self.range_work(range, read_max),
@@ -94,4 +124,13 @@ impl StateMachine {
     fn keys_in(&self, range: &KeyRange) -> usize {
         if range.end == RangeEnd::Single { 1 } else { self.store.count(range) }
     }
+}
+
+fn several_keys(delete: &Delete) -> Option<&KeyRange> {
+    Some(&delete.range).filter(|range| range.end != RangeEnd::Single)
+}
+
+/// The work of a record includes a short key.
+fn long_bytes(key: &[u8]) -> usize {
+    key.len().saturating_sub(WORK_BYTES)
 }
