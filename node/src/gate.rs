@@ -7,7 +7,8 @@
 //! | request | decided by |
 //! |---|---|
 //! | a read | the users and roles of the state that is read |
-//! | a write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
+//! | a revocation | the cluster's present ones; then those at its place in the log |
+//! | another write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
 //! | what only root may change | the cluster's present ones; `admit` has the exceptions for a member that has never seen a user |
 //! | a new watch, the renewal of a lease | this member's |
 mod credentials;
@@ -182,7 +183,9 @@ impl Gate {
         let own_state_suffices = match command {
             // These are decided again when they are applied.
             Put(_) | Delete(_) | Txn(_) | LogIn { .. } => true,
-            LeaseGrant { .. } | LeaseRevoke { .. } => self.handle.has_caught_up(),
+            LeaseGrant { .. } => self.handle.has_caught_up(),
+            // While a revocation and a grant of its id are in the log, a lease does not expire. So that needs the right to the lease.
+            LeaseRevoke { .. } => self.handle.has_caught_up() && !self.handle.auth().is_enabled(),
             // Programs compact regularly, so a cluster without users does not pay for a second round.
             Compact { .. } => self.handle.has_caught_up() && !self.handle.auth().is_used(),
             _ => self.decides_for_root(),

@@ -170,8 +170,8 @@ impl Deadlines {
         first.is_some_and(|(deadline, _)| *deadline <= self.now)
     }
 
-    /// Takes up to `max` leases that have expired and are not `spared`. The caller revokes each with the request that it gets from
-    /// `next_request`.
+    /// Takes up to `max` leases that have expired. The caller revokes each with the request that it gets from `next_request`. Those that
+    /// are `spared` expire again at the next tick.
     pub fn take_expired(
         &mut self,
         max: usize,
@@ -179,12 +179,19 @@ impl Deadlines {
         mut next_request: impl FnMut() -> RequestId,
     ) -> Vec<(LeaseId, RequestId)> {
         let Some(leading) = &mut self.leading else { return Vec::new() };
-        let expired = leading.queue.iter().take_while(|(deadline, _)| *deadline <= self.now).map(|(_, id)| *id);
-        let taken: Vec<_> =
-            expired.filter(|id| !spared.contains(id)).take(max).map(|id| (id, next_request())).collect();
-        for (id, request) in &taken {
-            leading.forget(*id);
-            leading.being_revoked.insert(*id, *request);
+        let mut taken = Vec::new();
+        while taken.len() < max
+            && let Some((deadline, id)) = leading.queue.first().copied()
+            && deadline <= self.now
+        {
+            if spared.contains(&id) {
+                leading.set(id, self.now + 1);
+                continue;
+            }
+            let request = next_request();
+            leading.forget(id);
+            leading.being_revoked.insert(id, request);
+            taken.push((id, request));
         }
         taken
     }
@@ -381,5 +388,19 @@ mod tests {
         leader.deadlines.applied(LeaseId(1), RequestId(0), true, &leader.leases);
         let longest = LeaseTime::Left(LEASE_TTL_MAX as u64 * 1_000);
         assert_eq!(leader.deadlines.left(LeaseId(1), &leader.leases), Some(longest));
+    }
+
+    #[test]
+    fn a_spared_lease_expires_at_the_next_tick_and_holds_up_no_other() {
+        let mut deadlines = Deadlines::new(GAP_MAX, None);
+        deadlines.lead(0);
+        let [spared, other] = [1, 2].map(LeaseId);
+        deadlines.renew(spared, &Lease::default());
+        deadlines.renew(other, &Lease::default());
+        deadlines.tick(Millis(GAP_MAX));
+        assert_eq!(deadlines.take_expired(1, &[spared].into(), || REVOCATION), [(other, REVOCATION)]);
+        assert!(!deadlines.has_expired());
+        deadlines.tick(Millis(GAP_MAX + TICK));
+        assert_eq!(deadlines.take_expired(1, &BTreeSet::new(), || REVOCATION), [(spared, REVOCATION)]);
     }
 }

@@ -8,7 +8,7 @@
 //!   renew a lease whose revocation is already in the log.
 //! - Revocations enter the log only through the leader that found the leases expired. They are never forwarded.
 //!
-//! A revocation names only an id. So the leader revokes no lease while its log has entries that will give the id to a new one.
+//! A revocation or a checkpoint names only an id. So the leader writes neither while its log has entries that may give the id to a new lease.
 //!
 //! A request waits until this member has applied what was committed when the request came. So it sees every grant and revocation that
 //! was acknowledged before. An old leader that does not know of its successor may miss those of the last election timeout.
@@ -258,7 +258,10 @@ impl Replica {
         if !self.consensus.can_propose() || !self.lease_leader.in_checkpoint.is_empty() {
             return;
         }
-        let remaining = self.lease_leader.deadlines.take_checkpoints(&self.state_machine.leases, LEASE_CHECKPOINTS_MAX);
+        let mut remaining =
+            self.lease_leader.deadlines.take_checkpoints(&self.state_machine.leases, LEASE_CHECKPOINTS_MAX);
+        let spared = if remaining.is_empty() { BTreeSet::new() } else { self.granted_again() };
+        remaining.retain(|(id, _)| !spared.contains(id));
         if !remaining.is_empty() {
             let request = self.proposals.next_id();
             self.lease_leader.in_checkpoint = remaining.iter().map(|(id, _)| (*id, request)).collect();
@@ -315,7 +318,7 @@ impl Replica {
         oldest.is_some_and(|received| received.0 + self.config.election_ms / 2 < deadlines.last_tick().0)
     }
 
-    /// The ids that entries which are not applied yet revoke and then grant. A revocation after these would end the new lease.
+    /// The ids that entries which are not applied yet revoke and then grant.
     fn granted_again(&self) -> BTreeSet<LeaseId> {
         let mut revoked = BTreeSet::new();
         let mut granted = BTreeSet::new();

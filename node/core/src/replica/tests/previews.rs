@@ -4,6 +4,7 @@ use super::*;
 use crate::{
     mvcc::KeyRange,
     proto::etcdserverpb::PutRequest,
+    replica::leases::LeaseLeader,
     state_machine::command::{Delete, Op, Txn},
     types::{Revision, StreamId, WatchId},
     watch::{Create, Filter, Payload, Request},
@@ -78,6 +79,23 @@ fn leases_are_revoked_and_granted_again_in_a_preview() {
     let revoke = proposal_of(2, Command::LeaseRevoke { id: LeaseId(1) });
     assert_eq!(answers(&run(&mut members, [revoke, grant(3, 2), grant(4, 1)])), [(2, 3), (3, 3), (4, 3)]);
     assert_eq!(answers(&finish(&mut members)), [(1, 3)]);
+}
+
+/// The long command outlasts the first lease and five of its checkpoints.
+#[test]
+fn a_lease_that_is_granted_again_in_a_preview_inherits_no_deadline_and_no_checkpoint() {
+    let id = LeaseId(1);
+    let mut members = previewing();
+    let replica = &mut members[0].replica;
+    replica.config.lease_checkpoint_ms = Some(10_000);
+    replica.lease_leader = LeaseLeader::new(&replica.config);
+    run(&mut members, [proposal_of(2, Command::LeaseRevoke { id }), grant(3, id.0)]);
+    for _ in 0..65_000 / limits::HEARTBEAT_MS {
+        members[0].tick();
+        exchange(&mut members);
+    }
+    finish(&mut members);
+    assert_eq!(members[0].replica.state_machine.leases.get(id).map(|lease| lease.remaining), Some(0));
 }
 
 #[test]
