@@ -26,7 +26,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 
-pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, short_put};
+pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, long_key_put, short_put};
 use self::calls::{Call, large_key, range_of};
 use crate::{
     Failure,
@@ -102,12 +102,18 @@ pub enum Attack {
     ManyMixedCompares,
     /// 16 clients nest 368,000 empty transactions in each, before they write
     ManyNestedTxns,
+    /// 16 clients read 160,000 keys in each transaction, one by one, before they write
+    ManyReads,
     /// 16 clients write 128,000 keys in each transaction, and keep their values
     ManyKeptValues,
     /// 16 clients delete 104,000 ranges in each transaction
     ManyDeletions,
     /// 16 clients write 180 MB with one transaction each, by puts that keep the value
     KeptValues,
+    /// 16 clients sort 128 values of 1.4 MB, which differ in their last byte
+    SortedLargeValues,
+    /// 16 clients delete 128 keys of 1.4 MB
+    DeleteLongKeys,
     /// 16 clients list the 300,000 keys of a lease
     LeaseKeys,
     /// 16 clients revoke a lease with 300,000 keys
@@ -122,7 +128,7 @@ pub enum Attack {
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 36] = [
+    pub const ALL: [Attack; 39] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -145,6 +151,8 @@ impl Attack {
         Attack::WriteAndReadAll,
         Attack::NestedTxns,
         Attack::KeptValues,
+        Attack::SortedLargeValues,
+        Attack::DeleteLongKeys,
         Attack::LeaseKeys,
         Attack::RevokeLarge,
         Attack::Compaction,
@@ -157,6 +165,7 @@ impl Attack {
         Attack::ManyRangeCompares,
         Attack::ManyMixedCompares,
         Attack::ManyNestedTxns,
+        Attack::ManyReads,
         Attack::ManyKeptValues,
         Attack::ManyDeletions,
     ];
@@ -253,9 +262,12 @@ impl Attacker {
             Attack::ManyRangeCompares => self.repeat(COPIES, calls::many_range_compares).await,
             Attack::ManyMixedCompares => self.repeat(COPIES, calls::many_mixed_compares).await,
             Attack::ManyNestedTxns => self.repeat(COPIES, calls::many_nested_txns).await,
+            Attack::ManyReads => self.repeat(COPIES, calls::many_reads).await,
             Attack::ManyKeptValues => self.repeat(COPIES, calls::many_kept_values).await,
             Attack::ManyDeletions => self.repeat(COPIES, calls::many_deletions).await,
             Attack::KeptValues => self.once(calls::kept_values).await,
+            Attack::SortedLargeValues => self.repeat(COPIES, calls::sorted_large_values).await,
+            Attack::DeleteLongKeys => self.once(calls::delete_long_keys).await,
             Attack::LeaseKeys => self.repeat(COPIES, |_| Call::LeaseKeys(LEASE)).await,
             Attack::RevokeLarge => self.once(|| Call::Revoke(LEASE)).await,
             Attack::Compaction => self.compaction().await,

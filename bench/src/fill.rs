@@ -10,16 +10,17 @@ use crate::{
 
 /// Operations in a transaction, as etcd permits by default.
 pub const TXN_OPS: usize = 128;
-/// Bytes of values in a transaction, unless a single one has more.
+/// Bytes of keys and values in a transaction, unless a single put has more.
 const TXN_BYTES: usize = 256 << 10;
 
-/// Makes the put of each number. Their keys must differ within a transaction, and their values have one size.
+/// Makes the put of each number. Their keys must differ within a transaction, and all puts have one size.
 pub async fn write(
     endpoints: &[Endpoint],
     numbers: Range<u64>,
     put: impl Fn(u64) -> PutRequest,
 ) -> Result<(), Failure> {
-    let together = (TXN_BYTES / put(numbers.start).value.len().max(1)).clamp(1, TXN_OPS) as u64;
+    let PutRequest { key, value, .. } = put(numbers.start);
+    let together = (TXN_BYTES / (key.len() + value.len())).clamp(1, TXN_OPS) as u64;
     let write = async |connection: &mut Connection, txn: u64| {
         let first = numbers.start + txn * together;
         let puts = (first..numbers.end.min(first + together)).map(|number| Request::RequestPut(put(number)));

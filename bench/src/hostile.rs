@@ -160,7 +160,12 @@ async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: 
 async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
     match attack {
         Attack::Compaction => write(cluster, "versions/", COMPACTED_VERSIONS, COMPACTED_KEYS, 0).await?,
-        Attack::KeptValues => fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::large_put).await?,
+        Attack::DeleteLongKeys => {
+            fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::long_key_put).await?
+        }
+        Attack::KeptValues | Attack::SortedLargeValues => {
+            fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::large_put).await?
+        }
         Attack::LeaseKeys | Attack::RevokeLarge | Attack::SlowestTxns => {
             let mut connection = Connection::open(&cluster.endpoints()[0]).await?;
             match connection.lease.lease_grant(LeaseGrantRequest { id: attack::LEASE, ttl: 3_600 }).await {
@@ -174,6 +179,7 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
         Attack::ManyCompares
         | Attack::ManyRangeCompares
         | Attack::ManyMixedCompares
+        | Attack::ManyReads
         | Attack::ManyKeptValues
         | Attack::ManyDeletions => {
             let put = |number| attack::short_put(number as u32);

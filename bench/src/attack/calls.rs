@@ -20,7 +20,9 @@ pub const BULK: &str = "bulk/";
 /// A lease with many keys, and their prefix. Its id is short, so that many puts with it fit into a request.
 pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
-/// Keys that get large values.
+/// The prefix of long keys.
+const LONG: &str = "long/";
+/// Keys that get large values, and long keys.
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
 /// Keys of three bytes, so that as many as possible fit into a request.
 pub const SHORT_KEYS: u32 = 160_000;
@@ -112,7 +114,28 @@ pub fn large_value(number: u64) -> Call {
 }
 
 pub fn large_put(number: u64) -> PutRequest {
-    PutRequest { value: vec![7; 1_400_000].into(), ..large_key(number) }
+    PutRequest { value: long_bytes("", number), ..large_key(number) }
+}
+
+pub fn long_key_put(number: u64) -> PutRequest {
+    PutRequest { key: long_bytes(LONG, number), ..Default::default() }
+}
+
+/// Only the last byte depends on the number, and does not ascend with it.
+fn long_bytes(start: &str, number: u64) -> Bytes {
+    let mut bytes = Vec::from(start);
+    bytes.resize(1_400_000, 7);
+    *bytes.last_mut().expect("it is long") = (number * 37) as u8;
+    bytes.into()
+}
+
+pub fn sorted_large_values(_: u64) -> Call {
+    let (key, range_end) = prefix("large/");
+    Call::Range(RangeRequest { key, range_end, keys_only: true, ..largest_values() })
+}
+
+pub fn delete_long_keys() -> Call {
+    delete(LONG)
 }
 
 pub fn kept_values() -> Call {
@@ -196,6 +219,16 @@ fn operand(field: u32, number: i64) -> (CompareTarget, TargetUnion) {
 pub fn many_nested_txns(_: u64) -> Call {
     static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
         let mut txn = full_txn(45, |_, _| Op::RequestTxn(TxnRequest::default()));
+        txn.success.push(op(Op::RequestPut(short_put(0))));
+        framed(&txn)
+    });
+    Call::FramedTxn(FRAME.clone())
+}
+
+pub fn many_reads(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut txn =
+            full_txn(20, |_, key| Op::RequestRange(RangeRequest { key: short_key(key), ..Default::default() }));
         txn.success.push(op(Op::RequestPut(short_put(0))));
         framed(&txn)
     });
@@ -297,6 +330,10 @@ pub fn write_and_read_all(number: u64) -> Call {
 }
 
 pub fn delete_all() -> Call {
-    let (key, range_end) = prefix(BULK);
+    delete(BULK)
+}
+
+fn delete(start: &str) -> Call {
+    let (key, range_end) = prefix(start);
     Call::Delete(DeleteRangeRequest { key, range_end, ..Default::default() })
 }

@@ -118,7 +118,8 @@ impl Maintenance for Api {
     async fn snapshot(&self, request: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let view = self.view_for_root(&self.credentials(request.metadata())).await?;
         let timer = Timer::begin(&self.metrics, &self.host.clock, |operations| &operations.snapshots_read);
-        let messages = snapshot::messages(Snapshot(Box::new(StateMachine::clone(&view)))).await;
+        let snapshot = Snapshot(Box::new(StateMachine::clone(&view)));
+        let messages = snapshot::messages(snapshot, self.snapshot_turn.clone()).await;
         drop(view);
         let messages = messages.map(Ok).inspect(move |_| {
             let _ = &timer; // it ends with the stream

@@ -64,6 +64,7 @@ use crate::{
     peers::LeaseClient,
     proto::etcdserverpb::ResponseHeader,
     shutdown::ShutdownSignal,
+    storage::snapshots::EncoderTurn,
     turns::Turns,
 };
 
@@ -93,6 +94,8 @@ pub struct Api {
     pub long_reads: ThreadLimit,
     /// For decoding long requests, which must not wait for long reads.
     pub long_requests: ThreadLimit,
+    /// For the snapshots of all clients, whose threads would otherwise leave the driver too little of the cores.
+    pub snapshot_turn: EncoderTurn,
     pub unsent: Unsent,
     /// For long answers as JSON.
     pub unsent_json: Unsent,
@@ -125,6 +128,7 @@ impl Api {
             host: host.clone(),
             long_reads: ThreadLimit::new(config.long_reads),
             long_requests: ThreadLimit::new(config.long_reads.div_ceil(2)),
+            snapshot_turn: EncoderTurn::default(),
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),

@@ -7,7 +7,11 @@ use futures::{Stream, stream};
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot::Receiver;
 
-use crate::{proto::etcdserverpb::SnapshotResponse, storage::snapshots::SnapshotEncoder, tasks::spawn_blocking};
+use crate::{
+    proto::etcdserverpb::SnapshotResponse,
+    storage::snapshots::{EncoderTurn, SnapshotEncoder},
+    tasks::spawn_blocking,
+};
 
 /// Bytes of the snapshot in one message, as in etcd.
 const MESSAGE_BYTES: usize = 32 << 10;
@@ -22,9 +26,9 @@ struct Sending {
     version: String,
 }
 
-pub async fn messages(snapshot: Snapshot) -> impl Stream<Item = SnapshotResponse> + Send {
+pub async fn messages(snapshot: Snapshot, turn: EncoderTurn) -> impl Stream<Item = SnapshotResponse> + Send {
     let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
-    let encoder = SnapshotEncoder::for_client(snapshot).await;
+    let encoder = SnapshotEncoder::for_client(snapshot, turn).await;
     let hashing = Some(spawn_blocking(Sha256::new));
     let sending = Sending { remaining: encoder.total_len(), encoder, chunk: Bytes::new(), hashing, version };
     stream::unfold(sending, |mut sending| async move {

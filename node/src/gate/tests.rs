@@ -13,7 +13,7 @@ use detcd_core::{
     },
     state_machine::{
         Preview, Response, StateMachine,
-        auth::{Login, ROOT},
+        auth::Login,
         command::{AuthChange, Delete, Header, LoggedCommand},
     },
     types::{Index, LeaseId, Term},
@@ -47,7 +47,7 @@ fn with_users() -> StateMachine {
         apply(&mut state, put(key, lease));
     }
     let mut change = |change| apply(&mut state, Command::Auth(change));
-    for name in [ROOT, "ann"] {
+    for name in ["root", "ann"] {
         change(AuthChange::AddUser(pb::AuthUserAddRequest { name: name.into(), ..Default::default() }));
         change(AuthChange::AddRole(pb::AuthRoleAddRequest { name: name.into() }));
         change(AuthChange::GrantRole(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() }));
@@ -78,7 +78,7 @@ impl Member {
         let Response::LoggedIn(login) = apply(&mut state, log_in) else { panic!("a log-in returns itself") };
         let ann = Credentials { token: simple::token_of(&login).parse().ok(), certificate_name: None };
         let long = Command::Delete(Delete { range: KeyRange::single(KEYS[1].into()), previous: false });
-        let preview = state.preview(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &long);
+        let preview = state.preview(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &long).unwrap();
         apply(&mut state, long);
         Member { gate, ann, login, before, preview, after: Arc::new(state) }
     }
@@ -140,4 +140,13 @@ fn a_put_with_a_new_token_waits_for_a_long_command_only_if_the_preview_denies_it
 fn a_log_in_does_not_wait_for_a_long_command() {
     let member = Member::new();
     assert_eq!(member.run(member.gate.present_auth()), (None, false));
+}
+
+#[test]
+fn a_revocation_without_the_right_to_its_lease_does_not_reach_the_log() {
+    let member = Member::new();
+    member.gate.handle.set_caught_up();
+    member.gate.handle.issuer.simple.add(member.login.clone(), Duration::ZERO);
+    let admit = |lease| member.run(member.gate.admit(&member.ann, Command::LeaseRevoke { id: LeaseId(lease) }));
+    assert_eq!([1, 2, 3].map(admit), EXPECTED);
 }

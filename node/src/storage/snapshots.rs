@@ -50,7 +50,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use self::file::NewFile;
 pub use self::{
-    encoder::SnapshotEncoder,
+    encoder::{EncoderTurn, SnapshotEncoder},
     file::Checksum,
     load::Loaded,
     receive::{Download, Pieces, ReceiveError, receive},

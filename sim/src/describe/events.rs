@@ -189,7 +189,7 @@ fn rare_node_event(event: &NodeEvent) -> String {
             format!("previews entry {} with request {:x}, revision {}", index.0, request.0, revision.0)
         }
         NodeEvent::LongCommandStarted { index, work } => {
-            format!("applies entry {} on another thread: the work of up to {work} records", index.0)
+            format!("applies entry {} on another thread: its work is estimated at {work} records", index.0)
         }
         NodeEvent::LogCompacted { before } => format!("drops the entries up to {} from memory", before.0),
         NodeEvent::CheckpointStarted { index } => format!("writes a checkpoint up to entry {}", index.0),

@@ -3,8 +3,7 @@ use imbl::OrdSet;
 
 use super::{
     Key, KeyRange, RangeEnd, Store, Write,
-    key_order::{Ranked, sort_keys},
-    write_all::can_write,
+    key_list::{KeyList, SortedKeys},
 };
 
 /// A set of keys. Each part has the form that is the fastest to make.
@@ -22,17 +21,13 @@ impl Footprint {
         Footprint { revoked: keys, ..Footprint::default() }
     }
 
-    fn of(writes: &[Write<'_>]) -> Footprint {
-        let [mut put, mut kept] = <[Keys; 2]>::default();
-        let mut deleted = Vec::new();
-        for write in writes {
-            match *write {
-                Write::Put { key, value: Some(_), lease: Some(_) } => put.push(key),
-                Write::Put { key, .. } => kept.push(key),
-                Write::Delete(range) => deleted.extend((!range.is_empty()).then_some(range)),
-            }
+    fn of(written: &WrittenKeys) -> Footprint {
+        Footprint {
+            put: written.put.sorted(),
+            kept: written.kept.sorted(),
+            deleted: Ranges::joined(&written.starts, &written.ends),
+            revoked: OrdSet::new(),
         }
-        Footprint { put: put.sorted(), kept: kept.sorted(), deleted: Ranges::of(&deleted), revoked: OrdSet::new() }
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -51,11 +46,44 @@ impl Footprint {
     }
 }
 
+/// The keys that some writes name, in no order.
+#[derive(Default)]
+pub struct WrittenKeys {
+    put: KeyList,
+    kept: KeyList,
+    /// Of the deletions. The end is empty for a range that has none.
+    starts: KeyList,
+    ends: KeyList,
+    /// Whether a put that keeps something follows a deletion.
+    keeps_late: bool,
+}
+
+impl WrittenKeys {
+    pub fn add(&mut self, write: Write<'_>) {
+        match write {
+            Write::Put { key, value: Some(_), lease: Some(_) } => _ = self.put.push(key),
+            Write::Put { key, .. } => {
+                self.kept.push(key);
+                self.keeps_late |= !self.starts.is_empty();
+            }
+            Write::Delete(range) if range.is_empty() => {}
+            Write::Delete(range) => {
+                self.starts.push(&range.start);
+                match &range.end {
+                    RangeEnd::Single => self.ends.push_next_after(&range.start),
+                    RangeEnd::Before(end) => self.ends.push(end),
+                    RangeEnd::Unbounded => self.ends.push(&[]),
+                };
+            }
+        }
+    }
+}
+
 impl Store {
     /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
-    /// something of a key that does not exist.
-    pub fn footprint(&self, writes: &[Write<'_>]) -> Option<Footprint> {
-        let footprint = Footprint::of(writes);
+    /// something of a key that does not exist. `can_write` is [`Store::can_write`] for them, which is slow and seldom needed.
+    pub fn footprint(&self, written: &WrittenKeys, can_write: impl FnOnce() -> bool) -> Option<Footprint> {
+        let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
         let mut cursor = self.cursor();
         let has_keys = |(start, end): (&[u8], Option<&[u8]>)| {
@@ -64,9 +92,9 @@ impl Store {
         };
         let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
         let mut stored = self.get_ascending();
-        let all_exist = kept.iter().all(|key| stored(key).is_some());
-        let may_keep_deleted = kept.iter().any(|key| deleted.first_from(key) == Some(key));
-        (changes && all_exist && (!may_keep_deleted || can_write(self, writes))).then_some(footprint)
+        let all_exist = kept.iter().all(|(key, _)| stored(key).is_some());
+        let may_keep_deleted = written.keeps_late && kept.iter().any(|(key, _)| deleted.first_from(key) == Some(key));
+        (changes && all_exist && (!may_keep_deleted || can_write())).then_some(footprint)
     }
 
     /// Goes on to the next revision without its records. Only the keys outside their footprint are right afterwards.
@@ -75,100 +103,46 @@ impl Store {
     }
 }
 
-/// A list of keys in one buffer.
-#[derive(Debug, Default)]
-struct Keys {
-    bytes: Vec<u8>,
-    ends: Vec<u32>,
-}
-
-impl Keys {
-    fn push(&mut self, key: &[u8]) {
-        self.bytes.extend_from_slice(key);
-        self.ends.push(self.bytes.len().try_into().expect("the keys are those of one request, which is below 4 GiB"));
-    }
-
-    /// Pushes the least key that is greater than this one.
-    fn push_next_after(&mut self, key: &[u8]) {
-        self.bytes.extend_from_slice(key);
-        self.push(&[0]);
-    }
-
-    fn get(&self, at: u32) -> &[u8] {
-        let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
-        &self.bytes[start as usize..self.ends[at as usize] as usize]
-    }
-
-    fn sorted(self) -> SortedKeys {
-        SortedKeys { order: sort_keys(self.ends.len(), |at| self.get(at as u32)), keys: self }
-    }
-}
-
-#[derive(Debug, Default)]
-struct SortedKeys {
-    keys: Keys,
-    order: Vec<Ranked>,
-}
-
-impl SortedKeys {
-    fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        self.order.iter().map(|ranked| self.keys.get(ranked.at))
-    }
-
-    fn first_from(&self, key: &[u8]) -> Option<&[u8]> {
-        let below = self.order.partition_point(|ranked| self.keys.get(ranked.at) < key);
-        self.order.get(below).map(|ranked| self.keys.get(ranked.at))
-    }
-}
-
+/// Ranges that do not overlap, in ascending order.
 #[derive(Debug, Default)]
 struct Ranges {
-    starts: Keys,
-    /// Empty for a range without an end.
-    ends: Keys,
-    /// The places of the start and the end of each range that is left when all that overlap are joined, in ascending order.
-    joined: Vec<(u32, u32)>,
+    /// The start and then the end of each. The end is empty for a range that has none.
+    borders: KeyList,
+    /// Places in `borders`.
+    starts: Vec<u32>,
 }
 
 impl Ranges {
-    /// None of them may be empty.
-    fn of(list: &[&KeyRange]) -> Ranges {
+    /// None of the ranges may be empty.
+    fn joined(starts: &KeyList, ends: &KeyList) -> Ranges {
+        let starts = starts.sorted();
+        let mut sorted = starts.iter().map(|(start, at)| (start, ends.get(at))).peekable();
         let mut ranges = Ranges::default();
-        for range in list {
-            ranges.starts.push(&range.start);
-            match &range.end {
-                RangeEnd::Single => ranges.ends.push_next_after(&range.start),
-                RangeEnd::Before(end) => ranges.ends.push(end),
-                RangeEnd::Unbounded => ranges.ends.push(&[]),
+        while let Some((start, mut end)) = sorted.next() {
+            while let Some((_, other)) = sorted.next_if(|(next, _)| !ends_by(end, next)) {
+                if other.is_empty() || ends_by(end, other) {
+                    end = other;
+                }
             }
+            ranges.starts.push(ranges.borders.push(start));
+            ranges.borders.push(end);
         }
-        let mut joined: Vec<(u32, u32)> = Vec::new();
-        for Ranked { at, .. } in sort_keys(list.len(), |at| ranges.starts.get(at as u32)) {
-            match joined.last_mut().filter(|(_, last)| !ranges.ends_by(*last, ranges.starts.get(at))) {
-                Some((_, last)) if ranges.end(at).is_none_or(|end| ranges.ends_by(*last, end)) => *last = at,
-                Some(_) => {}
-                None => joined.push((at, at)),
-            }
-        }
-        Ranges { joined, ..ranges }
-    }
-
-    fn end(&self, at: u32) -> Option<&[u8]> {
-        Some(self.ends.get(at)).filter(|end| !end.is_empty())
-    }
-
-    fn ends_by(&self, at: u32, key: &[u8]) -> bool {
-        self.end(at).is_some_and(|end| end <= key)
+        ranges
     }
 
     fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        self.joined.iter().map(|(start, end)| (self.starts.get(*start), self.end(*end)))
+        let end = |start: u32| Some(self.borders.get(start + 1)).filter(|end| !end.is_empty());
+        self.starts.iter().map(move |start| (self.borders.get(*start), end(*start)))
     }
 
     fn first_from<'a>(&'a self, key: &'a [u8]) -> Option<&'a [u8]> {
-        let below = self.joined.partition_point(|(_, end)| self.ends_by(*end, key));
-        self.joined.get(below).map(|(start, _)| self.starts.get(*start).max(key))
+        let below = self.starts.partition_point(|start| ends_by(self.borders.get(start + 1), key));
+        self.starts.get(below).map(|start| self.borders.get(*start).max(key))
     }
+}
+
+fn ends_by(end: &[u8], key: &[u8]) -> bool {
+    !end.is_empty() && end <= key
 }
 
 #[cfg(test)]
@@ -197,7 +171,9 @@ mod tests {
             asked in vec(range(), 20),
         ) {
             let writes = puts.iter().map(|(key, sets)| Write::Put { key, value: Some(b""), lease: sets.then_some(LeaseId(0)) });
-            let footprint = Footprint::of(&writes.chain(ranges.iter().map(Write::Delete)).collect::<Vec<_>>());
+            let mut written = WrittenKeys::default();
+            writes.chain(ranges.iter().map(Write::Delete)).for_each(|write| written.add(write));
+            let footprint = Footprint::of(&written);
             ranges.extend(puts.into_iter().map(|(key, _)| KeyRange::single(key)));
             ranges.retain(|range| !range.is_empty());
             for asked in asked {

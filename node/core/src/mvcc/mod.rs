@@ -22,6 +22,7 @@ mod btree;
 mod compact;
 mod footprint;
 mod image;
+mod key_list;
 mod key_order;
 mod load;
 mod range;
@@ -38,8 +39,8 @@ use self::{
 };
 pub use btree::Cursor;
 pub use compact::HistoryHash;
-pub use footprint::Footprint;
-pub(crate) use key_order::sort_keys;
+pub use footprint::{Footprint, WrittenKeys};
+pub(crate) use key_list::KeyList;
 pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};

@@ -112,9 +112,11 @@ impl Writer<'_> {
     }
 }
 
-/// Whether [`Writer::write_all`] would succeed.
-pub(super) fn can_write(store: &Store, writes: &[Write<'_>]) -> bool {
-    find_changes(store, writes).is_ok()
+impl Store {
+    /// Whether [`Writer::write_all`] would succeed.
+    pub fn can_write(&self, writes: &[Write<'_>]) -> bool {
+        find_changes(self, writes).is_ok()
+    }
 }
 
 /// In the order of keys, and then of history.

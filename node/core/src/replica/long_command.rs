@@ -50,16 +50,6 @@ pub(super) enum Content {
 }
 
 impl Content {
-    fn decoded(&mut self) -> &LoggedCommand {
-        match self {
-            Content::Decoded(logged) => logged,
-            Content::Encoded(txn) => {
-                *self = Content::Decoded(txn.decode());
-                self.decoded()
-            }
-        }
-    }
-
     pub fn into_decoded(self) -> LoggedCommand {
         match self {
             Content::Decoded(logged) => logged,
@@ -104,14 +94,17 @@ impl LongCommand {
         }
     }
 
-    /// This decodes the command, decides its compares and sorts its keys, so it is work for another thread, too.
-    pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
-        let last = self.last();
-        let CommittedCommand { index, term, content, .. } = &mut self.commands[0];
-        let LoggedCommand { header, command } = content.decoded();
-        let command = command.as_ref().ok().filter(|command| command.has_preview())?;
-        let preview = self.state_machine.0.preview(*index, *term, &header.caller, command);
-        Some(PreviewedLongCommand { preview, request: header.request, last })
+    /// This decides the command's compares and sorts its keys, so it is work for another thread, too.
+    pub fn preview(&self) -> Option<PreviewedLongCommand> {
+        let CommittedCommand { index, term, ref content, .. } = self.commands[0];
+        let state = &self.state_machine.0;
+        let (header, preview) = match content {
+            Content::Decoded(LoggedCommand { header, command }) => {
+                (header, state.preview(index, term, &header.caller, command.as_ref().ok()?)?)
+            }
+            Content::Encoded(LargeTxn { header, txn }) => (header, state.preview_txn(index, term, &header.caller, txn)),
+        };
+        Some(PreviewedLongCommand { preview, request: header.request, last: self.last() })
     }
 
     /// Applies the commands. This takes long.
@@ -140,11 +133,11 @@ impl Replica {
 
     /// The command, whether a client of this member waits for it, and its work on this state.
     pub(super) fn read_entry(&self, data: Bytes, state: &StateMachine) -> Result<(Content, bool, usize), String> {
-        if let Some(txn) = LargeTxn::of(&data) {
-            let serving = self.proposals.is_waiting(txn.request);
-            // The work may be more, but that changes nothing.
-            let work = WRITE_WORK * txn.operations;
-            return Ok((Content::Encoded(txn), serving, work));
+        if let Some(large) = LargeTxn::of(&data) {
+            let serving = self.proposals.is_waiting(large.header.request);
+            // The work may be more, but it is a long command in any case.
+            let work = WRITE_WORK * large.txn.operations();
+            return Ok((Content::Encoded(large), serving, work));
         }
         let logged = LoggedCommand::decode(data).map_err(|error| error.to_string())?;
         let serving = self.proposals.is_waiting(logged.header.request);

@@ -2,14 +2,18 @@
 //!
 //! Later entries wait for this, and a nested transaction may have 200,000 compares, or compare all keys thousands of times. So unless they
 //! are few, all are decided together, in the order of keys.
-mod field;
+mod column;
+mod demand;
 mod ranges;
 
 use std::{ptr, vec};
 
-use self::field::satisfies;
+use self::{
+    demand::Demand,
+    ranges::{Case, RangeCompares},
+};
 use super::command::{Compare, Txn};
-use crate::mvcc::{RangeEnd, Store, sort_keys};
+use crate::mvcc::{KeyList, RangeEnd, Store};
 
 /// Up to so many compares are decided one by one, unless several are of ranges.
 const SINGLY_MAX: usize = 32;
@@ -43,40 +47,61 @@ impl<'a> Compares<'a> {
 
 /// Whether all keys in the range satisfy the compare. An empty range counts as one key that does not exist.
 fn holds(store: &Store, compare: &Compare) -> bool {
-    let mut records = store.live(&compare.range).peekable();
-    if records.peek().is_none() {
-        return satisfies(None, compare);
-    }
-    records.all(|record| satisfies(Some(record), compare))
+    let demand = Demand::of(compare);
+    let mut records = store.live(&compare.range);
+    demand.is_met_by(records.next()) && records.all(|record| demand.is_met_by(Some(record)))
 }
 
 /// The transactions that have compares, and whether all of these hold.
 fn decide_all<'a>(store: &Store, txn: &'a Txn) -> Vec<(&'a Txn, bool)> {
     let mut decided = Vec::new();
-    // Each compare with the place of its transaction.
-    let mut of_keys = Vec::new();
-    let mut of_ranges = Vec::new();
+    let mut list = CompareList::default();
     txn.for_each_txn(&mut |txn| {
-        let mut result = true;
-        for compare in &txn.compare {
-            match compare.range.end {
-                RangeEnd::Single => of_keys.push((compare, decided.len())),
-                _ if compare.range.is_empty() => result &= satisfies(None, compare),
-                _ => of_ranges.push((compare, decided.len())),
+        txn.compare.iter().for_each(|compare| list.push(decided.len() as u32, compare));
+        decided.extend((!txn.compare.is_empty()).then_some((txn, true)));
+    });
+    list.decide(store, |place| decided[place as usize].1 = false);
+    decided
+}
+
+/// Compares that are decided together.
+#[derive(Default)]
+pub(super) struct CompareList {
+    keys: KeyList,
+    /// One for each of `keys`.
+    of_keys: Vec<Case>,
+    of_ranges: RangeCompares,
+    values: KeyList,
+    /// Transactions that fail in any store.
+    failed: Vec<u32>,
+}
+
+impl CompareList {
+    /// `txn` is any id of its transaction.
+    pub fn push(&mut self, txn: u32, compare: &Compare) {
+        let demand = Demand::of(compare);
+        let case = Case { demand: demand.map(|value| self.values.push(value)), txn };
+        if compare.range.end == RangeEnd::Single {
+            self.keys.push(&compare.range.start);
+            self.of_keys.push(case);
+        } else if !compare.range.is_empty() {
+            self.of_ranges.push(&compare.range, case);
+        } else if !demand.is_met_by(None) {
+            self.failed.push(txn);
+        }
+    }
+
+    /// Calls `fail` with the transaction of each compare that does not hold.
+    pub fn decide(self, store: &Store, mut fail: impl FnMut(u32)) {
+        let mut stored = store.get_ascending();
+        for (key, Case { demand, txn }) in self.keys.sorted().with(&self.of_keys) {
+            if !demand.map(|at| self.values.get(at)).is_met_by(stored(key)) {
+                fail(txn);
             }
         }
-        decided.extend((!txn.compare.is_empty()).then_some((txn, result)));
-    });
-    let mut stored = store.get_ascending();
-    for ranked in sort_keys(of_keys.len(), |at| &of_keys[at].0.range.start) {
-        let (compare, place) = of_keys[ranked.at as usize];
-        decided[place].1 &= satisfies(stored(&compare.range.start), compare);
+        self.of_ranges.decide(store, &self.values, &mut fail);
+        self.failed.into_iter().for_each(fail);
     }
-    let results = ranges::decide(store, of_ranges.iter().map(|(compare, _)| *compare));
-    for ((_, place), result) in of_ranges.iter().zip(results) {
-        decided[*place].1 &= result;
-    }
-    decided
 }
 
 #[cfg(test)]
@@ -97,7 +122,7 @@ mod tests {
     fn compare() -> impl Strategy<Value = Compare> {
         use Relation::*;
         let relation = select(vec![Equal, Greater, Less, NotEqual, Unknown]);
-        (1..KEYS, prop::option::of(0..KEYS), relation, 0..6usize, 0..4u8).prop_map(
+        (0..KEYS, prop::option::of(0..KEYS), relation, 0..6usize, 0..4u8).prop_map(
             |(start, end, relation, field, than)| {
                 let number = i64::from(than);
                 let target = match field {
@@ -105,10 +130,11 @@ mod tests {
                     1 => Target::Created(5 * number),
                     2 => Target::Modified(7 * number),
                     3 => Target::Lease(number),
-                    4 => Target::Value(vec![than].into()),
+                    4 => Target::Value(vec![than; usize::from(start % 4)].into()),
                     _ => Target::Unknown,
                 };
-                Compare { range: KeyRange::new(vec![start].into(), Vec::from_iter(end).into()), relation, target }
+                let start = Vec::from_iter((start > 0).then_some(start));
+                Compare { range: KeyRange::new(start.into(), Vec::from_iter(end).into()), relation, target }
             },
         )
     }

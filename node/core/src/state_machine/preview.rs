@@ -7,16 +7,17 @@
 //! the footprint. So what a preview permits is permitted, but its denial may be wrong.
 //!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
+mod make;
+
 use std::{fmt, sync::Arc};
 
 use super::{
     AppliedEntry, StateMachine,
     auth::Action,
-    command::{Caller, Command, LoggedCommand, Op, Put, Txn},
-    txn::chosen_writes,
+    command::{Command, LoggedCommand, Op, Put, Txn},
 };
 use crate::{
-    mvcc::{Footprint, Write},
+    mvcc::Footprint,
     types::{Index, LeaseId, Term},
 };
 
@@ -27,58 +28,6 @@ pub struct Preview {
     footprint: Arc<Footprint>,
     /// The leases to which the long command attaches keys, in ascending order.
     grown: Arc<[LeaseId]>,
-}
-
-impl Command {
-    /// Whether it may change many keys.
-    pub fn has_preview(&self) -> bool {
-        matches!(self, Command::Delete(_) | Command::Txn(_) | Command::LeaseRevoke { .. })
-    }
-}
-
-impl StateMachine {
-    /// The preview after the next entry. [`Command::has_preview`] must hold.
-    pub fn preview(&self, index: Index, term: Term, caller: &Caller, command: &Command) -> Preview {
-        let mut state = self.clone();
-        state.begin_entry(index, term);
-        let mut grown = Arc::default();
-        let footprint = self.check(caller, command).ok().and_then(|()| match command {
-            Command::Delete(delete) => self.store.footprint(&[Write::Delete(&delete.range)]),
-            Command::Txn(txn) => {
-                let writes = chosen_writes(&self.store, &self.leases, txn).ok()?;
-                grown = leases_of(&writes);
-                let footprint = self.store.footprint(&writes)?;
-                if self.auth.is_enabled() {
-                    attachments(&writes).for_each(|(key, lease)| state.leases.attach(key, lease));
-                }
-                Some(footprint)
-            }
-            Command::LeaseRevoke { id } => {
-                let keys = state.leases.revoke(*id).ok()?;
-                let deletes = keys.iter().any(|key| self.store.get(key).is_some());
-                deletes.then(|| Footprint::of_revocation(keys))
-            }
-            _ => unreachable!("this command has no preview"),
-        });
-        if footprint.is_some() {
-            state.store.skip_revision();
-        }
-        Preview { state: Arc::new(state), footprint: Arc::new(footprint.unwrap_or_default()), grown }
-    }
-}
-
-fn attachments<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = (&'a [u8], LeaseId)> {
-    writes.iter().filter_map(|write| match *write {
-        Write::Put { key, lease: Some(lease), .. } if lease != LeaseId(0) => Some((key, lease)),
-        _ => None,
-    })
-}
-
-fn leases_of(writes: &[Write<'_>]) -> Arc<[LeaseId]> {
-    let mut leases: Vec<_> = attachments(writes).map(|(_, lease)| lease).collect();
-    leases.sort_unstable();
-    leases.dedup();
-    leases.into()
 }
 
 impl Preview {

@@ -116,10 +116,6 @@ fn choose<'a>(compares: &mut Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
 }
 
 impl<'a> ChosenTxn<'a> {
-    fn operations(&self) -> usize {
-        self.ops.len() + self.nested.iter().map(ChosenTxn::operations).sum::<usize>()
-    }
-
     /// Visits the operations in order, without the transactions that contain them.
     fn try_for_each(&self, visit: &mut impl FnMut(&'a Op) -> Result<(), RequestError>) -> Result<(), RequestError> {
         let mut nested = self.nested.iter();
@@ -138,25 +134,12 @@ fn check(store: &Store, leases: &Leases, chosen: &ChosenTxn<'_>) -> Result<(), R
     })
 }
 
-fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
+pub(super) fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
     match op {
         Op::Range(range) => check_range(store, range),
         Op::Put(put) => leases.check(put.lease),
         Op::Delete(_) | Op::Txn(_) => Ok(()),
     }
-}
-
-/// The writes of the chosen branches. They may still fail for a missing key, which [`Store::footprint`] finds faster than [`check`].
-pub(super) fn chosen_writes<'a>(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<Vec<Write<'a>>, RequestError> {
-    let chosen = choose(&mut Compares::of(store, txn), txn);
-    let mut writes = Vec::with_capacity(chosen.operations());
-    chosen.try_for_each(&mut |op| {
-        if !matches!(op, Op::Range(_)) {
-            writes.push(as_write(op));
-        }
-        check_without_keys(store, leases, op)
-    })?;
-    Ok(writes)
 }
 
 /// In a replicated transaction etcd also rejects negative revisions if they are below the compacted one.
@@ -171,7 +154,7 @@ fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
     }
 }
 
-fn as_write(op: &Op) -> Write<'_> {
+pub(super) fn as_write(op: &Op) -> Write<'_> {
     match op {
         Op::Put(put) => Write::Put {
             key: &put.key,

@@ -1,4 +1,6 @@
 //! Reads many ranges of keys in one pass, faster than a search for each.
+use std::hint::black_box;
+
 use super::{BTree, ByKey, Node, SortKey};
 use crate::mvcc::{Key, Record};
 
@@ -31,6 +33,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Takes the next record, unless its key is `end` or greater.
+    #[inline(always)]
     pub fn next_before(&mut self, end: Option<&[u8]>) -> Option<&'a Record> {
         let is_within = |key: &[u8]| end.is_none_or(|end| is_below(key, end));
         loop {
@@ -50,7 +53,9 @@ impl<'a> Cursor<'a> {
 
     fn enter(&mut self, key: &[u8]) {
         (self.rest, self.leaf_end) = live_leaf(self.root, key, None).unwrap_or_default();
-        Record::prefetch(self.rest);
+        // As `Record::prefetch` does, but a key may end in the next line of the cache.
+        let keys = self.leaf_end.into_iter().chain(self.rest.iter().map(Record::key));
+        black_box(keys.fold(0, |all, key| all | key.last().unwrap_or(&0)));
     }
 }
 

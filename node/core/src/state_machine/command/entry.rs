@@ -8,7 +8,7 @@ use prost::{DecodeError, Message, encoding::message};
 use super::{
     Command, Put, Range, Txn, auth,
     convert::alarm_request,
-    plain_txn::{self, HEADER},
+    plain_txn::{self, HEADER, PlainTxn},
 };
 use crate::{
     error::RequestError,
@@ -125,10 +125,8 @@ impl LoggedCommand {
 /// The data of an entry with a transaction that has more operations than a step may decode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargeTxn {
-    data: Bytes,
-    pub request: RequestId,
-    /// See [`Txn::operations`].
-    pub operations: usize,
+    pub header: Header,
+    pub txn: PlainTxn,
 }
 
 impl LargeTxn {
@@ -136,12 +134,12 @@ impl LargeTxn {
     pub fn of(data: &Bytes) -> Option<LargeTxn> {
         // An operation has several bytes.
         let (txn, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
-        let operations = plain_txn::count_operations(&txn, usize::MAX).filter(|count| *count > STEP_WORK_MAX)?;
-        Some(LargeTxn { data: data.clone(), request: RequestId(header.id), operations })
+        let txn = PlainTxn::read(txn).filter(|txn| txn.operations() > STEP_WORK_MAX)?;
+        Some(LargeTxn { header: header.into(), txn })
     }
 
-    pub fn decode(&self) -> LoggedCommand {
-        LoggedCommand::decode(self.data.clone()).expect("what was counted can be decoded")
+    pub fn decode(self) -> LoggedCommand {
+        LoggedCommand { header: self.header, command: Ok(Command::Txn(self.txn.decode())) }
     }
 }
 

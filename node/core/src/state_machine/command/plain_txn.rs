@@ -4,12 +4,15 @@
 //! twice the memory, and most of the time.
 //!
 //! Only the plain form is read, which members of etcd and detcd write. For anything else the result is `None`, and prost decides.
+mod walk;
+
 use bytes::Bytes;
 use prost::{
     Message,
     encoding::{self, WireType, decode_key, decode_varint},
 };
 
+pub use self::walk::PlainTxn;
 use super::{Compare, Op, Put, Txn, entry::HEADER_BYTES};
 use crate::{
     limits::TXN_DEPTH_MAX,

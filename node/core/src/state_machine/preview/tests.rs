@@ -7,10 +7,11 @@ use crate::{
     proto::{authpb::Permission, etcdserverpb as pb},
     state_machine::{
         OpResponse, Response,
+        alarms::{Alarm, AlarmKind},
         auth::tests::with_roles,
-        command::{Compare, Delete, Header, Range, Relation, Target},
+        command::{Caller, Compare, Delete, Header, Range, Relation, Target},
     },
-    types::Revision,
+    types::{MemberId, Revision},
 };
 
 const TERM: Term = Term(1);
@@ -113,7 +114,7 @@ impl Member {
     }
 
     fn apply_long(&mut self, command: Command, is_root: bool) -> Preview {
-        let preview = self.0.preview(self.next(), TERM, &self.caller(is_root), &command);
+        let preview = self.0.preview(self.next(), TERM, &self.caller(is_root), &command).unwrap();
         self.apply(command, is_root);
         self.compare(&preview);
         preview
@@ -151,6 +152,7 @@ proptest! {
     #[test]
     fn a_preview_answers_as_the_state_machine_does_or_not_at_all(
         has_users in any::<bool>(),
+        alarm in prop::option::weighted(0.1, 1..4),
         puts in vec(put(), 0..12),
         (long, is_root) in (command_with_preview(), weighted(0.8)),
         later in vec((command(), weighted(0.6)), 20),
@@ -159,6 +161,7 @@ proptest! {
         if !has_users {
             member.0.auth = Arc::default();
         }
+        member.0.alarms.raise(Alarm { kind: alarm.map_or(AlarmKind::NONE, AlarmKind), member: MemberId(1) });
         let mut preview = member.apply_long(long, is_root);
         for (command, is_root) in later {
             member.passes(&mut preview, command, is_root);
@@ -195,4 +198,15 @@ fn a_lease_that_is_granted_again_is_not_revoked_without_its_keys() {
     let mut preview = member.apply_long(revoke.clone(), true);
     let commands = [revoke.clone(), grant(1), Command::Put(plain_put(2, 1)), revoke];
     assert_eq!(commands.map(|command| member.passes(&mut preview, command, true)), [true, true, true, false]);
+}
+
+#[test]
+fn one_forbidden_operation_among_thousands_keeps_the_revision() {
+    const OPS: usize = 10_000;
+    for (forbidden, revision) in [(0, 1), (OPS / 2, 1), (OPS - 1, 1), (OPS, 2)] {
+        let failure = (0..OPS).map(|at| Op::Put(plain_put(if at == forbidden { 7 } else { 2 }, 0))).collect();
+        let txn = Txn { success: vec![Op::Put(plain_put(1, 0))], failure, ..Txn::default() };
+        let preview = Member::with([]).apply_long(Command::Txn(txn), false);
+        assert_eq!(preview.state.store.revision(), Revision(revision), "{forbidden}");
+    }
 }

@@ -1,0 +1,163 @@
+//! What the batches of keys so far have in one field: enough to decide a compare of all keys from any batch on.
+use std::cmp::Ordering;
+
+use crate::state_machine::{command::Relation, digest::hash_bytes};
+
+pub trait Operand: Ord + Copy {
+    fn hash(self) -> u64;
+}
+
+impl Operand for i64 {
+    fn hash(self) -> u64 {
+        (self as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    }
+}
+
+/// A value with a copy of its first bytes, which decide most comparisons.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Value<'a> {
+    head: u64,
+    bytes: &'a [u8],
+}
+
+const HEAD_BYTES: usize = size_of::<u64>();
+
+impl Value<'_> {
+    pub fn of(bytes: &[u8]) -> Value<'_> {
+        let first = bytes.iter().take(HEAD_BYTES).enumerate();
+        Value { head: first.fold(0, |head, (place, byte)| head | u64::from(*byte) << (56 - 8 * place)), bytes }
+    }
+}
+
+impl Ord for Value<'_> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.head.cmp(&other.head).then_with(|| match self.bytes.len().min(other.bytes.len()) {
+            ..=HEAD_BYTES => self.bytes.len().cmp(&other.bytes.len()),
+            _ => self.bytes.cmp(other.bytes),
+        })
+    }
+}
+
+impl PartialOrd for Value<'_> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Operand for Value<'_> {
+    fn hash(self) -> u64 {
+        if self.bytes.len() <= HEAD_BYTES { (self.head.swap_bytes() as i64).hash() } else { hash_bytes(self.bytes) }
+    }
+}
+
+pub struct Column<T> {
+    /// Each batch whose least value is below those of all later ones, with that value. The last batch is always one of them.
+    least: Vec<(u32, T)>,
+    /// The same for the greatest value.
+    greatest: Vec<(u32, T)>,
+    unwanted: Unwanted<T>,
+}
+
+impl<T: Operand> Column<T> {
+    /// `unwanted` are the operands from which a compare wants all keys to differ.
+    pub fn new(unwanted: Vec<T>) -> Column<T> {
+        Column { least: Vec::new(), greatest: Vec::new(), unwanted: Unwanted::new(unwanted) }
+    }
+
+    pub fn add(&mut self, batch: u32, mut values: impl Iterator<Item = T>) {
+        let mut last = values.next().expect("no batch is empty");
+        let mut least = last;
+        let mut greatest = last;
+        self.unwanted.note(batch, last);
+        for value in values {
+            match value.cmp(&last) {
+                Ordering::Less => least = least.min(value),
+                Ordering::Greater => greatest = greatest.max(value),
+                Ordering::Equal => continue,
+            }
+            self.unwanted.note(batch, value);
+            last = value;
+        }
+        while self.least.pop_if(|(_, earlier)| *earlier >= least).is_some() {}
+        while self.greatest.pop_if(|(_, earlier)| *earlier <= greatest).is_some() {}
+        self.least.push((batch, least));
+        self.greatest.push((batch, greatest));
+    }
+
+    /// Whether all keys from this batch on, which must exist, have the relation to the operand.
+    pub fn all_have(&self, relation: Relation, operand: T, first_batch: u32) -> bool {
+        let of = |extremes: &[(u32, T)]| extremes[extremes.partition_point(|(batch, _)| *batch < first_batch)].1;
+        match relation {
+            Relation::Equal => of(&self.least) == operand && of(&self.greatest) == operand,
+            Relation::Greater => of(&self.least) > operand,
+            Relation::Less => of(&self.greatest) < operand,
+            Relation::NotEqual => self.unwanted.last_batch_with(operand).is_none_or(|batch| batch < first_batch),
+            Relation::Unknown => true,
+        }
+    }
+}
+
+/// A hash table whose buckets are sorted, because a client may choose operands that all fall into one.
+struct Unwanted<T> {
+    /// Each with the last batch that had it.
+    operands: Vec<(T, Option<u32>)>,
+    /// Where each bucket starts among them, and where the last one ends.
+    starts: Vec<u32>,
+}
+
+impl<T: Operand> Unwanted<T> {
+    fn new(operands: Vec<T>) -> Unwanted<T> {
+        let mut table = Unwanted { operands: Vec::new(), starts: vec![0; 2 * operands.len() + 1] };
+        let mut sorted: Vec<_> = operands.into_iter().map(|operand| (table.bucket(operand), operand)).collect();
+        sorted.sort_unstable();
+        sorted.dedup();
+        let mut sorted = sorted.into_iter().peekable();
+        for (bucket, start) in table.starts.iter_mut().enumerate() {
+            *start = table.operands.len() as u32;
+            while let Some((_, operand)) = sorted.next_if(|(other, _)| *other == bucket) {
+                table.operands.push((operand, None));
+            }
+        }
+        table
+    }
+
+    fn bucket(&self, value: T) -> usize {
+        (((value.hash() >> 32) * (self.starts.len() as u64 - 1)) >> 32) as usize
+    }
+
+    #[inline]
+    fn find(&self, value: T) -> Option<usize> {
+        let bucket = (!self.operands.is_empty()).then(|| self.bucket(value))?;
+        let start = self.starts[bucket] as usize;
+        let operands = &self.operands[start..self.starts[bucket + 1] as usize];
+        Some(start + operands.binary_search_by_key(&value, |(operand, _)| *operand).ok()?)
+    }
+
+    fn note(&mut self, batch: u32, value: T) {
+        if let Some(at) = self.find(value) {
+            self.operands[at].1 = Some(batch);
+        }
+    }
+
+    fn last_batch_with(&self, operand: T) -> Option<u32> {
+        self.operands[self.find(operand).expect("the table was made with it")].1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_have_the_order_of_their_bytes() {
+        let mut all = vec![Vec::new()];
+        for len in 0..HEAD_BYTES + 3 {
+            all.extend([[0, 0], [0, 1], [1, 0], [1, 255]].map(|[most, last]| [vec![most; len], vec![last]].concat()));
+        }
+        for one in &all {
+            for other in &all {
+                assert_eq!(Value::of(one).cmp(&Value::of(other)), one.cmp(other), "{one:?} {other:?}");
+            }
+        }
+    }
+}

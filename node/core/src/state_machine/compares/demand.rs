@@ -1,0 +1,81 @@
+//! What one compare demands of one key.
+use std::cmp::Ordering;
+
+use crate::{
+    mvcc::{Fields, Record},
+    state_machine::command::{Compare, Relation, Target},
+};
+
+/// The fields of a key that are numbers.
+#[derive(Debug, Clone, Copy)]
+pub enum Field {
+    Version,
+    Created,
+    Modified,
+    Lease,
+}
+
+impl Field {
+    pub const COUNT: usize = Field::Lease as usize + 1;
+
+    /// In the order of the variants.
+    pub fn all_of(fields: &Fields<'_>) -> [i64; Field::COUNT] {
+        [fields.version, fields.created.0, fields.position.main, fields.lease.0]
+    }
+}
+
+/// A compare without its range. `V` stands for the bytes of a value.
+#[derive(Debug, Clone, Copy)]
+pub enum Demand<V> {
+    Number(Field, Relation, i64),
+    Value(Relation, V),
+    /// The result is the same for all keys, because this version does not know the field.
+    Fixed(bool),
+}
+
+impl<V> Demand<V> {
+    pub fn map<W>(self, convert: impl FnOnce(V) -> W) -> Demand<W> {
+        match self {
+            Demand::Number(field, relation, number) => Demand::Number(field, relation, number),
+            Demand::Value(relation, value) => Demand::Value(relation, convert(value)),
+            Demand::Fixed(result) => Demand::Fixed(result),
+        }
+    }
+}
+
+impl<'a> Demand<&'a [u8]> {
+    pub fn of(compare: &'a Compare) -> Self {
+        let relation = compare.relation;
+        match &compare.target {
+            Target::Version(number) => Demand::Number(Field::Version, relation, *number),
+            Target::Created(number) => Demand::Number(Field::Created, relation, *number),
+            Target::Modified(number) => Demand::Number(Field::Modified, relation, *number),
+            Target::Lease(number) => Demand::Number(Field::Lease, relation, *number),
+            Target::Value(value) => Demand::Value(relation, value),
+            Target::Unknown => Demand::Fixed(accepts(relation, Ordering::Equal)),
+        }
+    }
+
+    /// `None` is a key that does not exist.
+    pub fn is_met_by(self, record: Option<&Record>) -> bool {
+        match self {
+            Demand::Number(field, relation, number) => {
+                let stored = record.map_or(0, |record| Field::all_of(&record.fields())[field as usize]);
+                accepts(relation, stored.cmp(&number))
+            }
+            Demand::Value(relation, value) => record.is_some_and(|record| accepts(relation, record.value().cmp(value))),
+            Demand::Fixed(result) => result,
+        }
+    }
+}
+
+/// `order` is that of a key's field and the operand.
+fn accepts(relation: Relation, order: Ordering) -> bool {
+    match relation {
+        Relation::Equal => order.is_eq(),
+        Relation::Greater => order.is_gt(),
+        Relation::Less => order.is_lt(),
+        Relation::NotEqual => order.is_ne(),
+        Relation::Unknown => true,
+    }
+}
