@@ -136,6 +136,9 @@ pub const REQUEST_BYTES_MAX: usize = 1_572_864;
 /// A gRPC message may have so many bytes more than the largest request (etcd's value). A larger one fails with ResourceExhausted before
 /// it is decoded.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
+/// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with ResourceExhausted. It has room for
+/// hundreds of URLs.
+pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The greatest limit on requests that an operator may choose, in bytes.
 pub const CHOSEN_REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Compares, and operations in each branch, of one transaction (etcd's default). A transaction with more fails with

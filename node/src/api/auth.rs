@@ -14,7 +14,14 @@ use detcd_core::{
 use prost::Message;
 use tonic::{Status, body::Body};
 
-use super::{Api, answer::Answer, passwords::Password, status::status, trace, unary};
+use super::{
+    Api,
+    answer::Answer,
+    passwords::Password,
+    status::status,
+    trace,
+    unary::{self, decode},
+};
 use crate::{
     config::Tokens,
     gate::Credentials,
@@ -23,24 +30,20 @@ use crate::{
     tokens::{jwt, simple},
 };
 
-fn decode<M: Message + Default>(message: Bytes) -> Result<M, Status> {
-    M::decode(message).map_err(|error| Status::internal(error.to_string()))
-}
-
 /// The change that a method asks for. `None` if it asks for none.
-fn change_of(method: &str, message: Bytes) -> Result<Option<AuthChange>, Status> {
+async fn change_of(method: &str, message: Bytes) -> Result<Option<AuthChange>, Status> {
     Ok(Some(match method {
         "AuthEnable" => AuthChange::Enable,
         "AuthDisable" => AuthChange::Disable,
-        "UserAdd" => AuthChange::AddUser(decode(message)?),
-        "UserDelete" => AuthChange::DeleteUser(decode(message)?),
-        "UserChangePassword" => AuthChange::ChangePassword(decode(message)?),
-        "UserGrantRole" => AuthChange::GrantRole(decode(message)?),
-        "UserRevokeRole" => AuthChange::RevokeRole(decode(message)?),
-        "RoleAdd" => AuthChange::AddRole(decode(message)?),
-        "RoleDelete" => AuthChange::DeleteRole(decode(message)?),
-        "RoleGrantPermission" => AuthChange::GrantPermission(decode(message)?),
-        "RoleRevokePermission" => AuthChange::RevokePermission(decode(message)?),
+        "UserAdd" => AuthChange::AddUser(decode(message).await?),
+        "UserDelete" => AuthChange::DeleteUser(decode(message).await?),
+        "UserChangePassword" => AuthChange::ChangePassword(decode(message).await?),
+        "UserGrantRole" => AuthChange::GrantRole(decode(message).await?),
+        "UserRevokeRole" => AuthChange::RevokeRole(decode(message).await?),
+        "RoleAdd" => AuthChange::AddRole(decode(message).await?),
+        "RoleDelete" => AuthChange::DeleteRole(decode(message).await?),
+        "RoleGrantPermission" => AuthChange::GrantPermission(decode(message).await?),
+        "RoleRevokePermission" => AuthChange::RevokePermission(decode(message).await?),
         _ => return Ok(None),
     }))
 }
@@ -54,9 +57,9 @@ impl Api {
             self.check_leader(&metadata).await?;
             let who = self.credentials(&metadata);
             let answer = if method == "Authenticate" {
-                let pb::AuthenticateRequest { name, password } = decode(message)?;
+                let pb::AuthenticateRequest { name, password } = decode(message).await?;
                 self.authenticate(name, Password::new(password), trace(&metadata)).await?
-            } else if let Some(change) = change_of(&method, message.clone())? {
+            } else if let Some(change) = change_of(&method, message.clone()).await? {
                 Answer::with_header(&self.change_auth(&who, change, trace(&metadata)).await?)
             } else {
                 self.describe(&who, &method, message).await?
@@ -86,12 +89,12 @@ impl Api {
                 pb::AuthRoleListResponse { header, roles: auth.role_names() }.encode_to_vec()
             }
             "UserGet" => {
-                let pb::AuthUserGetRequest { name } = decode(message)?;
+                let pb::AuthUserGetRequest { name } = decode(message).await?;
                 let (header, auth) = read(Action::ReadUser(&name)).await?;
                 pb::AuthUserGetResponse { header, roles: auth.roles_of(&name).map_err(status)? }.encode_to_vec()
             }
             "RoleGet" => {
-                let pb::AuthRoleGetRequest { role } = decode(message)?;
+                let pb::AuthRoleGetRequest { role } = decode(message).await?;
                 let (header, auth) = read(Action::ReadRole(&role)).await?;
                 pb::AuthRoleGetResponse { header, perm: auth.permissions_of(&role).map_err(status)? }.encode_to_vec()
             }

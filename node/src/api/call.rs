@@ -4,7 +4,7 @@
 //! etcd's wording of errors about the size.
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
-use detcd_core::error::RequestError;
+use detcd_core::{error::RequestError, limits::KEYLESS_MESSAGE_BYTES_MAX};
 use futures::{
     FutureExt,
     future::{Either, select},
@@ -13,7 +13,7 @@ use http::{HeaderMap, Request, Response};
 use tonic::{Code, Status, body::Body, codec::CompressionEncoding};
 use tower::Service;
 
-use super::{Api, status::status};
+use super::{Api, shortened::shortened, status::status};
 use crate::{
     host::BoxFuture,
     metrics::{Call, Method, count_messages},
@@ -45,6 +45,7 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
         }
         None => request,
     };
+    let request = shortened(request, api.message_bytes_max);
     let response = call_service(api, request);
     let response = match timeout {
         None => response.await,
@@ -71,13 +72,25 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
         "etcdserverpb.KV" => Box::pin(async move { api.kv(request).await }),
         "etcdserverpb.Watch" => Box::pin(api.watch(request)),
         "etcdserverpb.Cluster" => Box::pin(
-            ClusterServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+            ClusterServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
         ),
         "etcdserverpb.Maintenance" => Box::pin(
-            MaintenanceServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+            MaintenanceServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
         ),
         "grpc.health.v1.Health" => Box::pin(
-            HealthServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+            HealthServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
         ),
         "etcdserverpb.Lease" => Box::pin(api.lease(request)),
         "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),

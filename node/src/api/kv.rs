@@ -27,10 +27,11 @@ use super::{
     status::status,
     thread_limit::Permit,
     trace,
-    unary::{self, Long, Sending},
+    unary::{self, DECODED_BYTES_MAX, Long, Sending},
     unsent::{Room, Unsent},
 };
 use crate::{
+    background,
     gate::Credentials,
     inbox::View,
     proto::etcdserverpb::{
@@ -43,8 +44,6 @@ use crate::{
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
 /// Answers up to this length need no room, see `unsent.rs`.
 const SHORT_BYTES: usize = 4 << 10;
-/// Another thread decodes a longer transaction, unless it has few operations.
-const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// Who sends a request, its tag, and its message.
 type Call<M> = (Credentials, TraceId, M);
@@ -67,7 +66,10 @@ impl Api {
     }
 
     /// Receives the message of a call.
-    pub(super) async fn receive<M: Message + Default>(&self, request: http::Request<Body>) -> Result<Call<M>, Status> {
+    pub(super) async fn receive<M: Message + Default + 'static>(
+        &self,
+        request: http::Request<Body>,
+    ) -> Result<Call<M>, Status> {
         let request: Request<M> = unary::receive(request, self.message_bytes_max).await?;
         self.check_leader(request.metadata()).await?;
         Ok((self.credentials(request.metadata()), trace(request.metadata()), request.into_inner()))
@@ -102,8 +104,7 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
-        let is_short = message.len() <= DECODED_BYTES_MAX || count_operations(&message, STEP_WORK_MAX).is_some();
-        let checked = if is_short {
+        let checked = if message.len() <= DECODED_BYTES_MAX {
             decode_txn(message, self.txn_ops_max)?
         } else {
             Box::pin(self.decode_long_txn(message)).await?
@@ -167,6 +168,12 @@ impl Api {
 
     async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
         let ops_max = self.txn_ops_max;
+        // With few operations it is an ordinary write of large values, which must not wait for the others.
+        let few = message.clone();
+        let decode_few = move || count_operations(&few, STEP_WORK_MAX).map(|_| decode_txn(few, ops_max));
+        if let Some(decoded) = background::run(decode_few).await {
+            return decoded;
+        }
         // The plain form needs half of the time and memory. Only the other way finds etcd's error.
         let decode = move || match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
             Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
@@ -259,7 +266,7 @@ fn applied_without_answer(status: Status) -> Status {
 
 /// The outer error is that of a malformed message, and the inner one that of an invalid transaction.
 fn decode_txn(message: Bytes, ops_max: usize) -> Result<Result<Txn, RequestError>, Status> {
-    let request = TxnRequest::decode(message).map_err(|error| Status::internal(error.to_string()))?;
+    let request: TxnRequest = unary::decode_here(message)?;
     let txn = check::operations(&request, ops_max).and_then(|()| Txn::try_from(request));
     Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
 }

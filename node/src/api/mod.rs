@@ -24,6 +24,7 @@ mod query;
 mod quota;
 mod repair;
 mod serve;
+mod shortened;
 mod small_frames;
 mod snapshot;
 mod status;

@@ -14,9 +14,7 @@ impl Api {
             let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
             let member = match method.as_str() {
                 "Compare" => None,
-                "Begin" => {
-                    Some(pb::BeginRequest::decode(message).map_err(|error| Status::internal(error.to_string()))?)
-                }
+                "Begin" => Some(unary::decode::<pb::BeginRequest>(message).await?),
                 _ => return Err(Status::unimplemented(format!("unknown method {method} for service detcdpb.Repair"))),
             };
             let member = member.map(|request| MemberId(request.member));

@@ -30,6 +30,8 @@ const DISCARDED_BYTES: usize = 64 << 10;
 
 /// Another thread inflates a compressed message with more bytes, because it may become a thousand times as long.
 const INFLATED_BYTES_MAX: usize = 256;
+/// Another thread decodes a longer message, because it may have a field in every two bytes.
+pub const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// What a message of this length begins with. Fails if gRPC does not allow a message of this length.
 pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], Status> {
@@ -50,10 +52,10 @@ pub fn is_gzip(headers: &HeaderMap) -> bool {
 /// Receives the only message of a call. It may have up to `bytes_max` bytes.
 pub async fn receive<M>(request: http::Request<Body>, bytes_max: usize) -> Result<Request<M>, Status>
 where
-    M: prost::Message + Default,
+    M: prost::Message + Default + 'static,
 {
     let (metadata, message) = receive_bytes(request, bytes_max).await?;
-    let message = M::decode(message).map_err(|error| Status::internal(error.to_string()))?;
+    let message = decode(message).await?;
     Ok(Request::from_parts(metadata, Default::default(), message))
 }
 
@@ -73,7 +75,7 @@ pub async fn receive_bytes(request: http::Request<Body>, bytes_max: usize) -> Re
     Ok((MetadataMap::from_headers(head.headers), message?))
 }
 
-/// The bytes of a request so far. The first frame is kept as it is, because it usually has the whole message.
+/// The bytes of a request so far.
 struct Received {
     bytes: Bytes,
     bytes_max: usize,
@@ -83,13 +85,7 @@ struct Received {
 
 impl Received {
     fn push(&mut self, data: Bytes) -> Result<(), Status> {
-        self.bytes = if self.bytes.is_empty() {
-            data
-        } else {
-            let mut bytes = BytesMut::from(std::mem::take(&mut self.bytes));
-            bytes.extend_from_slice(&data);
-            bytes.freeze()
-        };
+        append(&mut self.bytes, data);
         let Some(len) = self.message_len() else { return Ok(()) };
         if self.bytes[0] != 0 && !self.is_gzip {
             return Err(Status::unimplemented("grpc: messages may be compressed only with gzip"));
@@ -116,19 +112,41 @@ impl Received {
         }
         let is_compressed = self.bytes[0] != 0;
         self.bytes.advance(PREFIX_BYTES);
-        if is_compressed { self.decompressed() } else { Ok(self.bytes) }
+        if is_compressed { inflate(&self.bytes, self.bytes_max) } else { Ok(self.bytes) }
     }
+}
 
-    fn decompressed(&self) -> Result<Bytes, Status> {
-        let mut message = Vec::new();
-        let read = GzDecoder::new(&self.bytes[..]).take(self.bytes_max as u64 + 1).read_to_end(&mut message);
-        read.map_err(|error| Status::internal(format!("grpc: failed to decompress the message: {error}")))?;
-        if message.len() > self.bytes_max {
-            let text = format!("grpc: received message after decompression larger than max {}", self.bytes_max);
-            return Err(Status::resource_exhausted(text));
-        }
-        Ok(message.into())
+/// The first frame is kept as it is, because it usually has the whole message.
+pub fn append(received: &mut Bytes, frame: Bytes) {
+    *received = if received.is_empty() {
+        frame
+    } else {
+        let mut bytes = BytesMut::from(std::mem::take(received));
+        bytes.extend_from_slice(&frame);
+        bytes.freeze()
+    };
+}
+
+pub fn inflate(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
+    let mut message = Vec::new();
+    let read = GzDecoder::new(compressed).take(bytes_max as u64 + 1).read_to_end(&mut message);
+    read.map_err(|error| Status::internal(format!("grpc: failed to decompress the message: {error}")))?;
+    if message.len() > bytes_max {
+        let text = format!("grpc: received message after decompression larger than max {bytes_max}");
+        return Err(Status::resource_exhausted(text));
     }
+    Ok(message.into())
+}
+
+pub async fn decode<M: prost::Message + Default + 'static>(message: Bytes) -> Result<M, Status> {
+    if message.len() <= DECODED_BYTES_MAX {
+        return decode_here(message);
+    }
+    Box::pin(background::run(|| decode_here(message))).await
+}
+
+pub fn decode_here<M: prost::Message + Default>(message: Bytes) -> Result<M, Status> {
+    M::decode(message).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// A successful response: the message, then the status.

@@ -50,7 +50,7 @@ const FRAME_BYTES: usize = 16 << 10;
 const OPEN_BYTES: usize = 32 << 10;
 /// The room for a client's next request at first. It grows when it is needed, and most streams have one short request.
 const REQUEST_BUFFER_BYTES: usize = 256;
-/// Bytes of requests after which a stream lets others run. Compressed ones may be very long.
+/// Bytes of requests after which a stream lets others run.
 const ACCEPTED_BYTES_MAX: usize = 64 << 10;
 /// How long a stream waits before it looks again whether the driver's inbox has room.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(5);

@@ -78,6 +78,7 @@ impl Answers {
             if let Some(len) = prefix.map(|[_, len @ ..]| u32::from_be_bytes(*len) as usize) {
                 if len > LONG_BYTES && room.is_none() {
                     room = Some(self.room(len).await?);
+                    self.bytes.reserve(len);
                 }
                 if self.bytes.len() >= PREFIX_BYTES + len {
                     self.bytes.advance(PREFIX_BYTES);

@@ -16,6 +16,10 @@ use super::{
     },
     LONG_BYTES,
 };
+use crate::background;
+
+/// After so many bytes of a request another thread converts the next object. Meanwhile the connection's thread serves other clients.
+const CONVERTED_BYTES_MAX: usize = 8 << 10;
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
 pub struct Requests<B> {
@@ -29,12 +33,23 @@ pub struct Requests<B> {
     kind: MessageDescriptor,
     /// Whether the call takes a stream of messages. If not, it takes one, which is empty if the body is.
     is_stream: bool,
+    /// See [`CONVERTED_BYTES_MAX`].
+    converted: usize,
 }
 
 impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
     pub fn new(api: Arc<Api>, body: B, method: &MethodDescriptor) -> Requests<B> {
         let (has_ended, text, end) = Default::default();
-        Requests { api, body, has_ended, text, end, kind: method.input(), is_stream: method.is_client_streaming() }
+        Requests {
+            api,
+            body,
+            has_ended,
+            text,
+            end,
+            kind: method.input(),
+            is_stream: method.is_client_streaming(),
+            converted: 0,
+        }
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
@@ -67,8 +82,15 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
     async fn convert(&mut self, text: Bytes) -> Result<Bytes, Status> {
         let (kind, len) = (self.kind.clone(), text.len());
         let convert = move || json::to_protobuf(kind, &text);
-        let message =
-            if len <= LONG_BYTES { convert() } else { self.api.long_requests.begin().await.run_soon(convert).await };
+        self.converted += len;
+        let message = if len > LONG_BYTES {
+            self.api.long_requests.begin().await.run_soon(convert).await
+        } else if self.converted > CONVERTED_BYTES_MAX {
+            self.converted = 0;
+            background::run(convert).await
+        } else {
+            convert()
+        };
         let message = message.map_err(Status::invalid_argument)?;
         Ok([&prefix(message.len())?[..], &message].concat().into())
     }
