@@ -57,7 +57,7 @@ impl Replica {
             self.start_long_command(next, out);
             return Ok(0);
         }
-        let CommittedCommand { index, term, content, serving, work } = next;
+        let CommittedCommand { index, term, content, serving, mut work } = next;
         let command = content.into_decoded();
         let leases = command.leases();
         let (term_before, previous) = (self.state_machine.applied_term(), self.state_machine.store.compacted());
@@ -69,7 +69,7 @@ impl Replica {
         let changes = std::mem::take(&mut applied.changes);
         self.entry_applied(index, term, term_before, applied, leases, out);
         if !changes.is_empty() {
-            self.watch_hub.applied(&changes, &self.state_machine.store, &mut self.buffers.watch_updates);
+            work += self.watch_hub.applied(&changes, &self.state_machine.store, &mut self.buffers.watch_updates);
             self.emit_watch_updates(out);
         }
         Ok(work)

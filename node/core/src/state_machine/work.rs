@@ -57,7 +57,7 @@ impl StateMachine {
             Command::LeaseRevoke { id } => WRITE_WORK * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
             Command::Put(put) => self.put_work(put),
             Command::LeaseCheckpoint { remaining } => remaining.len(),
-            Command::Auth(_) => self.auth.work(),
+            Command::Auth(change) => self.auth.work(change),
             Command::LeaseGrant { .. }
             | Command::LogIn { .. }
             | Command::Compact { .. }

@@ -119,7 +119,8 @@ impl WatchHub {
                 break;
             }
             let mut found = Vec::new();
-            self.topics
+            let searched = self
+                .topics
                 .for_each_match(record, |topic| found.extend(self.live.get(&topic).map(|group| (topic, *group))));
             work += 1;
             for (topic, group) in found {
@@ -131,6 +132,8 @@ impl WatchHub {
                 self.place_group(group, Position::start_of(record.modified()), store.revision());
                 work += 1;
             }
+            // Only now, so that each step moves some groups. And only its share, so that they are served.
+            work = work_max.min(work + searched);
         }
         self.unchecked = None;
         work / RECORDS_PER_UPDATE
@@ -235,7 +238,7 @@ impl WatchHub {
                 break;
             }
             (records, revision) = (records + 1, record.modified());
-            self.topics.for_each_match(record, |topic| {
+            let searched = self.topics.for_each_match(record, |topic| {
                 if self.behind.has_topic(topic) {
                     records += 1;
                     let event = self.topics.event(topic, record, store);
@@ -243,6 +246,7 @@ impl WatchHub {
                     events.entry(topic).or_default().push(event);
                 }
             });
+            records += searched;
         }
         let cut_revision = (end.sub > 0).then_some(Revision(end.main));
         let events = events.into_iter().map(|(topic, events)| {

@@ -388,22 +388,25 @@ impl WatchHub {
         self.progress_from.get_or_insert(0);
     }
 
-    /// The changes of one revision were just applied. Sends them to the live watches, unless earlier changes come first.
-    pub fn applied(&mut self, changes: &[Record], store: &Store, updates: &mut Vec<WatchUpdate>) {
+    /// The changes of one revision were just applied. Sends them to the live watches, unless earlier changes come first. Returns the
+    /// work of the search for them.
+    pub fn applied(&mut self, changes: &[Record], store: &Store, updates: &mut Vec<WatchUpdate>) -> usize {
         if self.live.is_empty() || self.unchecked.is_some() {
-            return;
+            return 0;
         }
         let first = Position::start_of(store.revision());
         let (mut left, mut by_topic) = (self.limits.watch_slice_records_max, BTreeMap::<TopicId, Vec<Event>>::new());
+        let mut work = 0;
         for record in changes {
-            self.topics.for_each_match(record, |topic| {
+            work += self.topics.for_each_match(record, |topic| {
                 if left > 0 && self.live.contains_key(&topic) {
                     left -= 1;
                     by_topic.entry(topic).or_default().push(self.topics.event(topic, record, store));
                 }
             });
-            if left == 0 {
-                return self.unchecked = Some(first);
+            if left <= work {
+                self.unchecked = Some(first);
+                return work;
             }
         }
         let mut updates_left = self.limits.watch_updates_per_step_max;
@@ -419,6 +422,7 @@ impl WatchHub {
                 self.place_group(group, first, store.revision());
             }
         }
+        work
     }
 
     /// To be called when the store has changes that were not passed to [`WatchHub::applied`]: those after `revision`.

@@ -50,13 +50,16 @@ impl Ranges {
         self.root = remove(self.root.take(), (range, topic));
     }
 
-    /// Calls `found` with the topic of each range that has the key.
-    pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) {
+    /// Calls `found` with the topic of each range that has the key. Returns the number of ranges that it has looked at.
+    pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) -> usize {
+        let mut visited = 0;
         self.search(key, |node| {
+            visited += 1;
             if *node.range.start <= *key && is_before(key, &node.range.end) {
                 found(node.topic);
             }
         });
+        visited
     }
 
     /// Calls `visit` with all nodes whose range may have the key, and with few others.

@@ -380,3 +380,37 @@ fn invalid_requests_are_rejected_with_etcds_texts() {
     check(create(empty, 0), "mvcc: watcher range is empty");
     check(Request::Create(Create { id: WatchId(5), ..plain }), "mvcc: duplicate watch ID provided on the WatchStream");
 }
+
+#[test]
+fn overlapping_ranges_count_as_work_although_their_watches_get_no_events() {
+    const KEYS: usize = 200;
+    for is_live in [true, false] {
+        let mut store = Store::default();
+        let mut hub = WatchHub::new(Limits::DEFAULT);
+        let mut updates = Vec::new();
+        for number in 0..10_000 {
+            let Request::Create(create) = create(KeyRange { start: number.to_string().into(), ..all() }, 0) else {
+                unreachable!()
+            };
+            let filter = Filter { no_puts: true, no_deletes: false };
+            hub.handle(StreamId(1), Request::Create(Create { filter, ..create }), &store, &mut Vec::new());
+        }
+        let mut writer = store.write();
+        (0..KEYS).for_each(|key| drop(writer.put(&[b'a', key as u8], b"", LeaseId(0))));
+        let changes = writer.finish();
+        if is_live {
+            assert!(hub.applied(&changes, &store, &mut updates) >= hub.limits.watch_slice_records_max);
+        } else {
+            hub.handle(StreamId(2), create(all(), 1), &store, &mut updates);
+        }
+        let mut steps = 0;
+        while hub.has_work(&store) {
+            hub.catch_up(&store, &mut updates);
+            steps += 1;
+        }
+        assert!((10..=KEYS).contains(&steps), "{steps} steps, live: {is_live}");
+        let mut client = Client::default();
+        client.receive(&mut updates);
+        assert_eq!(client.events.values().flatten().count(), if is_live { 0 } else { KEYS });
+    }
+}

@@ -12,6 +12,9 @@ use crate::{
 
 pub type TopicId = usize;
 
+/// Ranges that a search looks at in the time in which one record is read and made an event.
+const RANGES_PER_RECORD: usize = 32;
+
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicKey {
     pub range: KeyRange,
@@ -78,15 +81,15 @@ impl Topics {
         }
     }
 
-    /// Calls `found` with each topic that a change belongs to.
-    pub fn for_each_match(&self, record: &Record, mut found: impl FnMut(TopicId)) {
+    /// Calls `found` with each topic that a change belongs to. Returns the work of the search in records, which is 0 unless many ranges overlap.
+    pub fn for_each_match(&self, record: &Record, mut found: impl FnMut(TopicId)) -> usize {
         let mut admitted = |id: TopicId| {
             if self.topics[id].key.filter.admits(record) {
                 found(id);
             }
         };
         self.by_key.get(record.key()).into_iter().flatten().copied().for_each(&mut admitted);
-        self.by_range.for_each_with(record.key(), admitted);
+        self.by_range.for_each_with(record.key(), admitted) / RANGES_PER_RECORD
     }
 
     /// The event of a change that belongs to the topic.

@@ -54,9 +54,10 @@ impl Auth {
         }
     }
 
-    /// The changes take about so much work, in the unit of `work.rs`. A change copies the lists of users and roles.
-    pub fn work(&self) -> usize {
-        1 + self.users.len() + self.roles.len()
+    /// In the unit of `work.rs`. A change copies the lists of users and roles, and the permissions of its role.
+    pub fn work(&self, change: &AuthChange) -> usize {
+        let permissions = self.roles.get(change.subject()).map_or(0, |role| role.row.key_permission.len());
+        1 + self.users.len() + self.roles.len() + permissions
     }
 
     fn count_change(&mut self) {

@@ -4,11 +4,12 @@ use std::{
     ops::Bound::{Included, Unbounded},
 };
 
-use super::{Auth, Caller, ROOT, User, ranges::End};
+use super::{Auth, Caller, ROOT, Role, User, ranges::End};
 use crate::{
     error::RequestError,
     lease::{Lease, Leases},
     mvcc::{KeyRange, RangeEnd},
+    proto::authpb,
     state_machine::command::{Command, Delete, Op, Put, Txn},
     types::LeaseId,
 };
@@ -44,6 +45,9 @@ enum Right {
     Write,
 }
 
+/// Searches in a role that take as long as joining one permission with the others.
+const SEARCHES_PER_PERMISSION: usize = 8;
+
 type Decision = Result<(), RequestError>;
 
 impl Auth {
@@ -53,7 +57,7 @@ impl Auth {
             return Ok(());
         }
         let user = self.users.get(caller.user.as_str()).map(|user| &**user);
-        Case { auth: self, leases, caller, user }.decide(action)
+        Case { auth: self, leases, caller, user, joined: None }.decide(action)
     }
 }
 
@@ -63,6 +67,8 @@ struct Case<'a> {
     caller: &'a Caller,
     /// `None` if the caller's user does not exist.
     user: Option<&'a User>,
+    /// The permissions of all its roles, if it was worth the time to join them.
+    joined: Option<&'a Role>,
 }
 
 impl Case<'_> {
@@ -114,7 +120,21 @@ impl Case<'_> {
 
     /// Both branches count, whichever runs.
     fn txn(&self, txn: &Txn) -> Decision {
-        self.nested_txn(txn, &mut BTreeSet::new())
+        let joined = self.join_roles(txn);
+        Case { joined: joined.as_ref(), ..*self }.nested_txn(txn, &mut BTreeSet::new())
+    }
+
+    /// `None` if a search in each role for each operation is faster.
+    fn join_roles(&self, txn: &Txn) -> Option<Role> {
+        let user = self.user.filter(|user| user.row.roles.len() > 1)?;
+        let lists = || self.roles_of(user).map(|role| &role.row.key_permission);
+        let searches = txn.operations() * user.row.roles.len();
+        let row = || authpb::Role { key_permission: lists().flatten().cloned().collect(), ..Default::default() };
+        (searches > SEARCHES_PER_PERMISSION * lists().map(Vec::len).sum::<usize>()).then(|| Role::new(row()))
+    }
+
+    fn roles_of(&self, user: &User) -> impl Iterator<Item = &Role> {
+        user.row.roles.iter().filter_map(|name| self.auth.roles.get(name.as_str())).map(|role| &**role)
     }
 
     /// A lease takes long to check, and each put may name it. `checked` are those that an earlier one has named.
@@ -183,7 +203,8 @@ impl Case<'_> {
             None => Err(RequestError::PermissionDenied),
             Some(user) if user.has_role(ROOT) => Ok(&End::Never),
             Some(user) => {
-                let roles = user.row.roles.iter().filter_map(|name| self.auth.roles.get(name.as_str()));
+                let separate = self.joined.is_none().then(|| self.roles_of(user));
+                let roles = separate.into_iter().flatten().chain(self.joined);
                 let ends = roles.filter_map(|role| match right {
                     Right::Read => role.readable.end_around(key),
                     Right::Write => role.writable.end_around(key),

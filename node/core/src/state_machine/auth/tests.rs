@@ -123,14 +123,15 @@ proptest! {
         prop_assert_eq!(auth.permit(&leases, &ann, Action::RenewLease(LeaseId(1))).is_ok(), expected);
     }
 
-    /// Each lease is checked only at the first put that names it.
+    /// Each lease is checked only at the first put that names it. With many puts the roles are joined.
     #[test]
     fn a_transaction_is_permitted_if_each_of_its_puts_is(
-        permissions in vec(permission(), 0..8),
+        roles in vec(vec(permission(), 0..5), 1..4),
+        copies in prop_oneof![Just(1), Just(50)],
         attached in vec((key(1), 1..3i64), 0..3),
         [outer, nested] in [vec((key(1), 0..3i64), 0..3), vec((key(1), 0..3i64), 0..3)],
     ) {
-        let auth = with_roles(&[permissions]);
+        let auth = with_roles(&roles);
         let mut leases = Leases::default();
         (1..3).for_each(|id| leases.restore(LeaseId(id), 5, 0));
         attached.iter().for_each(|(key, lease)| leases.attach(key, LeaseId(*lease)));
@@ -138,7 +139,7 @@ proptest! {
         let permits = |command| auth.permit(&leases, &ann, Action::Apply(&command)).is_ok();
         let put = |(key, lease): &(Bytes, i64)| pb::PutRequest { key: key.clone(), lease: *lease, ..Default::default() }.into();
         let inner = Op::Txn(Txn { failure: nested.iter().map(put).map(Op::Put).collect(), ..Txn::default() });
-        let txn = Txn { success: outer.iter().map(put).map(Op::Put).chain([inner]).collect(), ..Txn::default() };
+        let txn = Txn { success: outer.iter().map(put).map(Op::Put).chain(vec![inner; copies]).collect(), ..Txn::default() };
         prop_assert_eq!(permits(Command::Txn(txn)), outer.iter().chain(&nested).map(put).map(Command::Put).all(permits));
     }
 }
