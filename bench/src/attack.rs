@@ -2,6 +2,7 @@
 //!
 //! Each attack runs in a process of its own, so that its clients do not delay those that are measured.
 mod calls;
+mod kinds;
 
 use std::{
     io,
@@ -14,20 +15,22 @@ use std::{
 };
 
 use detcd_node::proto::etcdserverpb::{
-    CompactionRequest, PutRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, watch_request::RequestUnion,
+    CompactionRequest, PutRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    watch_create_request::FilterType, watch_request::RequestUnion,
 };
 use futures::{future::join_all, stream};
 use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 use tokio::{
     net::TcpStream,
-    time::{sleep, sleep_until, timeout},
+    time::{sleep, sleep_until, timeout, timeout_at},
 };
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 
-pub use self::calls::{BULK, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, long_key_put, short_put};
+pub use self::calls::{BULK, COMPARED_KEYS, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, long_key_put, short_put};
 use self::calls::{Call, large_key, range_of};
+pub use self::kinds::Attack;
 use crate::{
     Failure,
     audience::Audience,
@@ -43,143 +46,6 @@ const COPIES: u64 = 16;
 const PATIENCE: Duration = Duration::from_secs(180);
 /// Revisions that the watches of [`Attack::WatchRecentHistory`] read.
 const RECENT_HISTORY: i64 = 1_000;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum Attack {
-    /// 10,000 watch streams watch one prefix, which is written ten times a second
-    WatchOnePrefix,
-    /// 10,000 watch streams watch a prefix each, and no client writes there
-    WatchManyPrefixes,
-    /// 10,000 watches start 1,000 revisions in the past, again and again
-    WatchRecentHistory,
-    /// 500 watches start at the first revision, again and again
-    WatchLongHistory,
-    /// 100 watch streams get large values that their clients do not read
-    WatchUnread,
-    /// One watch stream asks for progress all the time
-    WatchProgress,
-    /// 16 clients count 128 prefixes in each transaction
-    Counts,
-    /// 16 clients read all keys
-    ReadAll,
-    /// One connection asks for all keys 20 times and does not read the answers
-    ReadUnread,
-    /// 16 clients read pages of 500 keys
-    Pages,
-    /// 16 clients read the ten keys with the largest values
-    Sorted,
-    /// 16 clients ask for the hash of all data
-    Hashes,
-    /// 16 clients save snapshots
-    Snapshots,
-    /// 5,000 connections on which nothing is sent
-    IdleConnections,
-    /// 200 clients connect, make one call and leave
-    Reconnect,
-    /// 200 clients begin a TLS handshake, and leave once they have the server's certificate
-    TlsHandshakes,
-    /// 16 clients write values of 1.4 MB
-    LargeValues,
-    /// 50 clients write 128 keys in each transaction
-    LargeTxns,
-    /// 16 clients compare all keys in 128 ways before they write
-    WideCompares,
-    /// 16 clients write a key and sort all keys four times, in one transaction
-    WriteAndReadAll,
-    /// 16 clients write 4,096 keys in each transaction, by nesting
-    NestedTxns,
-    /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
-    LargestTxns,
-    /// 16 clients change the lease of 128,000 keys in each transaction; the first also compares and deletes 300,000 others
-    SlowestTxns,
-    /// 16 clients write 64,000 keys in each transaction, and read a range after each
-    TxnsWithRanges,
-    /// 16 clients compare 128,000 keys in each transaction, one by one, before they write
-    ManyCompares,
-    /// The same with 88,000 ranges
-    ManyRangeCompares,
-    /// The same with 56,000 ranges that cover all keys, and with every field and relation
-    ManyMixedCompares,
-    /// 16 clients nest 368,000 empty transactions in each, before they write
-    ManyNestedTxns,
-    /// 16 clients read 160,000 keys in each transaction, one by one, before they write
-    ManyReads,
-    /// 16 clients write 128,000 keys in each transaction, and keep their values
-    ManyKeptValues,
-    /// 16 clients delete 104,000 ranges in each transaction
-    ManyDeletions,
-    /// 16 clients write 180 MB with one transaction each, by puts that keep the value
-    KeptValues,
-    /// 16 clients sort 128 values of 1.4 MB, which differ in their last byte
-    SortedLargeValues,
-    /// 16 clients delete 128 keys of 1.4 MB
-    DeleteLongKeys,
-    /// 16 clients list the 300,000 keys of a lease
-    LeaseKeys,
-    /// 16 clients revoke a lease with 300,000 keys
-    RevokeLarge,
-    /// One request compacts a million versions
-    Compaction,
-    /// 100,000 leases end together, each with a key; the call is the time from then until all keys are gone
-    LeaseExpiry,
-    /// 16 clients delete all keys
-    DeleteAll,
-}
-
-impl Attack {
-    /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 39] = [
-        Attack::WatchOnePrefix,
-        Attack::WatchManyPrefixes,
-        Attack::WatchRecentHistory,
-        Attack::WatchLongHistory,
-        Attack::WatchUnread,
-        Attack::WatchProgress,
-        Attack::Counts,
-        Attack::ReadAll,
-        Attack::ReadUnread,
-        Attack::Pages,
-        Attack::Sorted,
-        Attack::Hashes,
-        Attack::Snapshots,
-        Attack::IdleConnections,
-        Attack::Reconnect,
-        Attack::TlsHandshakes,
-        Attack::LargeValues,
-        Attack::LargeTxns,
-        Attack::WideCompares,
-        Attack::WriteAndReadAll,
-        Attack::NestedTxns,
-        Attack::KeptValues,
-        Attack::SortedLargeValues,
-        Attack::DeleteLongKeys,
-        Attack::LeaseKeys,
-        Attack::RevokeLarge,
-        Attack::Compaction,
-        Attack::LeaseExpiry,
-        Attack::DeleteAll,
-        Attack::LargestTxns,
-        Attack::SlowestTxns,
-        Attack::TxnsWithRanges,
-        Attack::ManyCompares,
-        Attack::ManyRangeCompares,
-        Attack::ManyMixedCompares,
-        Attack::ManyNestedTxns,
-        Attack::ManyReads,
-        Attack::ManyKeptValues,
-        Attack::ManyDeletions,
-    ];
-
-    pub fn name(self) -> String {
-        let value = clap::ValueEnum::to_possible_value(&self).expect("no attack is hidden");
-        value.get_name().to_owned()
-    }
-
-    /// Whether its endpoints expect TLS.
-    pub fn needs_tls(self) -> bool {
-        self == Attack::TlsHandshakes
-    }
-}
 
 #[derive(Debug, Clone)]
 pub struct AttackOptions {
@@ -238,6 +104,8 @@ impl Attacker {
             Attack::WatchManyPrefixes => self.watch_many_prefixes().await,
             Attack::WatchRecentHistory => self.watch_history(WATCHES, RECENT_HISTORY).await,
             Attack::WatchLongHistory => self.watch_history(500, i64::MAX).await,
+            Attack::WatchOverlapping => self.watch_overlapping().await,
+            Attack::WatchLargeHistory => self.watch_large_history().await,
             Attack::WatchUnread => self.watch_unread().await,
             Attack::WatchProgress => self.watch_progress().await,
             Attack::Counts => self.repeat(COPIES, calls::counts).await,
@@ -247,6 +115,8 @@ impl Attacker {
             Attack::Sorted => self.repeat(COPIES, calls::sorted).await,
             Attack::Hashes => self.repeat(COPIES, |_| Call::Hash).await,
             Attack::Snapshots => self.repeat(COPIES, |_| Call::Snapshot).await,
+            Attack::Leaders => self.repeat(COPIES, calls::leader).await,
+            Attack::Padded => self.repeat(COPIES, calls::padded).await,
             Attack::IdleConnections => self.idle_connections().await,
             Attack::Reconnect => self.reconnect().await,
             Attack::TlsHandshakes => self.tls_handshakes().await,
@@ -379,6 +249,46 @@ impl Attacker {
             let read: Result<Vec<_>, _> = join_all(read).await.into_iter().collect();
             self.note(begun, &read);
         }
+        Ok(())
+    }
+
+    async fn watch_overlapping(&self) -> Result<(), Failure> {
+        let create = |number: u64| WatchCreateRequest {
+            key: number.to_string().into(),
+            range_end: "\0".into(),
+            filters: vec![FilterType::Noput as i32],
+            ..Default::default()
+        };
+        let begun = Instant::now();
+        let streams = watches::open(&self.endpoints[..1], WATCHES, create).await?;
+        self.count_failures(WATCHES as usize - streams.len());
+        let from_start = |_| WatchCreateRequest { start_revision: 1, ..watches::create("ordinary/") };
+        let _readers = watches::open(&self.endpoints[..1], 100, from_start).await?;
+        sleep_until((self.until + begun.elapsed()).into()).await;
+        Ok(())
+    }
+
+    async fn watch_large_history(&self) -> Result<(), Failure> {
+        let connections = self.connections(COPIES).await?;
+        let newest = newest_revision(&connections[0]).await;
+        let read = connections.iter().zip(0..).map(async |(connection, number)| {
+            let create = WatchCreateRequest {
+                range_end: format!("large0{number}").into(),
+                start_revision: (newest - RECENT_HISTORY).max(1),
+                prev_kv: true,
+                ..watches::create("large/")
+            };
+            let mut stream = watches::watch(connection, create).await?;
+            let mut begun = Instant::now();
+            while !self.is_over()
+                && let Ok(response) = timeout_at(self.until.into(), stream.message()).await
+            {
+                self.note(begun, &response?.ok_or(()));
+                begun = Instant::now();
+            }
+            Ok::<_, Status>(())
+        });
+        self.count_failures(join_all(read).await.iter().filter(|read| read.is_err()).count());
         Ok(())
     }
 

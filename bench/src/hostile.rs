@@ -149,11 +149,14 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
 async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: i64) -> Result<(), Failure> {
     let put = |number| {
         let key = format!("{start}{:08}", number % keys).into();
-        // In no order, so that sorting them is work.
-        let value = format!("v{:06}", number * 7_919 % 1_000_000).into();
-        PutRequest { key, value, lease, ..Default::default() }
+        PutRequest { key, value: value_of(number), lease, ..Default::default() }
     };
     fill::write(&cluster.endpoints(), 0..versions, put).await
+}
+
+/// In no order, so that sorting them is work.
+fn value_of(number: u64) -> bytes::Bytes {
+    format!("v{:06}", number * 7_919 % 1_000_000).into()
 }
 
 /// Does what an attack needs, and what ordinary clients shall not notice.
@@ -163,7 +166,7 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
         Attack::DeleteLongKeys => {
             fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::long_key_put).await?
         }
-        Attack::KeptValues | Attack::SortedLargeValues => {
+        Attack::KeptValues | Attack::SortedLargeValues | Attack::WatchLargeHistory => {
             fill::write(&cluster.endpoints(), 0..attack::LARGE_KEYS, attack::large_put).await?
         }
         Attack::LeaseKeys | Attack::RevokeLarge | Attack::SlowestTxns => {
@@ -178,12 +181,15 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
         }
         Attack::ManyCompares
         | Attack::ManyRangeCompares
-        | Attack::ManyMixedCompares
         | Attack::ManyReads
         | Attack::ManyKeptValues
         | Attack::ManyDeletions => {
             let put = |number| attack::short_put(number as u32);
             fill::write(&cluster.endpoints(), 0..attack::SHORT_KEYS.into(), put).await?;
+        }
+        Attack::ManyMixedCompares => {
+            let put = |number| PutRequest { value: value_of(number), ..attack::short_put(number as u32) };
+            fill::write(&cluster.endpoints(), 0..attack::COMPARED_KEYS.into(), put).await?;
         }
         // It waits itself.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,

@@ -2,18 +2,27 @@
 use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
-use detcd_node::proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, HashKvRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest, RangeRequest,
-    RequestOp, SnapshotRequest, TxnRequest,
-    compare::{CompareResult, CompareTarget, TargetUnion},
-    range_request::{SortOrder, SortTarget},
-    request_op::Request as Op,
+use detcd_node::proto::{
+    etcdserverpb::{
+        Compare, DeleteRangeRequest, HashKvRequest, LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+        PutRequest, RangeRequest, RequestOp, SnapshotRequest, TxnRequest, WatchRequest,
+        compare::{CompareResult, CompareTarget, TargetUnion},
+        range_request::{SortOrder, SortTarget},
+        request_op::Request as Op,
+        watch_request::RequestUnion,
+    },
+    v3electionpb::LeaderRequest,
+    v3lockpb::UnlockRequest,
 };
 use http_body_util::{BodyExt, Full};
 use prost::Message;
 use tonic::{Code, Status, body::Body};
 
-use crate::{client::Connection, fill::TXN_OPS, watches::prefix};
+use crate::{
+    client::Connection,
+    fill::TXN_OPS,
+    watches::{self, prefix},
+};
 
 /// The keys that the attacks read. `hostile` writes them before.
 pub const BULK: &str = "bulk/";
@@ -26,6 +35,8 @@ const LONG: &str = "long/";
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
 /// Keys of three bytes, so that as many as possible fit into a request.
 pub const SHORT_KEYS: u32 = 160_000;
+/// The short keys that [`many_mixed_compares`] reads.
+pub const COMPARED_KEYS: u32 = 300_000;
 
 pub fn range_of(start: &str) -> RangeRequest {
     let (key, range_end) = prefix(start);
@@ -38,6 +49,8 @@ pub enum Call {
     Txn(TxnRequest),
     /// A transaction as [`framed`] makes it. Its answer is not decoded, so that the attacker leaves the processors to the servers.
     FramedTxn(Bytes),
+    /// The same for the method with this path. Only the first part of its answer is awaited.
+    Framed(&'static str, Bytes),
     Delete(DeleteRangeRequest),
     Revoke(i64),
     LeaseKeys(i64),
@@ -47,16 +60,21 @@ pub enum Call {
 
 impl Call {
     pub async fn send(self, connection: &mut Connection) -> Result<(), Status> {
+        let failed = |error: hyper::Error| Status::unavailable(error.to_string());
         match self {
             Call::Range(range) => connection.kv.range(range).await.map(drop),
             Call::Put(put) => connection.kv.put(put).await.map(drop),
             Call::Txn(txn) => connection.kv.txn(txn).await.map(drop),
             Call::FramedTxn(frame) => {
-                let failed = |error: hyper::Error| Status::unavailable(error.to_string());
                 let response = connection.raw("/etcdserverpb.KV/Txn", body_of(frame)).await.map_err(failed)?;
                 let answer = response.into_body().collect().await.map_err(failed)?;
                 let status = answer.trailers().and_then(Status::from_header_map);
                 status.filter(|status| status.code() == Code::Ok).map(drop).ok_or_else(|| Status::unknown("rejected"))
+            }
+            Call::Framed(path, frame) => {
+                let mut answer = connection.raw(path, body_of(frame)).await.map_err(failed)?.into_body();
+                let first = answer.frame().await.transpose().map_err(failed)?;
+                first.filter(|frame| frame.is_data()).map(drop).ok_or_else(|| Status::unknown("rejected"))
             }
             Call::Delete(delete) => connection.kv.delete_range(delete).await.map(drop),
             Call::LeaseKeys(id) => {
@@ -75,7 +93,11 @@ impl Call {
 
 /// A message with gRPC's prefix.
 pub fn framed(message: &impl Message) -> Bytes {
-    let message = message.encode_to_vec();
+    framed_with(message, &[])
+}
+
+fn framed_with(message: &impl Message, padding: &[u8]) -> Bytes {
+    let message = [&message.encode_to_vec(), padding].concat();
     [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat().into()
 }
 
@@ -90,6 +112,26 @@ fn op(request: Op) -> RequestOp {
 pub fn counts(_: u64) -> Call {
     let count = || op(Op::RequestRange(RangeRequest { count_only: true, ..range_of(BULK) }));
     Call::Txn(TxnRequest { success: (0..TXN_OPS).map(|_| count()).collect(), ..Default::default() })
+}
+
+pub fn leader(_: u64) -> Call {
+    Call::Framed("/v3electionpb.Election/Leader", framed(&LeaderRequest { name: BULK.trim_end_matches('/').into() }))
+}
+
+pub fn padded(number: u64) -> Call {
+    static CALLS: LazyLock<[(&str, Bytes); 5]> = LazyLock::new(|| {
+        let padding = [15 << 3, 0].repeat(1_000_000);
+        let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watches::create("none"))) };
+        [
+            ("/etcdserverpb.KV/Range", framed_with(&range_of("none"), &padding)),
+            ("/etcdserverpb.KV/Txn", framed_with(&TxnRequest::default(), &padding)),
+            ("/etcdserverpb.Watch/Watch", framed_with(&watch, &padding)),
+            ("/etcdserverpb.Lease/LeaseKeepAlive", framed_with(&LeaseKeepAliveRequest { id: LEASE }, &padding)),
+            ("/v3lockpb.Lock/Unlock", framed_with(&UnlockRequest { key: "none".into() }, &padding)),
+        ]
+    });
+    let (path, frame) = CALLS[number as usize % CALLS.len()].clone();
+    Call::Framed(path, frame)
 }
 
 pub fn page(_: u64) -> Call {
@@ -182,7 +224,7 @@ pub fn many_range_compares(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// The first compare is of all keys, and holds. Each of the others is alone in its transaction, so no result spares another compare.
+/// The first compare is of all [`COMPARED_KEYS`], and holds. Each of the others is alone in its transaction, so no result spares another compare.
 pub fn many_mixed_compares(_: u64) -> Call {
     fn frame() -> Bytes {
         let mut txn = nest(7, |lowest, at, key| {
@@ -191,14 +233,18 @@ pub fn many_mixed_compares(_: u64) -> Call {
                 result: (at / 5 % 4) as i32,
                 target: target as i32,
                 key: short_key(key),
-                range_end: short_key(key + 50_000),
+                range_end: short_key(key + COMPARED_KEYS - SHORT_KEYS),
                 target_union: Some(operand),
             }];
             lowest.success.push(op(Op::RequestTxn(TxnRequest { compare, ..Default::default() })));
         });
-        let all = Bytes::from_static(&[0]);
         let result = CompareResult::Greater as i32;
-        txn.compare.push(Compare { result, key: all.clone(), range_end: all, ..Default::default() });
+        txn.compare.push(Compare {
+            result,
+            key: short_key(0),
+            range_end: short_key(COMPARED_KEYS),
+            ..Default::default()
+        });
         txn.success.push(op(Op::RequestPut(short_put(0))));
         framed(&txn)
     }
