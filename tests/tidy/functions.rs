@@ -26,7 +26,7 @@ pub fn functions(file: &File) -> Vec<Function> {
     found.collect()
 }
 
-/// The offset of the body's closing brace, or `None` for a signature alone. A signature has no brace, and a `;` only in
+/// The offset of the body's closing brace, or `None` for a signature alone. A signature has braces and `;` only in
 /// brackets.
 fn body_end(code: &str, start: usize) -> Option<usize> {
     let (mut nested, mut braces) = (0, 0);
@@ -35,8 +35,8 @@ fn body_end(code: &str, start: usize) -> Option<usize> {
             b'(' | b'[' => nested += 1,
             b')' | b']' => nested -= 1,
             b';' if nested == 0 && braces == 0 => return None,
-            b'{' => braces += 1,
-            b'}' => {
+            b'{' if nested == 0 => braces += 1,
+            b'}' if nested == 0 => {
                 braces -= 1;
                 if braces == 0 {
                     return Some(offset);
@@ -50,7 +50,7 @@ fn body_end(code: &str, start: usize) -> Option<usize> {
 
 #[test]
 fn only_functions_with_a_body_are_measured() {
-    let text = "trait T {\n    fn a(x: [u8; 4]);\n    fn b() {}\n}\nfn c(\n    x: [u8; 2],\n) -> fn(u8) {\n    \"}\";\n    if x {}\n}\n";
+    let text = "trait T {\n    fn a(x: [u8; 4]);\n    fn b() {}\n}\nfn c(\n    X { x }: X<[u8; 2]>,\n) -> fn(u8) {\n    \"}\";\n    if x {}\n}\n";
     let file = File::new("x.rs".to_owned(), text.to_owned());
     let found: Vec<_> = functions(&file).into_iter().map(|f| (f.name, f.line, f.lines)).collect();
     assert_eq!(found, [("b".to_owned(), 3, 1), ("c".to_owned(), 5, 6)]);

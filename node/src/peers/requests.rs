@@ -4,6 +4,7 @@
 //! connections through in one direction only. This member still takes part: it receives over the stream that it dialled,
 //! and sends each message as a request. Once the peer connects, its stream takes over.
 use std::{
+    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -37,17 +38,19 @@ enum SendError {
 /// Sends messages as requests whenever `peer` has had no stream from this member for some time.
 pub async fn keep_sending(context: Context, peer: Arc<Peer>) {
     let patience = Duration::from_millis(context.handle.limits.peer_without_stream_ms);
-    let (mut before, mut attempt, mut has_sent) = (None, 0, false);
+    let mut before = None;
+    let mut attempt = 0;
     while !peer.gone.load(Relaxed) {
         context.host.clock.sleep(patience).await;
         let now = peer.outgoing.connections_if_none_is_open();
         while now.is_some() && now == before && needs_requests(&peer) {
+            let mut has_sent = false;
             let Err(error) = send(&context, &peer, attempt, &mut has_sent).await else { break };
             // `dial.rs` logs why a peer cannot be reached.
             tracing::debug!(target: "peers", peer = %peer.id, %error, "cannot send raft messages to the peer as requests");
             attempt += 1;
             // A connection that has worked is replaced at once.
-            if !std::mem::take(&mut has_sent) {
+            if !has_sent {
                 break;
             }
         }
@@ -108,7 +111,7 @@ async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mu
 fn warn(context: &Context, peer: &Peer) {
     let membership = context.handle.membership();
     let known = membership.get(context.member).map_or_else(String::new, |member| member.peer_urls.join(","));
-    let hint = match known == *context.urls {
+    let hint = match BTreeSet::from_iter(known.split(',')) == context.urls.split(',').collect() {
         true => format!("check that the peer can connect to {known}"),
         false => format!("tell the cluster: etcdctl member update {} --peer-urls={}", context.member, context.urls),
     };

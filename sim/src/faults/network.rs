@@ -229,7 +229,7 @@ impl Fault for Loss {
     }
 
     fn description(&self) -> &'static str {
-        "segments that the target sends and receives are lost and sent again; replaces the loss of the links themselves"
+        "segments that the target sends and receives are lost and sent again; adds to the loss of the links themselves"
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -262,7 +262,7 @@ impl Fault for SnapshotCorruption {
     }
 
     fn description(&self) -> &'static str {
-        "a bit flips in each snapshot that is sent to the target"
+        "a bit flips in most snapshots of over 16 KiB that are sent to the target"
     }
 
     /// Returns how many bits flipped.
