@@ -3,8 +3,8 @@
 //! It has the revision that the command leads to, and the command's footprint. All other keys are right. So later commands and reads
 //! that need no key of the footprint have the same results on the preview as on the state machine.
 //!
-//! The rights to a lease are those to its keys. While authentication is on, a lease has all its keys in a preview, and perhaps some more of
-//! the footprint. So what a preview permits is permitted, but its denial may be wrong.
+//! The rights to a lease are those to its keys. While authentication is on, a lease in a preview has each of its keys, or one that the same users
+//! may write, and perhaps some more of the footprint. So what a preview permits is permitted, but its denial may be wrong.
 //!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
 mod make;
@@ -17,7 +17,7 @@ use super::{
     command::{Command, LoggedCommand, Op, Put, Txn},
 };
 use crate::{
-    mvcc::Footprint,
+    mvcc::{Footprint, Record},
     types::{Index, LeaseId, Term},
 };
 
@@ -57,27 +57,36 @@ impl Preview {
 
     /// As [`StateMachine::apply`]. `None` if this command, and so all after it, must wait for the state machine.
     pub fn apply(&mut self, index: Index, term: Term, logged: LoggedCommand, serving: bool) -> Option<AppliedEntry> {
+        let mut attached = Vec::new();
         if let Ok(command) = &logged.command {
-            let mut leased = Vec::new();
+            let mut puts = Vec::new();
             let permit = || self.state.auth.permit(&self.state.leases, &logged.header.caller, Action::Apply(command));
-            if !self.knows_data_of(command, &mut leased) || !leased.is_empty() && permit().is_err() {
+            if !self.knows_data_of(command, &mut puts)
+                || puts.iter().any(|put| put.lease != LeaseId(0)) && permit().is_err()
+            {
                 return None;
             }
-            // The old record of such a key may name the same lease, and then the put would not attach it here.
-            for put in leased.iter().filter(|put| self.footprint.contains(&put.key)) {
-                Arc::make_mut(&mut self.state).leases.attach(&put.key, put.lease);
+            // The old record of such a key may name the same lease, and then the put would not attach it here. Nor may the put detach
+            // it, because it may stand for other keys.
+            for put in puts.iter().filter(|put| self.footprint.contains(&put.key)) {
+                let old = self.state.store.get(&put.key).map(Record::lease);
+                let old = old.filter(|old| self.grown.binary_search(old).is_ok());
+                attached.extend(old.into_iter().chain([put.lease]).map(|lease| (put.key.clone(), lease)));
             }
         }
-        Some(Arc::make_mut(&mut self.state).apply(index, term, logged, serving))
+        let state = Arc::make_mut(&mut self.state);
+        let applied = state.apply(index, term, logged, serving);
+        attached.iter().for_each(|(key, lease)| state.leases.attach(key, *lease));
+        Some(applied)
     }
 
-    /// Also collects the puts that name a lease.
-    fn knows_data_of<'a>(&self, command: &'a Command, leased: &mut Vec<&'a Put>) -> bool {
+    /// Also collects the puts.
+    fn knows_data_of<'a>(&self, command: &'a Command, puts: &mut Vec<&'a Put>) -> bool {
         match command {
-            Command::Put(put) => self.knows_key_of(put, leased),
+            Command::Put(put) => self.knows_key_of(put, puts),
             Command::Range(range) => !self.footprint.overlaps(&range.range),
             Command::Delete(delete) => !self.footprint.overlaps(&delete.range),
-            Command::Txn(txn) => self.knows_keys_of(txn, leased),
+            Command::Txn(txn) => self.knows_keys_of(txn, puts),
             Command::LeaseRevoke { id } => self.state.leases.get(*id).is_none_or(|lease| {
                 self.grown.binary_search(id).is_err() && !lease.keys.iter().any(|key| self.footprint.contains(key))
             }),
@@ -96,19 +105,19 @@ impl Preview {
     }
 
     /// Both branches count.
-    fn knows_keys_of<'a>(&self, txn: &'a Txn, leased: &mut Vec<&'a Put>) -> bool {
+    fn knows_keys_of<'a>(&self, txn: &'a Txn, puts: &mut Vec<&'a Put>) -> bool {
         let knows = |op: &'a Op| match op {
-            Op::Put(put) => self.knows_key_of(put, leased),
+            Op::Put(put) => self.knows_key_of(put, puts),
             Op::Range(range) => !self.footprint.overlaps(&range.range),
             Op::Delete(delete) => !self.footprint.overlaps(&delete.range),
-            Op::Txn(txn) => self.knows_keys_of(txn, leased),
+            Op::Txn(txn) => self.knows_keys_of(txn, puts),
         };
         !txn.compare.iter().any(|compare| self.footprint.overlaps(&compare.range))
             && txn.success.iter().chain(&txn.failure).all(knows)
     }
 
-    fn knows_key_of<'a>(&self, put: &'a Put, leased: &mut Vec<&'a Put>) -> bool {
-        leased.extend((put.lease != LeaseId(0)).then_some(put));
+    fn knows_key_of<'a>(&self, put: &'a Put, puts: &mut Vec<&'a Put>) -> bool {
+        puts.push(put);
         put.is_blind() || !self.footprint.contains(&put.key)
     }
 }

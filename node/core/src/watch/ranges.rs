@@ -53,27 +53,23 @@ impl Ranges {
     /// Calls `found` with the topic of each range that has the key. Returns the number of ranges that it has looked at.
     pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) -> usize {
         let mut visited = 0;
-        self.search(key, |node| {
-            visited += 1;
-            if *node.range.start <= *key && is_before(key, &node.range.end) {
-                found(node.topic);
+        // Each with whether all ranges in its subtree are known to start by the key.
+        let mut nodes = Vec::from_iter(self.root.as_deref().map(|root| (root, false)));
+        while let Some((node, all_start_by)) = nodes.pop() {
+            if !is_before(key, &node.end) {
+                continue;
             }
-        });
-        visited
-    }
-
-    /// Calls `visit` with all nodes whose range may have the key, and with few others.
-    fn search(&self, key: &[u8], mut visit: impl FnMut(&Node)) {
-        let mut nodes: Vec<_> = self.root.as_deref().into_iter().collect();
-        while let Some(node) = nodes.pop() {
-            if is_before(key, &node.end) {
-                visit(node);
-                nodes.extend(node.children[SMALLER].as_deref());
-                if *node.range.start <= *key {
-                    nodes.extend(node.children[LARGER].as_deref());
+            visited += 1;
+            let starts_by = all_start_by || *node.range.start <= *key;
+            nodes.extend(node.children[SMALLER].as_deref().map(|child| (child, starts_by)));
+            if starts_by {
+                nodes.extend(node.children[LARGER].as_deref().map(|child| (child, all_start_by)));
+                if is_before(key, &node.range.end) {
+                    found(node.topic);
                 }
             }
         }
+        visited
     }
 }
 
@@ -218,8 +214,7 @@ mod tests {
             tree.insert(KeyRange { start: number(start), end: RangeEnd::Before(number(start + 1)) }, topic);
         }
         for key in [0, 5_000, 9_999, 20_000] {
-            let mut visited = 0;
-            tree.search(&number(key), |_| visited += 1);
+            let visited = tree.for_each_with(&number(key), drop);
             assert!(visited <= 20, "{visited} for {key}");
         }
     }

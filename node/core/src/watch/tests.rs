@@ -408,7 +408,7 @@ fn overlapping_ranges_count_as_work_although_their_watches_get_no_events() {
             hub.catch_up(&store, &mut updates);
             steps += 1;
         }
-        assert!((10..=KEYS).contains(&steps), "{steps} steps, live: {is_live}");
+        assert!((KEYS / 10..2 * KEYS).contains(&steps), "{steps} steps, live: {is_live}");
         let mut client = Client::default();
         client.receive(&mut updates);
         assert_eq!(client.events.values().flatten().count(), if is_live { 0 } else { KEYS });

@@ -13,7 +13,9 @@ use crate::{
 pub type TopicId = usize;
 
 /// Ranges that a search looks at in the time in which one record is read and made an event.
-const RANGES_PER_RECORD: usize = 32;
+const RANGES_PER_RECORD: usize = 8;
+/// So many are on the way to a single range among millions. The work of the record includes them.
+const USUAL_RANGES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TopicKey {
@@ -89,7 +91,7 @@ impl Topics {
             }
         };
         self.by_key.get(record.key()).into_iter().flatten().copied().for_each(&mut admitted);
-        self.by_range.for_each_with(record.key(), admitted) / RANGES_PER_RECORD
+        self.by_range.for_each_with(record.key(), admitted).saturating_sub(USUAL_RANGES) / RANGES_PER_RECORD
     }
 
     /// The event of a change that belongs to the topic.

@@ -139,6 +139,13 @@ impl Auth {
         }
     }
 
+    /// In ascending order. From one border up to the next, all keys may be written by the same users.
+    pub(super) fn write_borders(&self) -> Vec<&[u8]> {
+        let mut borders: Vec<_> = self.roles.values().flat_map(|role| role.writable.borders()).collect();
+        borders.sort_unstable();
+        borders
+    }
+
     pub fn user_names(&self) -> Vec<String> {
         self.users.keys().map(|name| name.to_string()).collect()
     }

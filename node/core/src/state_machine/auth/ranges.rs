@@ -42,6 +42,11 @@ impl Ranges {
         Ranges(ranges)
     }
 
+    pub fn borders(&self) -> impl Iterator<Item = &[u8]> {
+        let ends = self.0.iter().filter_map(|(_, end)| if let End::Before(end) = end { Some(end) } else { None });
+        self.0.iter().map(|(start, _)| start).chain(ends).map(|border| &border[..])
+    }
+
     /// The end of the range that has this key.
     pub fn end_around(&self, key: &[u8]) -> Option<&End> {
         let (_, end) = self.0[..self.0.partition_point(|(start, _)| start <= key)].last()?;

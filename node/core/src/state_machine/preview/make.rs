@@ -1,5 +1,5 @@
 //! Makes the preview of a command. All later entries wait for this.
-use std::{mem::take, sync::Arc};
+use std::{collections::BTreeSet, mem::take, sync::Arc};
 
 use super::Preview;
 use crate::{
@@ -58,8 +58,15 @@ impl StateMachine {
         let mut attached = Attached::default();
         let footprint = if self.allows(caller, txn) { self.footprint_of(txn, &mut attached) } else { None };
         let Attached { keys, mut leases } = attached;
-        if footprint.is_some() && self.auth.is_enabled() {
-            keys.sorted().with(&leases).for_each(|(key, lease)| state.leases.attach(key, lease));
+        if footprint.is_some() && self.auth.is_enabled() && !leases.is_empty() {
+            let borders = self.auth.write_borders();
+            let mut represented = BTreeSet::new();
+            for (at, lease) in (0..).zip(&leases) {
+                let key = keys.get(at);
+                if represented.insert((*lease, borders.partition_point(|border| *border <= key))) {
+                    state.leases.attach(key, *lease);
+                }
+            }
         }
         leases.sort_unstable();
         leases.dedup();
