@@ -40,6 +40,7 @@ pub mod storage;
 pub mod tasks;
 #[cfg(test)]
 mod testing;
+mod thread_limit;
 mod timer;
 mod tokens;
 mod turns;

@@ -27,23 +27,24 @@ use crate::{
     gate::Credentials,
     peers::version::member_without_users,
     proto::etcdserverpb::{self as pb, ResponseHeader},
+    thread_limit::ThreadLimit,
     tokens::{jwt, simple},
 };
 
 /// The change that a method asks for. `None` if it asks for none.
-async fn change_of(method: &str, message: Bytes) -> Result<Option<AuthChange>, Status> {
+async fn change_of(method: &str, message: Bytes, decoders: &ThreadLimit) -> Result<Option<AuthChange>, Status> {
     Ok(Some(match method {
         "AuthEnable" => AuthChange::Enable,
         "AuthDisable" => AuthChange::Disable,
-        "UserAdd" => AuthChange::AddUser(decode(message).await?),
-        "UserDelete" => AuthChange::DeleteUser(decode(message).await?),
-        "UserChangePassword" => AuthChange::ChangePassword(decode(message).await?),
-        "UserGrantRole" => AuthChange::GrantRole(decode(message).await?),
-        "UserRevokeRole" => AuthChange::RevokeRole(decode(message).await?),
-        "RoleAdd" => AuthChange::AddRole(decode(message).await?),
-        "RoleDelete" => AuthChange::DeleteRole(decode(message).await?),
-        "RoleGrantPermission" => AuthChange::GrantPermission(decode(message).await?),
-        "RoleRevokePermission" => AuthChange::RevokePermission(decode(message).await?),
+        "UserAdd" => AuthChange::AddUser(decode(message, decoders).await?),
+        "UserDelete" => AuthChange::DeleteUser(decode(message, decoders).await?),
+        "UserChangePassword" => AuthChange::ChangePassword(decode(message, decoders).await?),
+        "UserGrantRole" => AuthChange::GrantRole(decode(message, decoders).await?),
+        "UserRevokeRole" => AuthChange::RevokeRole(decode(message, decoders).await?),
+        "RoleAdd" => AuthChange::AddRole(decode(message, decoders).await?),
+        "RoleDelete" => AuthChange::DeleteRole(decode(message, decoders).await?),
+        "RoleGrantPermission" => AuthChange::GrantPermission(decode(message, decoders).await?),
+        "RoleRevokePermission" => AuthChange::RevokePermission(decode(message, decoders).await?),
         _ => return Ok(None),
     }))
 }
@@ -53,13 +54,13 @@ impl Api {
     pub async fn auth(&self, request: http::Request<Body>) -> http::Response<Body> {
         let answer = async {
             let method = request.uri().path().trim_start_matches("/etcdserverpb.Auth/").to_owned();
-            let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
+            let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
             self.check_leader(&metadata).await?;
             let who = self.credentials(&metadata);
             let answer = if method == "Authenticate" {
-                let pb::AuthenticateRequest { name, password } = decode(message).await?;
+                let pb::AuthenticateRequest { name, password } = decode(message, &self.decoders).await?;
                 self.authenticate(name, Password::new(password), trace(&metadata)).await?
-            } else if let Some(change) = change_of(&method, message.clone()).await? {
+            } else if let Some(change) = change_of(&method, message.clone(), &self.decoders).await? {
                 Answer::with_header(&self.change_auth(&who, change, trace(&metadata)).await?)
             } else {
                 self.describe(&who, &method, message).await?
@@ -89,12 +90,12 @@ impl Api {
                 pb::AuthRoleListResponse { header, roles: auth.role_names() }.encode_to_vec()
             }
             "UserGet" => {
-                let pb::AuthUserGetRequest { name } = decode(message).await?;
+                let pb::AuthUserGetRequest { name } = decode(message, &self.decoders).await?;
                 let (header, auth) = read(Action::ReadUser(&name)).await?;
                 pb::AuthUserGetResponse { header, roles: auth.roles_of(&name).map_err(status)? }.encode_to_vec()
             }
             "RoleGet" => {
-                let pb::AuthRoleGetRequest { role } = decode(message).await?;
+                let pb::AuthRoleGetRequest { role } = decode(message, &self.decoders).await?;
                 let (header, auth) = read(Action::ReadRole(&role)).await?;
                 pb::AuthRoleGetResponse { header, perm: auth.permissions_of(&role).map_err(status)? }.encode_to_vec()
             }

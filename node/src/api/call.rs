@@ -45,7 +45,7 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
         }
         None => request,
     };
-    let request = shortened(request, api.message_bytes_max);
+    let request = shortened(request, api.message_bytes_max, &api.decoders);
     let response = call_service(api, request);
     let response = match timeout {
         None => response.await,

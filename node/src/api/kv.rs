@@ -25,18 +25,17 @@ use super::{
     deferred::read_all,
     query::{Query, reads_only},
     status::status,
-    thread_limit::Permit,
     trace,
     unary::{self, DECODED_BYTES_MAX, Long, Sending},
     unsent::{Room, Unsent},
 };
 use crate::{
-    background,
     gate::Credentials,
     inbox::View,
     proto::etcdserverpb::{
         CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
     },
+    thread_limit::Permit,
     turns::Place,
 };
 
@@ -70,7 +69,7 @@ impl Api {
         &self,
         request: http::Request<Body>,
     ) -> Result<Call<M>, Status> {
-        let request: Request<M> = unary::receive(request, self.message_bytes_max).await?;
+        let request: Request<M> = unary::receive(request, self.message_bytes_max, &self.decoders).await?;
         self.check_leader(request.metadata()).await?;
         Ok((self.credentials(request.metadata()), trace(request.metadata()), request.into_inner()))
     }
@@ -103,7 +102,7 @@ impl Api {
     }
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
-        let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
+        let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
         let checked = if message.len() <= DECODED_BYTES_MAX {
             decode_txn(message, self.txn_ops_max)?
         } else {
@@ -171,7 +170,7 @@ impl Api {
         // With few operations it is an ordinary write of large values, which must not wait for the others.
         let few = message.clone();
         let decode_few = move || count_operations(&few, STEP_WORK_MAX).map(|_| decode_txn(few, ops_max));
-        if let Some(decoded) = background::run(decode_few).await {
+        if let Some(decoded) = self.decoders.run(decode_few).await {
             return decoded;
         }
         // The plain form needs half of the time and memory. Only the other way finds etcd's error.

@@ -119,7 +119,7 @@ impl Maintenance for Api {
         let view = self.view_for_root(&self.credentials(request.metadata())).await?;
         let timer = Timer::begin(&self.metrics, &self.host.clock, |operations| &operations.snapshots_read);
         let snapshot = Snapshot(Box::new(StateMachine::clone(&view)));
-        let messages = snapshot::messages(snapshot, self.snapshot_turn.clone()).await;
+        let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone()).await;
         drop(view);
         let messages = messages.map(Ok).inspect(move |_| {
             let _ = &timer; // it ends with the stream

@@ -29,7 +29,6 @@ mod small_frames;
 mod snapshot;
 mod status;
 mod subscription;
-mod thread_limit;
 mod unary;
 mod unsent;
 mod watch;
@@ -49,10 +48,7 @@ use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
 pub use self::{batched_writes::BatchedWrites, serve::serve, status::status, web::Served};
-use self::{
-    gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passwords, thread_limit::ThreadLimit,
-    unsent::Unsent,
-};
+use self::{gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passwords, unsent::Unsent};
 use crate::{
     config::{Config, WebAccess},
     corruption::Checker,
@@ -65,7 +61,7 @@ use crate::{
     peers::LeaseClient,
     proto::etcdserverpb::ResponseHeader,
     shutdown::ShutdownSignal,
-    storage::snapshots::EncoderTurn,
+    thread_limit::ThreadLimit,
     turns::Turns,
 };
 
@@ -96,7 +92,9 @@ pub struct Api {
     /// For decoding long requests, which must not wait for long reads.
     pub long_requests: ThreadLimit,
     /// For the snapshots of all clients, whose threads would otherwise leave the driver too little of the cores.
-    pub snapshot_turn: EncoderTurn,
+    pub snapshot_encoders: ThreadLimit,
+    /// For long and compressed messages of ordinary calls.
+    pub decoders: ThreadLimit,
     pub unsent: Unsent,
     /// For long answers as JSON.
     pub unsent_json: Unsent,
@@ -129,7 +127,8 @@ impl Api {
             host: host.clone(),
             long_reads: ThreadLimit::new(config.long_reads),
             long_requests: ThreadLimit::new(config.long_reads.div_ceil(2)),
-            snapshot_turn: EncoderTurn::default(),
+            snapshot_encoders: ThreadLimit::new(config.long_reads.div_ceil(2)),
+            decoders: ThreadLimit::new(config.long_reads),
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),

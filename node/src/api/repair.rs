@@ -11,10 +11,10 @@ impl Api {
     pub async fn repair(&self, request: http::Request<Body>) -> http::Response<Body> {
         let answer = async {
             let method = request.uri().path().trim_start_matches("/detcdpb.Repair/").to_owned();
-            let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max).await?;
+            let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
             let member = match method.as_str() {
                 "Compare" => None,
-                "Begin" => Some(unary::decode::<pb::BeginRequest>(message).await?),
+                "Begin" => Some(unary::decode::<pb::BeginRequest>(message, &self.decoders).await?),
                 _ => return Err(Status::unimplemented(format!("unknown method {method} for service detcdpb.Repair"))),
             };
             let member = member.map(|request| MemberId(request.member));

@@ -12,7 +12,6 @@ use tonic::{Status, body::Body};
 
 use super::unary::{self, PREFIX_BYTES};
 use crate::{
-    background,
     proto::{
         etcdserverpb::{
             LeaseKeepAliveRequest, WatchRequest, watch_create_request::FilterType, watch_request::RequestUnion,
@@ -20,9 +19,10 @@ use crate::{
         v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest},
         v3lockpb::{LockRequest, UnlockRequest},
     },
+    thread_limit::ThreadLimit,
 };
 
-/// A message up to this length stays as it is, unless it is compressed. A stream may bring a hundred of them at once.
+/// A message up to this length stays as it is, if that also holds after inflating it. A stream may bring a hundred of them at once.
 const SHORT_BYTES: usize = 1 << 10;
 /// tonic's default for the largest message.
 const TONIC_BYTES_MAX: usize = 4 << 20;
@@ -30,7 +30,7 @@ const TONIC_BYTES_MAX: usize = 4 << 20;
 type Shorten = fn(Bytes) -> Result<Vec<u8>, Status>;
 
 /// Shortens the messages of a call, if tonic reads them and they may be long. `watch_bytes_max` is the limit of those of watches.
-pub fn shortened(request: Request<Body>, watch_bytes_max: usize) -> Request<Body> {
+pub fn shortened(request: Request<Body>, watch_bytes_max: usize, decoders: &ThreadLimit) -> Request<Body> {
     let mut bytes_max = TONIC_BYTES_MAX;
     let shorten: Shorten = match request.uri().path() {
         "/etcdserverpb.Watch/Watch" => {
@@ -48,7 +48,8 @@ pub fn shortened(request: Request<Body>, watch_bytes_max: usize) -> Request<Body
     };
     let is_gzip = unary::is_gzip(request.headers());
     request.map(|body| {
-        let messages = Messages { body: Some(body), rest: Bytes::new(), is_gzip, bytes_max, shorten };
+        let messages =
+            Messages { body: Some(body), rest: Bytes::new(), is_gzip, bytes_max, shorten, decoders: decoders.clone() };
         Body::new(StreamBody::new(stream::try_unfold(messages, async |mut messages| {
             Ok::<_, Status>(messages.next().await?.map(|message| (Frame::data(message), messages)))
         })))
@@ -76,6 +77,7 @@ struct Messages {
     is_gzip: bool,
     bytes_max: usize,
     shorten: Shorten,
+    decoders: ThreadLimit,
 }
 
 impl Messages {
@@ -101,12 +103,12 @@ impl Messages {
 
     async fn take(&mut self, len: usize, is_compressed: bool) -> Result<Bytes, Status> {
         let framed = self.rest.split_to(PREFIX_BYTES + len);
-        if !is_compressed && len <= SHORT_BYTES {
+        if len <= SHORT_BYTES && (!is_compressed || unary::inflate(&framed[PREFIX_BYTES..], SHORT_BYTES).is_ok()) {
             return Ok(framed);
         }
         let Messages { bytes_max, shorten, .. } = *self;
         let message = framed.slice(PREFIX_BYTES..);
-        Box::pin(background::run(move || {
+        Box::pin(self.decoders.run(move || {
             let message = shorten(if is_compressed { unary::inflate(&message, bytes_max)? } else { message })?;
             Ok([&unary::prefix(message.len())?[..], &message].concat().into())
         }))
@@ -145,7 +147,7 @@ mod tests {
         let frames = bytes.chunks(frame_bytes).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
         let body = Body::new(StreamBody::new(stream::iter(Vec::from_iter(frames))));
         let request = Request::post("/etcdserverpb.Watch/Watch").header("grpc-encoding", "gzip").body(body).unwrap();
-        let collected = shortened(request, BYTES_MAX).into_body().collect().await;
+        let collected = shortened(request, BYTES_MAX, &ThreadLimit::new(1)).into_body().collect().await;
         collected.map(|body| body.to_bytes().into()).map_err(|status| status.code())
     }
 
@@ -165,8 +167,9 @@ mod tests {
         for left in [&[0, 0][..], &[0, 0, 0, 0, 9, 1], &[2, 0, 0, 0, 0], &[0, 255, 0, 0, 0]] {
             assert_eq!(passed_on(left, 1).await.as_deref(), Ok(left));
         }
+        assert_eq!(passed_on(&compressed(&[255]), 9).await, Ok(compressed(&[255])));
         assert_eq!(passed_on(&compressed(&create(BYTES_MAX)), 9).await, Err(Code::ResourceExhausted));
-        assert_eq!(passed_on(&compressed(&[255]), 9).await, Err(Code::Internal));
+        assert_eq!(passed_on(&compressed(&[255; 2 * SHORT_BYTES]), 9).await, Err(Code::Internal));
         assert_eq!(passed_on(&[1, 0, 0, 0, 1, 255], 9).await, Err(Code::Internal));
     }
 }

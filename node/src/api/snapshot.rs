@@ -8,9 +8,8 @@ use sha2::{Digest, Sha256};
 use tokio::sync::oneshot::Receiver;
 
 use crate::{
-    proto::etcdserverpb::SnapshotResponse,
-    storage::snapshots::{EncoderTurn, SnapshotEncoder},
-    tasks::spawn_blocking,
+    proto::etcdserverpb::SnapshotResponse, storage::snapshots::SnapshotEncoder, tasks::spawn_blocking,
+    thread_limit::ThreadLimit,
 };
 
 /// Bytes of the snapshot in one message, as in etcd.
@@ -26,9 +25,9 @@ struct Sending {
     version: String,
 }
 
-pub async fn messages(snapshot: Snapshot, turn: EncoderTurn) -> impl Stream<Item = SnapshotResponse> + Send {
+pub async fn messages(snapshot: Snapshot, encoders: ThreadLimit) -> impl Stream<Item = SnapshotResponse> + Send {
     let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
-    let encoder = SnapshotEncoder::for_client(snapshot, turn).await;
+    let encoder = SnapshotEncoder::for_client(snapshot, encoders).await;
     let hashing = Some(spawn_blocking(Sha256::new));
     let sending = Sending { remaining: encoder.total_len(), encoder, chunk: Bytes::new(), hashing, version };
     stream::unfold(sending, |mut sending| async move {

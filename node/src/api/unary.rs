@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     background,
+    thread_limit::ThreadLimit,
     turns::{Place, Turns},
 };
 
@@ -50,17 +51,25 @@ pub fn is_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// Receives the only message of a call. It may have up to `bytes_max` bytes.
-pub async fn receive<M>(request: http::Request<Body>, bytes_max: usize) -> Result<Request<M>, Status>
+pub async fn receive<M>(
+    request: http::Request<Body>,
+    bytes_max: usize,
+    decoders: &ThreadLimit,
+) -> Result<Request<M>, Status>
 where
     M: prost::Message + Default + 'static,
 {
-    let (metadata, message) = receive_bytes(request, bytes_max).await?;
-    let message = decode(message).await?;
+    let (metadata, message) = receive_bytes(request, bytes_max, decoders).await?;
+    let message = decode(message, decoders).await?;
     Ok(Request::from_parts(metadata, Default::default(), message))
 }
 
 /// The same, but the message is not decoded.
-pub async fn receive_bytes(request: http::Request<Body>, bytes_max: usize) -> Result<(MetadataMap, Bytes), Status> {
+pub async fn receive_bytes(
+    request: http::Request<Body>,
+    bytes_max: usize,
+    decoders: &ThreadLimit,
+) -> Result<(MetadataMap, Bytes), Status> {
     let (head, mut body) = request.into_parts();
     let mut received = Received { bytes: Bytes::new(), bytes_max, is_gzip: is_gzip(&head.headers) };
     // Most clients end their side of the stream in the frame that has the message.
@@ -71,7 +80,7 @@ pub async fn receive_bytes(request: http::Request<Body>, bytes_max: usize) -> Re
         }
     }
     let may_be_long = received.is_gzip && received.bytes.len() > INFLATED_BYTES_MAX;
-    let message = if may_be_long { Box::pin(background::run(|| received.message())).await } else { received.message() };
+    let message = if may_be_long { Box::pin(decoders.run(|| received.message())).await } else { received.message() };
     Ok((MetadataMap::from_headers(head.headers), message?))
 }
 
@@ -138,11 +147,14 @@ pub fn inflate(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     Ok(message.into())
 }
 
-pub async fn decode<M: prost::Message + Default + 'static>(message: Bytes) -> Result<M, Status> {
+pub async fn decode<M: prost::Message + Default + 'static>(
+    message: Bytes,
+    decoders: &ThreadLimit,
+) -> Result<M, Status> {
     if message.len() <= DECODED_BYTES_MAX {
         return decode_here(message);
     }
-    Box::pin(background::run(|| decode_here(message))).await
+    Box::pin(decoders.run(|| decode_here(message))).await
 }
 
 pub fn decode_here<M: prost::Message + Default>(message: Bytes) -> Result<M, Status> {
@@ -245,7 +257,7 @@ mod tests {
     async fn received(frames: Vec<Vec<u8>>) -> Result<PutRequest, (Code, String)> {
         let frames = frames.into_iter().map(|frame| Ok::<_, Status>(Frame::data(Bytes::from(frame))));
         let request = http::Request::new(Body::new(StreamBody::new(stream::iter(frames))));
-        let received = receive::<PutRequest>(request, 1 << 20).await;
+        let received = receive::<PutRequest>(request, 1 << 20, &ThreadLimit::new(1)).await;
         received.map(Request::into_inner).map_err(|status| (status.code(), status.message().to_owned()))
     }
 

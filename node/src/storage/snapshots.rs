@@ -50,7 +50,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use self::file::NewFile;
 pub use self::{
-    encoder::{EncoderTurn, SnapshotEncoder},
+    encoder::SnapshotEncoder,
     file::Checksum,
     load::Loaded,
     receive::{Download, Pieces, ReceiveError, receive},

@@ -16,7 +16,6 @@ use super::{
     },
     LONG_BYTES,
 };
-use crate::background;
 
 /// After so many bytes of a request another thread converts the next object. Meanwhile the connection's thread serves other clients.
 const CONVERTED_BYTES_MAX: usize = 8 << 10;
@@ -84,10 +83,10 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> Requests<B> {
         let convert = move || json::to_protobuf(kind, &text);
         self.converted += len;
         let message = if len > LONG_BYTES {
-            self.api.long_requests.begin().await.run_soon(convert).await
+            self.api.long_requests.run(convert).await
         } else if self.converted > CONVERTED_BYTES_MAX {
             self.converted = 0;
-            background::run(convert).await
+            self.api.decoders.run(convert).await
         } else {
             convert()
         };

@@ -1,19 +1,13 @@
 //! Encodes a snapshot as the bytes of a backend file, chunk by chunk and on a blocking thread.
-use std::sync::Arc;
-
 use detcd_core::{format::bbolt::Writer, replica::Snapshot, state_machine::backend::View};
-use parking_lot::FairMutex;
 use tokio::sync::oneshot::Receiver;
 
-use crate::{background, tasks};
+use crate::{background, tasks, thread_limit::ThreadLimit};
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Of a client's snapshot. It is larger, because after each chunk three threads wake each other, which takes long on a busy machine.
 const CLIENT_CHUNK_BYTES: usize = 2 << 20;
-
-/// The encoders that share it work one at a time, chunk by chunk.
-pub type EncoderTurn = Arc<FairMutex<()>>;
 
 pub struct SnapshotEncoder {
     /// `None` while a chunk is being encoded.
@@ -21,6 +15,8 @@ pub struct SnapshotEncoder {
     /// The chunk that is being encoded while the one before it is sent.
     ahead: Option<Receiver<Encoded>>,
     total_len: u64,
+    /// Shared by the snapshots of all clients.
+    limit: Option<ThreadLimit>,
 }
 
 type Encoded = (Box<Encoding>, Option<Vec<u8>>);
@@ -28,35 +24,34 @@ type Encoded = (Box<Encoding>, Option<Vec<u8>>);
 struct Encoding {
     writer: Writer<View>,
     chunk_bytes: usize,
-    turn: EncoderTurn,
 }
 
 impl SnapshotEncoder {
     /// For a checkpoint or a peer: for members that run on.
     pub async fn of(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), CHUNK_BYTES, Arc::default()).await
+        SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), CHUNK_BYTES, None).await
     }
 
     /// For the last checkpoint before a member stops.
     pub async fn of_stopping_member(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), CHUNK_BYTES, Arc::default()).await
+        SnapshotEncoder::start(move || View::new(*snapshot.0), CHUNK_BYTES, None).await
     }
 
-    pub async fn for_client(snapshot: Snapshot, turn: EncoderTurn) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), CLIENT_CHUNK_BYTES, turn).await
+    pub async fn for_client(snapshot: Snapshot, limit: ThreadLimit) -> SnapshotEncoder {
+        SnapshotEncoder::start(move || View::new(*snapshot.0), CLIENT_CHUNK_BYTES, Some(limit)).await
     }
 
     async fn start(
         view: impl FnOnce() -> View + Send + 'static,
         chunk_bytes: usize,
-        turn: EncoderTurn,
+        limit: Option<ThreadLimit>,
     ) -> SnapshotEncoder {
-        let begin = move || {
-            let _turn = turn.lock();
-            Box::new(Encoding { writer: Writer::new(view()), chunk_bytes, turn: turn.clone() })
+        let begin = move || Box::new(Encoding { writer: Writer::new(view()), chunk_bytes });
+        let encoding = match &limit {
+            Some(limit) => limit.run(begin).await,
+            None => background::run(begin).await,
         };
-        let encoding = background::run(begin).await;
-        SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding), ahead: None }
+        SnapshotEncoder { total_len: encoding.writer.total_len(), encoding: Some(encoding), ahead: None, limit }
     }
 
     /// The length of the file in bytes.
@@ -80,12 +75,14 @@ impl SnapshotEncoder {
 
     fn begin_chunk(&mut self) -> Receiver<Encoded> {
         let mut encoding = self.encoding.take().expect("only one chunk is encoded at a time");
-        tasks::spawn_blocking(move || {
-            let turn = encoding.turn.lock();
+        let encode = move || {
             let chunk = encoding.writer.next_chunk(encoding.chunk_bytes);
-            drop(turn);
             (encoding, chunk)
-        })
+        };
+        match &self.limit {
+            Some(limit) => limit.spawn(encode),
+            None => tasks::spawn_blocking(encode),
+        }
     }
 }
 
