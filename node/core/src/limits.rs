@@ -213,7 +213,7 @@ pub const STEP_WORK_MAX: usize = 1_500;
 /// "too many requests". The leader, too, appends one at a time. So only one stands in the log before the write of another client.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest pause of the leader between two such writes, in ticks.
-pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 5;
+pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
 /// The operations of a transaction that a member with a third of a core applies in a millisecond. The leader leaves its followers that time.
 pub const SLOW_OPERATIONS_PER_MS: usize = 400;
 /// A write with more bytes is large.

@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, ops::Bound};
 
 use super::{Position, Record, Store};
-use crate::{error::RequestError, image, types::Revision};
+use crate::{error::RequestError, image, limits::WORK_BYTES, types::Revision};
 
 /// The name of the rows' bucket.
 const HASHED_FIRST: &[u8] = b"key";
@@ -53,7 +53,7 @@ impl Store {
     /// up to that revision stays. If it is a tombstone from before that revision, it goes too. A tombstone at the compacted
     /// revision itself stays, so that a watch that starts there sees the deletion.
     ///
-    /// Looks at up to `max` records, which must be at least 1. Reads return the same at every stage.
+    /// Looks at up to `max` records, which must be at least 1. A long key counts as several. Reads return the same at every stage.
     ///
     /// The cost of a compaction depends on the number of changes since the last one, not on the size of the store, because only
     /// these changes can make a record obsolete.
@@ -64,7 +64,15 @@ impl Store {
         // The last compaction may have kept tombstones at its own revision, so begin there.
         let begin = Cleaning { to: self.compacted, next: Position::start_of(self.cleaned) };
         let Cleaning { to, next } = self.cleaning.unwrap_or(begin);
-        let records: Vec<_> = self.log.range(Bound::Included(next), up_to(to)).take(max).cloned().collect();
+        let mut work = 0;
+        let mut records = Vec::new();
+        for record in self.log.range(Bound::Included(next), up_to(to)) {
+            records.push(record.clone());
+            work += 1 + record.key().len() / WORK_BYTES;
+            if work >= max {
+                break;
+            }
+        }
         for record in &records {
             self.remove_record(record.previous());
             if record.is_tombstone() && record.modified() < to {
@@ -74,7 +82,7 @@ impl Store {
                 }
             }
         }
-        match records.last().filter(|_| records.len() == max) {
+        match records.last().filter(|_| work >= max) {
             Some(last) => {
                 let Position { main, sub } = *last.position();
                 self.cleaning = Some(Cleaning { to, next: Position { main, sub: sub + 1 } });

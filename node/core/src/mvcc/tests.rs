@@ -215,6 +215,26 @@ fn the_cost_of_an_old_revision_includes_the_versions_since_then() {
 }
 
 #[test]
+fn a_compaction_removes_one_very_long_key_at_a_time() {
+    let mut store = Store::default();
+    for key in [b'a', b'b', b'c'].map(|byte| vec![byte; 1 << 20]) {
+        let mut writer = store.write();
+        writer.put(&key, b"", LeaseId(0));
+        writer.delete(&KeyRange::single(key.into()));
+        writer.finish();
+    }
+    store.compact(store.revision()).unwrap();
+    let mut keys = Vec::new();
+    while store.has_obsolete() {
+        store.remove_obsolete(1_000);
+        keys.push(store.keys());
+    }
+    keys.dedup();
+    assert_eq!(keys, [3, 2, 1]);
+    store.check();
+}
+
+#[test]
 fn a_tombstone_at_the_compacted_revision_stays_until_the_next_compaction() {
     let mut store = three_keys();
     let mut writer = store.write();
