@@ -283,7 +283,7 @@ impl Metrics {
         self.committed.store(status.committed.0, Relaxed);
         self.applied.store(status.applied.0, Relaxed);
         self.pending.store(pending as u64, Relaxed);
-        self.revision.store(state_machine.store.revision().0 as u64, Relaxed);
+        self.revision.store(status.revision.0 as u64, Relaxed);
         self.compacted.store(state_machine.store.compacted().0 as u64, Relaxed);
         self.store_bytes.store(status.bytes, Relaxed);
         self.is_learner.store(u64::from(status.is_learner), Relaxed);
