@@ -369,7 +369,7 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    fn apply(&self, command: LongCommand) {
+    fn apply(&self, mut command: LongCommand) {
         let handle = self.handle.clone();
         let threads = self.host.threads.clone();
         let has_preview = command.has_preview();

@@ -99,7 +99,7 @@ impl<'a> Player<'a> {
                     Input::Applied(self.long_commands.remove(at).apply())
                 }
                 Item::Previewed(last) => {
-                    let command = self.long_commands.iter().find(|command| command.last() == last);
+                    let command = self.long_commands.iter_mut().find(|command| command.last() == last);
                     let previewed = command.and_then(LongCommand::preview);
                     Input::Previewed(previewed.ok_or(RecordingError::NoLongCommand { input: number, last })?)
                 }

@@ -8,6 +8,10 @@ pub struct KeyList {
 }
 
 impl KeyList {
+    pub fn with_capacity(keys: usize) -> KeyList {
+        KeyList { bytes: Vec::new(), ends: Vec::with_capacity(keys) }
+    }
+
     /// Returns its place.
     pub fn push(&mut self, key: &[u8]) -> u32 {
         self.bytes.extend_from_slice(key);
@@ -30,11 +34,15 @@ impl KeyList {
         &self.bytes[start as usize..self.ends[at as usize] as usize]
     }
 
-    /// Equal keys keep their order.
+    /// The places in the order of their keys. Equal keys keep their order.
+    pub fn order(&self) -> Vec<u32> {
+        sort_keys(self.ends.len(), |at| self.get(at as u32)).iter().map(|ranked| ranked.at).collect()
+    }
+
     pub fn sorted(&self) -> SortedKeys {
-        let order = sort_keys(self.ends.len(), |at| self.get(at as u32));
+        let order = self.order();
         let mut keys = KeyList { bytes: Vec::with_capacity(self.bytes.len()), ends: Vec::with_capacity(order.len()) };
-        let places = order.iter().map(|ranked| Place { sorted: keys.push(self.get(ranked.at)), before: ranked.at });
+        let places = order.into_iter().map(|before| Place { sorted: keys.push(self.get(before)), before });
         SortedKeys { places: places.collect(), keys }
     }
 }

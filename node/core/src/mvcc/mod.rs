@@ -41,6 +41,7 @@ pub use btree::Cursor;
 pub use compact::HistoryHash;
 pub use footprint::{Footprint, WrittenKeys};
 pub(crate) use key_list::KeyList;
+pub(crate) use key_order::{HEAD_BYTES, head_of};
 pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};

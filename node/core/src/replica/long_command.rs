@@ -19,7 +19,7 @@ use crate::{
     rare::{self, Rare},
     state_machine::{
         AppliedEntry, Preview, StateMachine,
-        command::{Command, LargeTxn, LoggedCommand},
+        command::{Command, LargeTxn, LoggedCommand, PlainTxn},
     },
     types::{Index, LeaseId, RequestId, Term},
 };
@@ -94,17 +94,23 @@ impl LongCommand {
         }
     }
 
-    /// This decides the command's compares and sorts its keys, so it is work for another thread, too.
-    pub fn preview(&self) -> Option<PreviewedLongCommand> {
-        let CommittedCommand { index, term, ref content, .. } = self.commands[0];
+    /// This decides the command's compares and sorts its keys, so it is work for another thread, too. [`LongCommand::apply`] uses
+    /// the results of the compares.
+    pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
+        let CommittedCommand { index, term, ref mut content, .. } = self.commands[0];
+        if let Content::Decoded(LoggedCommand { header, command: Ok(Command::Txn(txn)) }) = content {
+            *content = Content::Encoded(LargeTxn { header: header.clone(), txn: PlainTxn::of(txn.clone())? });
+        }
         let state = &self.state_machine.0;
-        let (header, preview) = match content {
+        let (request, preview) = match content {
             Content::Decoded(LoggedCommand { header, command }) => {
-                (header, state.preview(index, term, &header.caller, command.as_ref().ok()?)?)
+                (header.request, state.preview(index, term, &header.caller, command.as_ref().ok()?)?)
             }
-            Content::Encoded(LargeTxn { header, txn }) => (header, state.preview_txn(index, term, &header.caller, txn)),
+            Content::Encoded(LargeTxn { header, txn }) => {
+                (header.request, state.preview_txn(index, term, &header.caller, txn))
+            }
         };
-        Some(PreviewedLongCommand { preview, request: header.request, last: self.last() })
+        Some(PreviewedLongCommand { preview, request, last: self.last() })
     }
 
     /// Applies the commands. This takes long.

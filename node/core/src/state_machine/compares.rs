@@ -30,7 +30,7 @@ impl<'a> Compares<'a> {
         let mut count = 0;
         txn.for_each_txn(&mut |txn| count += txn.compare.len());
         let are_many = count > SINGLY_MAX || count > 1 && txn.range_compares().len() > 1;
-        Compares { store, decided: are_many.then(|| decide_all(store, txn).into_iter()) }
+        Compares { store, decided: are_many.then(|| decide_all(store, txn, count).into_iter()) }
     }
 
     /// Whether all compares of this transaction hold, without those of nested ones. Ask in the order of [`Txn::for_each_txn`].
@@ -53,14 +53,14 @@ fn holds(store: &Store, compare: &Compare) -> bool {
 }
 
 /// The transactions that have compares, and whether all of these hold.
-fn decide_all<'a>(store: &Store, txn: &'a Txn) -> Vec<(&'a Txn, bool)> {
+fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bool)> {
     let mut decided = Vec::new();
-    let mut list = CompareList::default();
+    let mut list = CompareList::with_capacity(count);
     txn.for_each_txn(&mut |txn| {
         txn.compare.iter().for_each(|compare| list.push(decided.len() as u32, compare));
         decided.extend((!txn.compare.is_empty()).then_some((txn, true)));
     });
-    list.decide(store, |place| decided[place as usize].1 = false);
+    list.decide(store).into_iter().for_each(|place| decided[place as usize].1 = false);
     decided
 }
 
@@ -77,30 +77,39 @@ pub(super) struct CompareList {
 }
 
 impl CompareList {
+    /// A list that grows touches twice the memory, and the kernel is slow to provide it.
+    pub fn with_capacity(compares: usize) -> CompareList {
+        CompareList {
+            of_keys: Vec::with_capacity(compares),
+            of_ranges: RangeCompares::with_capacity(compares),
+            ..CompareList::default()
+        }
+    }
+
     /// `txn` is any id of its transaction.
     pub fn push(&mut self, txn: u32, compare: &Compare) {
         let demand = Demand::of(compare);
         let case = Case { demand: demand.map(|value| self.values.push(value)), txn };
-        if compare.range.end == RangeEnd::Single {
+        if matches!(demand, Demand::Fixed(_)) || compare.range.is_empty() {
+            self.failed.extend((!demand.is_met_by(None)).then_some(txn));
+        } else if compare.range.end == RangeEnd::Single {
             self.keys.push(&compare.range.start);
             self.of_keys.push(case);
-        } else if !compare.range.is_empty() {
+        } else {
             self.of_ranges.push(&compare.range, case);
-        } else if !demand.is_met_by(None) {
-            self.failed.push(txn);
         }
     }
 
-    /// Calls `fail` with the transaction of each compare that does not hold.
-    pub fn decide(self, store: &Store, mut fail: impl FnMut(u32)) {
+    /// Returns the transaction of each compare that does not hold.
+    pub fn decide(mut self, store: &Store) -> Vec<u32> {
         let mut stored = store.get_ascending();
         for (key, Case { demand, txn }) in self.keys.sorted().with(&self.of_keys) {
             if !demand.map(|at| self.values.get(at)).is_met_by(stored(key)) {
-                fail(txn);
+                self.failed.push(txn);
             }
         }
-        self.of_ranges.decide(store, &self.values, &mut fail);
-        self.failed.into_iter().for_each(fail);
+        self.of_ranges.decide(store, &self.values, &mut self.failed);
+        self.failed
     }
 }
 

@@ -184,12 +184,17 @@ impl StateMachine {
     /// Fails if an alarm forbids the command, or its caller lacks a right. Without space, nothing is allowed that adds data. With
     /// corrupt data, nothing is allowed that reads or changes the store.
     fn check(&self, caller: &Caller, command: &Command) -> Result<(), RequestError> {
-        if self.alarms.is_raised(AlarmKind::CORRUPT) && command.uses_store() {
+        self.check_alarms(command.uses_store(), || command.adds_data())?;
+        self.auth.permit(&self.leases, caller, Action::Apply(command))
+    }
+
+    fn check_alarms(&self, uses_store: bool, adds_data: impl FnOnce() -> bool) -> Result<(), RequestError> {
+        if self.alarms.is_raised(AlarmKind::CORRUPT) && uses_store {
             Err(RequestError::Corrupt)
-        } else if self.alarms.is_raised(AlarmKind::NO_SPACE) && command.adds_data() {
+        } else if self.alarms.is_raised(AlarmKind::NO_SPACE) && adds_data() {
             Err(RequestError::NoSpace)
         } else {
-            self.auth.permit(&self.leases, caller, Action::Apply(command))
+            Ok(())
         }
     }
 

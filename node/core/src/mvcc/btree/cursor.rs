@@ -1,7 +1,7 @@
 //! Reads many ranges of keys in one pass, faster than a search for each.
 use std::hint::black_box;
 
-use super::{BTree, ByKey, Node, SortKey};
+use super::{BTree, Branch, ByKey, Node, SortKey};
 use crate::mvcc::{Key, Record};
 
 /// A place among the records that are no tombstones. It only moves on to greater keys.
@@ -11,12 +11,35 @@ pub struct Cursor<'a> {
     rest: &'a [Record],
     /// The separator after that leaf, unless it is the last one.
     leaf_end: Option<&'a [u8]>,
+    /// Where that leaf is, unless it is the root.
+    place: Option<Place<'a>>,
+}
+
+/// A child of a branch.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    branch: &'a Branch<Key>,
+    at: usize,
+    /// The keys of the branch are below this.
+    branch_end: Option<&'a [u8]>,
+}
+
+impl<'a> Place<'a> {
+    fn end(self) -> Option<&'a [u8]> {
+        self.branch.separators.get(self.at).map(ByKey::key_of).or(self.branch_end)
+    }
+
+    /// As [`live_leaf`], among this child and the later ones.
+    fn live_leaf(self, key: &[u8]) -> Option<(&'a [Record], Option<Place<'a>>)> {
+        let mut live = (self.at..self.branch.children.len()).filter(|at| self.branch.live[*at] > 0);
+        live.find_map(|at| live_leaf(&self.branch.children[at], key, Some(Place { at, ..self })))
+    }
 }
 
 impl BTree<ByKey> {
     /// A cursor before the first key.
     pub fn cursor(&self) -> Cursor<'_> {
-        Cursor { root: &self.root, rest: &[], leaf_end: Some(&[]) }
+        Cursor { root: &self.root, rest: &[], leaf_end: Some(&[]), place: None }
     }
 }
 
@@ -24,7 +47,7 @@ impl<'a> Cursor<'a> {
     /// Passes the records below this key.
     pub fn skip_to(&mut self, key: &[u8]) {
         if self.leaf_end.is_some_and(|end| !is_below(key, end)) {
-            self.enter(key);
+            self.enter(live_leaf(self.root, key, None));
         }
         let is_passed = |record: &Record| is_below(record.key(), key);
         if self.rest.first().is_some_and(is_passed) {
@@ -38,7 +61,7 @@ impl<'a> Cursor<'a> {
         let is_within = |key: &[u8]| end.is_none_or(|end| is_below(key, end));
         loop {
             let Some((record, rest)) = self.rest.split_first() else {
-                self.enter(self.leaf_end.filter(|next| is_within(next))?);
+                self.enter_next(self.leaf_end.filter(|next| is_within(next))?);
                 continue;
             };
             if !is_within(record.key()) {
@@ -51,22 +74,38 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    fn enter(&mut self, key: &[u8]) {
-        (self.rest, self.leaf_end) = live_leaf(self.root, key, None).unwrap_or_default();
+    fn enter_next(&mut self, leaf_end: &[u8]) {
+        let sibling = self.place.and_then(|place| Place { at: place.at + 1, ..place }.live_leaf(leaf_end));
+        self.enter(sibling.or_else(|| live_leaf(self.root, leaf_end, None)));
+        if let (None, Some(place)) = (sibling, self.place) {
+            // The processor waits for all leaves of the new branch at once.
+            let firsts = place.branch.children.iter().filter_map(|child| match child {
+                Node::Leaf(leaf) => leaf.records.first(),
+                Node::Branch(_) => None,
+            });
+            Record::prefetch(firsts);
+        }
+    }
+
+    fn enter(&mut self, leaf: Option<(&'a [Record], Option<Place<'a>>)>) {
+        (self.rest, self.place) = leaf.unwrap_or_default();
+        self.leaf_end = self.place.and_then(Place::end);
         // As `Record::prefetch` does, but a key may end in the next line of the cache.
         let keys = self.leaf_end.into_iter().chain(self.rest.iter().map(Record::key));
         black_box(keys.fold(0, |all, key| all | key.last().unwrap_or(&0)));
     }
 }
 
-/// The first leaf with a live record, from the one that may have the key on, and the separator after it. The keys of `node` are below `end`.
-fn live_leaf<'a>(node: &'a Node<Key>, key: &[u8], end: Option<&'a [u8]>) -> Option<(&'a [Record], Option<&'a [u8]>)> {
+/// The first leaf with a live record, from the one that may have the key on, and its place. `place` is that of `node`.
+fn live_leaf<'a>(
+    node: &'a Node<Key>,
+    key: &[u8],
+    place: Option<Place<'a>>,
+) -> Option<(&'a [Record], Option<Place<'a>>)> {
     match node {
-        Node::Leaf(leaf) => Some((&leaf.records, end)),
+        Node::Leaf(leaf) => Some((&leaf.records, place)),
         Node::Branch(branch) => {
-            let mut places = (branch.child::<ByKey>(key)..branch.children.len()).filter(|at| branch.live[*at] > 0);
-            let end_of = |at: usize| branch.separators.get(at).map(ByKey::key_of).or(end);
-            places.find_map(|at| live_leaf(&branch.children[at], key, end_of(at)))
+            Place { branch, at: branch.child::<ByKey>(key), branch_end: place.and_then(Place::end) }.live_leaf(key)
         }
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     lease::{Lease, Leases},
     mvcc::{KeyRange, RangeEnd},
     proto::authpb,
-    state_machine::command::{Command, Delete, Op, Put, Txn},
+    state_machine::command::{Command, Compare, Delete, Op, PlainTxn, Put, Txn},
     types::LeaseId,
 };
 
@@ -56,8 +56,41 @@ impl Auth {
         if !self.is_enabled() {
             return Ok(());
         }
+        self.case(leases, caller).decide(action)
+    }
+
+    /// Whether [`Action::Apply`] of this transaction is permitted. Its compares take long to read, so `visit` gets them on the way.
+    pub fn permits_plain(
+        &self,
+        leases: &Leases,
+        caller: &Caller,
+        txn: &PlainTxn,
+        mut visit: impl FnMut(u32, &Compare),
+    ) -> bool {
+        if !self.is_enabled() {
+            txn.for_each_compare(|id, compare| visit(id, &compare));
+            return true;
+        }
+        let case = self.case(leases, caller);
+        let joined = case.join_roles(|| txn.operations());
+        let case = Case { joined: joined.as_ref().or(case.joined), ..case };
+        let mut is_permitted = true;
+        txn.for_each_compare(|id, compare| {
+            is_permitted = is_permitted && case.range(Right::Read, &compare.range).is_ok();
+            visit(id, &compare);
+        });
+        let mut checked = BTreeSet::new();
+        txn.for_each_op(|op| is_permitted = is_permitted && case.op(&op, &mut checked).is_ok());
+        is_permitted
+    }
+
+    fn case<'a>(&'a self, leases: &'a Leases, caller: &'a Caller) -> Case<'a> {
         let user = self.users.get(caller.user.as_str()).map(|user| &**user);
-        Case { auth: self, leases, caller, user, joined: None }.decide(action)
+        let joined = match user.map(|user| &user.row.roles[..]) {
+            Some([only]) => self.roles.get(only.as_str()).map(|role| &**role),
+            _ => None,
+        };
+        Case { auth: self, leases, caller, user, is_root: user.is_some_and(|user| user.has_role(ROOT)), joined }
     }
 }
 
@@ -67,7 +100,8 @@ struct Case<'a> {
     caller: &'a Caller,
     /// `None` if the caller's user does not exist.
     user: Option<&'a User>,
-    /// The permissions of all its roles, if it was worth the time to join them.
+    is_root: bool,
+    /// The permissions of all its roles, if it has one, or it was worth the time to join them.
     joined: Option<&'a Role>,
 }
 
@@ -120,15 +154,15 @@ impl Case<'_> {
 
     /// Both branches count, whichever runs.
     fn txn(&self, txn: &Txn) -> Decision {
-        let joined = self.join_roles(txn);
-        Case { joined: joined.as_ref(), ..*self }.nested_txn(txn, &mut BTreeSet::new())
+        let joined = self.join_roles(|| txn.operations());
+        Case { joined: joined.as_ref().or(self.joined), ..*self }.nested_txn(txn, &mut BTreeSet::new())
     }
 
     /// `None` if a search in each role for each operation is faster.
-    fn join_roles(&self, txn: &Txn) -> Option<Role> {
+    fn join_roles(&self, operations: impl FnOnce() -> usize) -> Option<Role> {
         let user = self.user.filter(|user| user.row.roles.len() > 1)?;
         let lists = || self.roles_of(user).map(|role| &role.row.key_permission);
-        let searches = txn.operations() * user.row.roles.len();
+        let searches = operations() * user.row.roles.len();
         let row = || authpb::Role { key_permission: lists().flatten().cloned().collect(), ..Default::default() };
         (searches > SEARCHES_PER_PERMISSION * lists().map(Vec::len).sum::<usize>()).then(|| Role::new(row()))
     }
@@ -140,13 +174,17 @@ impl Case<'_> {
     /// A lease takes long to check, and each put may name it. `checked` are those that an earlier one has named.
     fn nested_txn(&self, txn: &Txn, checked: &mut BTreeSet<LeaseId>) -> Decision {
         txn.compare.iter().try_for_each(|compare| self.range(Right::Read, &compare.range))?;
-        txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
+        txn.success.iter().chain(&txn.failure).try_for_each(|op| self.op(op, checked))
+    }
+
+    fn op(&self, op: &Op, checked: &mut BTreeSet<LeaseId>) -> Decision {
+        match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
             Op::Put(put) if checked.insert(put.lease) => self.put(put),
             Op::Put(put) => self.key_of_put(put),
             Op::Delete(delete) => self.delete(delete),
             Op::Txn(txn) => self.nested_txn(txn, checked),
-        })
+        }
     }
 
     fn put(&self, put: &Put) -> Decision {
@@ -201,7 +239,7 @@ impl Case<'_> {
             _ if self.caller.auth_revision == 0 => Err(RequestError::UserEmpty),
             _ if self.has_old_revision() => Err(RequestError::OldAuthRevision),
             None => Err(RequestError::PermissionDenied),
-            Some(user) if user.has_role(ROOT) => Ok(&End::Never),
+            Some(_) if self.is_root => Ok(&End::Never),
             Some(user) => {
                 let separate = self.joined.is_none().then(|| self.roles_of(user));
                 let roles = separate.into_iter().flatten().chain(self.joined);
@@ -226,7 +264,7 @@ impl Case<'_> {
         match self.user {
             _ if self.caller.user.is_empty() => Err(RequestError::UserEmpty),
             None => Err(RequestError::UserNotFound),
-            Some(user) if user.has_role(ROOT) => Ok(()),
+            Some(_) if self.is_root => Ok(()),
             Some(_) => Err(RequestError::PermissionDenied),
         }
     }

@@ -13,9 +13,10 @@ use prost::{
 };
 
 pub use self::walk::PlainTxn;
-use super::{Compare, Op, Put, Txn, entry::HEADER_BYTES};
+use super::{Compare, Op, Put, Relation, Target, Txn, entry::HEADER_BYTES};
 use crate::{
     limits::TXN_DEPTH_MAX,
+    mvcc::KeyRange,
     proto::etcdserverpb::{
         self as pb,
         compare::TargetUnion,
@@ -87,20 +88,33 @@ fn as_field(number: u32, message: Vec<u8>) -> Vec<u8> {
 
 /// `None` if the form is not plain.
 pub fn decode(txn: &Bytes) -> Option<Txn> {
-    decode_part(txn, txn, TXN_DEPTH_MAX)
+    decode_part(txn, txn, TXN_DEPTH_MAX, &|_| None)
 }
 
-fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
+/// `succeeds` tells for a message whether its compares hold, if that is known. Then none is decoded, or one that fails in any store.
+fn decode_part(
+    whole: &Bytes,
+    mut message: &[u8],
+    depth: usize,
+    succeeds: &impl Fn(&[u8]) -> Option<bool>,
+) -> Option<Txn> {
+    let decided = succeeds(message);
     let depth = depth.checked_sub(1)?;
     let mut txn = Txn::default();
     let [compares, success, failure] = count_fields(message);
-    txn.compare.reserve_exact(compares);
+    txn.compare.reserve_exact(decided.map_or(compares, |holds| usize::from(!holds)));
     txn.success.reserve_exact(success);
     txn.failure.reserve_exact(failure);
     while !message.is_empty() {
         let (ops, op) = match take_field(&mut message)? {
             (COMPARE, compare) => {
-                txn.compare.push(FlatCompare::read(compare)?.to_compare(whole));
+                match decided {
+                    None => txn.compare.push(FlatCompare::read(compare)?.to_compare(whole)),
+                    Some(false) if txn.compare.is_empty() => {
+                        txn.compare.push(FlatCompare::read(compare)?.to_failing(whole))
+                    }
+                    Some(_) => {}
+                }
                 continue;
             }
             (SUCCESS, op) => (&mut txn.success, op),
@@ -108,7 +122,7 @@ fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
             _ => return None,
         };
         match only_field(op)? {
-            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth)?)),
+            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth, succeeds)?)),
             (kind, op) => ops.push(Flat::default().read(kind, op)?.to_op(kind, whole)),
         }
     }
@@ -255,6 +269,15 @@ impl<'a> FlatCompare<'a> {
         Some(compare)
     }
 
+    /// A compare that never holds, and needs no right that this one does not need.
+    fn to_failing(&self, whole: &Bytes) -> Compare {
+        Compare {
+            range: KeyRange::single(part_of(whole, self.key)),
+            relation: Relation::NotEqual,
+            target: Target::Unknown,
+        }
+    }
+
     #[inline(always)]
     fn to_compare(&self, whole: &Bytes) -> Compare {
         let number = self.number as i64;
@@ -300,6 +323,10 @@ fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
         [key @ 8..128, length @ ..128, rest @ ..] if key & 7 == WireType::LengthDelimited as u8 => {
             *message = rest;
             Some((u32::from(key >> 3), message.split_off(..usize::from(*length))?))
+        }
+        [0x82, 0x04, length @ ..128, rest @ ..] => {
+            *message = rest;
+            Some((RANGE_END, message.split_off(..usize::from(*length))?))
         }
         _ => take_long_field(message),
     }

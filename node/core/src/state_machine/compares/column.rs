@@ -1,7 +1,12 @@
 //! What the batches of keys so far have in one field: enough to decide a compare of all keys from any batch on.
-use std::cmp::Ordering;
+//!
+//! The number of a batch is that of the records before it.
+use std::{cmp::Ordering, mem::replace};
 
-use crate::state_machine::{command::Relation, digest::hash_bytes};
+use crate::{
+    mvcc::{HEAD_BYTES, head_of},
+    state_machine::{command::Relation, digest::hash_bytes},
+};
 
 pub trait Operand: Ord + Copy {
     fn hash(self) -> u64;
@@ -14,18 +19,15 @@ impl Operand for i64 {
 }
 
 /// A value with a copy of its first bytes, which decide most comparisons.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Eq)]
 pub struct Value<'a> {
     head: u64,
     bytes: &'a [u8],
 }
 
-const HEAD_BYTES: usize = size_of::<u64>();
-
 impl Value<'_> {
     pub fn of(bytes: &[u8]) -> Value<'_> {
-        let first = bytes.iter().take(HEAD_BYTES).enumerate();
-        Value { head: first.fold(0, |head, (place, byte)| head | u64::from(*byte) << (56 - 8 * place)), bytes }
+        Value { head: head_of(bytes), bytes }
     }
 }
 
@@ -35,6 +37,12 @@ impl Ord for Value<'_> {
             ..=HEAD_BYTES => self.bytes.len().cmp(&other.bytes.len()),
             _ => self.bytes.cmp(other.bytes),
         })
+    }
+}
+
+impl PartialEq for Value<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
     }
 }
 
@@ -56,16 +64,21 @@ pub struct Column<T> {
     /// The same for the greatest value.
     greatest: Vec<(u32, T)>,
     unwanted: Unwanted<T>,
+    /// The number of records in all batches.
+    taken: u32,
 }
 
 impl<T: Operand> Column<T> {
     /// `unwanted` are the operands from which a compare wants all keys to differ.
     pub fn new(unwanted: Vec<T>) -> Column<T> {
-        Column { least: Vec::new(), greatest: Vec::new(), unwanted: Unwanted::new(unwanted) }
+        Column { least: Vec::new(), greatest: Vec::new(), unwanted: Unwanted::new(unwanted), taken: 0 }
     }
 
-    pub fn add(&mut self, batch: u32, mut values: impl Iterator<Item = T>) {
-        let mut last = values.next().expect("no batch is empty");
+    /// Takes the records that it lacks as one batch. There are `read` of them so far, and `recent` are the last.
+    pub fn catch_up<R>(&mut self, read: u32, recent: &[R], field: impl Fn(&R) -> T) {
+        let batch = replace(&mut self.taken, read);
+        let mut values = recent[recent.len() - (read - batch) as usize..].iter().map(field);
+        let Some(mut last) = values.next() else { return };
         let mut least = last;
         let mut greatest = last;
         self.unwanted.note(batch, last);
@@ -103,12 +116,16 @@ struct Unwanted<T> {
     operands: Vec<(T, Option<u32>)>,
     /// Where each bucket starts among them, and where the last one ends.
     starts: Vec<u32>,
+    /// For each bucket, the [`mark`] of each of its operands. So most other values need no search.
+    marks: Vec<u32>,
 }
 
 impl<T: Operand> Unwanted<T> {
-    fn new(operands: Vec<T>) -> Unwanted<T> {
-        let mut table = Unwanted { operands: Vec::new(), starts: vec![0; 2 * operands.len() + 1] };
-        let mut sorted: Vec<_> = operands.into_iter().map(|operand| (table.bucket(operand), operand)).collect();
+    fn new(mut operands: Vec<T>) -> Unwanted<T> {
+        operands.dedup();
+        let buckets = operands.len().max(1);
+        let mut table = Unwanted { operands: Vec::new(), starts: vec![0; buckets + 1], marks: vec![0; buckets] };
+        let mut sorted: Vec<_> = operands.into_iter().map(|operand| (table.bucket(operand.hash()), operand)).collect();
         sorted.sort_unstable();
         sorted.dedup();
         let mut sorted = sorted.into_iter().peekable();
@@ -116,23 +133,26 @@ impl<T: Operand> Unwanted<T> {
             *start = table.operands.len() as u32;
             while let Some((_, operand)) = sorted.next_if(|(other, _)| *other == bucket) {
                 table.operands.push((operand, None));
+                table.marks[bucket] |= mark(operand.hash());
             }
         }
         table
     }
 
-    fn bucket(&self, value: T) -> usize {
-        (((value.hash() >> 32) * (self.starts.len() as u64 - 1)) >> 32) as usize
+    fn bucket(&self, hash: u64) -> usize {
+        (((hash >> 32) * self.marks.len() as u64) >> 32) as usize
     }
 
-    #[inline]
+    #[inline(always)]
     fn find(&self, value: T) -> Option<usize> {
-        let bucket = (!self.operands.is_empty()).then(|| self.bucket(value))?;
+        let hash = (!self.operands.is_empty()).then(|| value.hash())?;
+        let bucket = Some(self.bucket(hash)).filter(|bucket| self.marks[*bucket] & mark(hash) != 0)?;
         let start = self.starts[bucket] as usize;
         let operands = &self.operands[start..self.starts[bucket + 1] as usize];
         Some(start + operands.binary_search_by_key(&value, |(operand, _)| *operand).ok()?)
     }
 
+    #[inline(always)]
     fn note(&mut self, batch: u32, value: T) {
         if let Some(at) = self.find(value) {
             self.operands[at].1 = Some(batch);
@@ -142,6 +162,11 @@ impl<T: Operand> Unwanted<T> {
     fn last_batch_with(&self, operand: T) -> Option<u32> {
         self.operands[self.find(operand).expect("the table was made with it")].1
     }
+}
+
+/// One bit, chosen by a part of the hash that hardly affects the bucket.
+fn mark(hash: u64) -> u32 {
+    1 << (hash >> 32 & 31)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Decides many compares of ranges, and reads each key once for that.
 //!
-//! One pass goes from border to border of the ranges, and reads the keys between them in batches. At its end, a compare is decided by the batches since
-//! its start.
+//! One pass goes from border to border of the ranges, and reads the keys between them. The column of each field takes them in batches, which end at
+//! the borders of that field's compares. At its end, a compare is decided by the batches since its start.
 use super::{
     column::{Column, Value},
     demand::{Demand, Field},
@@ -11,8 +11,10 @@ use crate::{
     state_machine::command::Relation,
 };
 
-/// The most records in a batch. They stay in the processor's cache until each column has read them.
-const BATCH_LEN_MAX: usize = 256;
+/// The most records that a column has not taken yet. They stay in the processor's cache until then.
+const RECENT_LEN_MAX: usize = 256;
+/// The cases of so many borders are fetched in one short loop, in which the processor waits for many at once.
+const FETCHED_TOGETHER: usize = 64;
 
 #[derive(Default)]
 pub struct RangeCompares {
@@ -31,6 +33,10 @@ pub struct Case {
 }
 
 impl RangeCompares {
+    pub fn with_capacity(compares: usize) -> RangeCompares {
+        RangeCompares { borders: KeyList::with_capacity(2 * compares), cases: Vec::with_capacity(compares) }
+    }
+
     /// The range must not be empty or a single key.
     pub fn push(&mut self, range: &KeyRange, case: Case) {
         self.borders.push(&range.start);
@@ -38,49 +44,42 @@ impl RangeCompares {
         self.cases.push(case);
     }
 
-    /// Calls `fail` with the transaction of each compare that does not hold.
-    pub fn decide(&self, store: &Store, values: &KeyList, mut fail: impl FnMut(u32)) {
+    /// Adds the transaction of each compare that does not hold to `failed`.
+    pub fn decide(&self, store: &Store, values: &KeyList, failed: &mut Vec<u32>) {
         let demand_of = |case: &Case| case.demand.map(|at| values.get(at));
         let mut pass = Pass::new(store, self.cases.iter().map(demand_of));
-        let sorted = self.borders.sorted();
-        let borders = || {
-            let all = || sorted.iter().map(|(key, at)| Border { key, case: at as usize / 2, is_end: at % 2 == 1 });
-            let missing = all().take_while(|border| border.key.is_empty()).filter(Border::is_missing);
-            all().filter(|border| !border.is_missing()).chain(missing)
-        };
-        // In such a short loop the processor waits for many cases at once.
-        let ending: Vec<_> = borders().filter(|border| border.is_end).map(|border| border.case).collect();
-        let mut ending = Vec::from_iter(ending.iter().map(|case| self.cases[*case])).into_iter();
-        let mut first_batches = vec![0; self.cases.len()];
+        let mut firsts = vec![0; self.cases.len()];
         let mut open = 0;
-        for border in borders() {
-            match open {
-                0 => pass.cursor.skip_to(border.key),
-                _ => pass.read_before((!border.is_missing()).then_some(border.key)),
-            }
-            if border.is_end {
-                open -= 1;
-                let case = ending.next().expect("there is one for each end");
-                if !pass.is_met_since(first_batches[border.case], demand_of(&case)) {
-                    fail(case.txn);
+        let mut fetched = Vec::new();
+        for places in self.sorted_borders().chunks(FETCHED_TOGETHER) {
+            fetched.clear();
+            fetched.extend(places.iter().map(|at| (self.borders.get(*at), self.cases[*at as usize / 2])));
+            for (at, (key, case)) in places.iter().zip(&fetched) {
+                let is_end = at % 2 == 1;
+                match open {
+                    0 => pass.cursor.skip_to(key),
+                    _ => pass.read_before((!is_end || !key.is_empty()).then_some(key)),
                 }
-            } else {
-                open += 1;
-                first_batches[border.case] = pass.batches;
+                pass.end_batch_of(case.demand);
+                let first = &mut firsts[*at as usize / 2];
+                if is_end {
+                    open -= 1;
+                    failed.extend((!pass.is_met_since(*first, demand_of(case))).then_some(case.txn));
+                } else {
+                    open += 1;
+                    *first = pass.read;
+                }
             }
         }
     }
-}
 
-struct Border<'a> {
-    key: &'a [u8],
-    case: usize,
-    is_end: bool,
-}
-
-impl Border<'_> {
-    fn is_missing(&self) -> bool {
-        self.is_end && self.key.is_empty()
+    /// Their places. The ends that are missing come last.
+    fn sorted_borders(&self) -> Vec<u32> {
+        let mut order = self.borders.order();
+        let empty = order.partition_point(|at| self.borders.get(*at).is_empty());
+        let missing: Vec<_> = order.extract_if(..empty, |at| *at % 2 == 1).collect();
+        order.extend(missing);
+        order
     }
 }
 
@@ -91,9 +90,10 @@ struct Pass<'a> {
     values: Option<Column<Value<'a>>>,
     /// One more than the longest operand has. The rest of a value changes no result.
     value_bytes: usize,
-    /// The number of batches so far. None of them is empty.
-    batches: u32,
-    batch: Vec<([i64; Field::COUNT], &'a [u8])>,
+    /// The number of records so far.
+    read: u32,
+    /// The fields of the last of them.
+    recent: Vec<([i64; Field::COUNT], &'a [u8])>,
 }
 
 impl<'a> Pass<'a> {
@@ -119,40 +119,46 @@ impl<'a> Pass<'a> {
             numbers: numbers.map(|unwanted| unwanted.map(Column::new)),
             values: values.map(Column::new),
             value_bytes,
-            batches: 0,
-            batch: Vec::new(),
+            read: 0,
+            recent: Vec::new(),
         }
     }
 
     fn read_before(&mut self, end: Option<&[u8]>) {
-        loop {
-            self.batch.clear();
-            while self.batch.len() < BATCH_LEN_MAX
-                && let Some(fields) = self.cursor.next_before(end).map(Record::fields)
-            {
-                self.batch.push((Field::all_of(&fields), &fields.value[..fields.value.len().min(self.value_bytes)]));
+        while let Some(fields) = self.cursor.next_before(end).map(Record::fields) {
+            self.recent.push((Field::all_of(&fields), &fields.value[..fields.value.len().min(self.value_bytes)]));
+            self.read += 1;
+            if self.recent.len() == RECENT_LEN_MAX {
+                (0..Field::COUNT).for_each(|field| self.end_batch_of_numbers(field));
+                self.end_batch_of_values();
+                self.recent.clear();
             }
-            if self.batch.is_empty() {
-                return;
-            }
-            for (field, column) in self.numbers.iter_mut().enumerate() {
-                if let Some(column) = column {
-                    column.add(self.batches, self.batch.iter().map(|(numbers, _)| numbers[field]));
-                }
-            }
-            if let Some(column) = &mut self.values {
-                column.add(self.batches, self.batch.iter().map(|(_, value)| Value::of(value)));
-            }
-            self.batches += 1;
-            if self.batch.len() < BATCH_LEN_MAX {
-                return;
-            }
+        }
+    }
+
+    fn end_batch_of(&mut self, demand: Demand<u32>) {
+        match demand {
+            Demand::Number(field, ..) => self.end_batch_of_numbers(field as usize),
+            Demand::Value(..) => self.end_batch_of_values(),
+            Demand::Fixed(_) => {}
+        }
+    }
+
+    fn end_batch_of_numbers(&mut self, field: usize) {
+        if let Some(column) = &mut self.numbers[field] {
+            column.catch_up(self.read, &self.recent, |(numbers, _)| numbers[field]);
+        }
+    }
+
+    fn end_batch_of_values(&mut self) {
+        if let Some(column) = &mut self.values {
+            column.catch_up(self.read, &self.recent, |(_, value)| Value::of(value));
         }
     }
 
     fn is_met_since(&self, first_batch: u32, demand: Demand<&'a [u8]>) -> bool {
         match demand {
-            _ if first_batch == self.batches => demand.is_met_by(None),
+            _ if first_batch == self.read => demand.is_met_by(None),
             Demand::Number(field, relation, number) => {
                 self.numbers[field as usize].as_ref().expect("it was expected").all_have(relation, number, first_batch)
             }

@@ -9,7 +9,7 @@ use crate::{
         OpResponse, Response,
         alarms::{Alarm, AlarmKind},
         auth::tests::with_roles,
-        command::{Caller, Compare, Delete, Header, Range, Relation, Target},
+        command::{Caller, Compare, Delete, Header, PlainTxn, Range, Relation, Target},
     },
     types::{MemberId, Revision},
 };
@@ -47,7 +47,7 @@ fn delete() -> impl Strategy<Value = Delete> {
 
 fn txn_of(op: BoxedStrategy<Op>) -> impl Strategy<Value = Txn> {
     let compare = |(range, version)| Compare { range, relation: Relation::Less, target: Target::Version(version) };
-    let parts = (vec((range(), 1..3i64).prop_map(compare), 0..2), vec(op.clone(), 0..4), vec(op, 0..2));
+    let parts = (vec((range(), 1..3i64).prop_map(compare), 0..3), vec(op.clone(), 0..4), vec(op, 0..2));
     parts.prop_map(|(compare, success, failure)| Txn { compare, success, failure })
 }
 
@@ -114,8 +114,17 @@ impl Member {
     }
 
     fn apply_long(&mut self, command: Command, is_root: bool) -> Preview {
-        let preview = self.0.preview(self.next(), TERM, &self.caller(is_root), &command).unwrap();
-        self.apply(command, is_root);
+        let caller = self.caller(is_root);
+        let (preview, decided) = match &command {
+            Command::Txn(txn) => {
+                let mut txn = PlainTxn::of(txn.clone()).unwrap();
+                (self.0.preview_txn(self.next(), TERM, &caller, &mut txn), Command::Txn(txn.decode()))
+            }
+            _ => (self.0.preview(self.next(), TERM, &caller, &command).unwrap(), command.clone()),
+        };
+        let outcome = |applied: AppliedEntry| (applied.result.map(read_now), applied.digest);
+        let without_preview = Member(self.0.clone()).apply(command, is_root);
+        assert_eq!(outcome(self.apply(decided, is_root)), outcome(without_preview));
         self.compare(&preview);
         preview
     }
