@@ -233,6 +233,9 @@ async fn elections(clients: &Clients) -> Vec<String> {
     told.push(clients.resign(leader(rev, 0xa)).await);
     told.push(clients.campaign(0xb, "bert").await);
     told.push(observed().await);
+    let with_key = |key: &'static str| Some(LeaderKey { key: key.into(), lease: 0xa, ..Default::default() });
+    told.extend([clients.proclaim(with_key(""), "x").await, clients.resign(with_key("")).await]);
+    told.push(clients.proclaim(with_key("office/missing"), "x").await);
     told.push(clients.keys("office/", "office0").await);
     told
 }

@@ -37,8 +37,13 @@ fn not_leader() -> Status {
     Status::unknown("election: not leader")
 }
 
-fn missing_leader() -> Status {
-    Status::unknown("\"leader\" field must be provided")
+/// An empty key must not reach the log: a member of etcd would write it, and one of detcd would not.
+fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
+    match leader {
+        None => Err(Status::unknown("\"leader\" field must be provided")),
+        Some(leader) if leader.key.is_empty() => Err(without_code(status(RequestError::EmptyKey))),
+        Some(leader) => Ok(leader),
+    }
 }
 
 #[async_trait]
@@ -70,7 +75,7 @@ impl Election for Api {
         let who = self.credentials(request.metadata());
         let trace = trace(request.metadata());
         let ProclaimRequest { leader, value } = request.into_inner();
-        let LeaderKey { key, rev, lease, .. } = leader.ok_or_else(missing_leader)?;
+        let LeaderKey { key, rev, lease, .. } = checked(leader)?;
         let lease = self.lease_or_new(&who, lease).await.map_err(without_code)?;
         let contender = Contender { key, created: Revision(rev), lease };
         let header =
@@ -114,7 +119,7 @@ impl Election for Api {
         self.check_leader(request.metadata()).await?;
         let who = self.credentials(request.metadata());
         let trace = trace(request.metadata());
-        let LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(missing_leader)?;
+        let LeaderKey { key, rev, .. } = checked(request.into_inner().leader)?;
         let header = self.leave(&who, &key, Revision(rev), trace).await.map_err(without_code)?;
         Ok(Response::new(ResignResponse { header: Some(header) }))
     }
