@@ -28,7 +28,9 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 use tonic::Status;
 
-pub use self::calls::{BULK, COMPARED_KEYS, LARGE_KEYS, LEASE, LEASED, SHORT_KEYS, large_put, long_key_put, short_put};
+pub use self::calls::{
+    BULK, COMPARED_KEYS, LARGE_KEYS, LEASE, LEASED, MANY_LEASES, SHORT_KEYS, large_put, long_key_put, short_put,
+};
 use self::calls::{Call, large_key, range_of};
 pub use self::kinds::Attack;
 use crate::{
@@ -46,6 +48,8 @@ const COPIES: u64 = 16;
 const PATIENCE: Duration = Duration::from_secs(180);
 /// Revisions that the watches of [`Attack::WatchRecentHistory`] read.
 const RECENT_HISTORY: i64 = 1_000;
+/// The watches on the stream of [`Attack::WatchProgress`].
+const PROGRESS_WATCHES: usize = 100_000;
 
 #[derive(Debug, Clone)]
 pub struct AttackOptions {
@@ -117,6 +121,7 @@ impl Attacker {
             Attack::Snapshots => self.repeat(COPIES, |_| Call::Snapshot).await,
             Attack::Leaders => self.repeat(COPIES, calls::leader).await,
             Attack::Padded => self.repeat(COPIES, calls::padded).await,
+            Attack::Compressed => self.repeat(COPIES, calls::compressed).await,
             Attack::IdleConnections => self.idle_connections().await,
             Attack::Reconnect => self.reconnect().await,
             Attack::TlsHandshakes => self.tls_handshakes().await,
@@ -135,6 +140,8 @@ impl Attacker {
             Attack::ManyReads => self.repeat(COPIES, calls::many_reads).await,
             Attack::ManyKeptValues => self.repeat(COPIES, calls::many_kept_values).await,
             Attack::ManyDeletions => self.repeat(COPIES, calls::many_deletions).await,
+            Attack::KeptAndDeleted => self.repeat(COPIES, calls::kept_and_deleted).await,
+            Attack::ManyLeases => self.repeat(COPIES, calls::many_leases).await,
             Attack::KeptValues => self.once(calls::kept_values).await,
             Attack::SortedLargeValues => self.repeat(COPIES, calls::sorted_large_values).await,
             Attack::DeleteLongKeys => self.once(calls::delete_long_keys).await,
@@ -306,13 +313,18 @@ impl Attacker {
         let connection = Connection::open(self.endpoint(0)).await?;
         let create = RequestUnion::CreateRequest(watches::create("nobody/"));
         let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
-        let requests = (0..1_000).map(move |_| create.clone()).chain(std::iter::repeat(progress));
+        let requests = (0..PROGRESS_WATCHES).map(move |_| create.clone()).chain(std::iter::repeat(progress));
         let requests = requests.map(|request| WatchRequest { request_union: Some(request) });
         let stream = connection.watch.clone().watch(stream::iter(requests)).await;
         self.count_failures(usize::from(stream.is_err()));
         if let Ok(stream) = stream {
+            let opened = Instant::now();
             let mut stream = stream.into_inner();
-            while !self.is_over() {
+            for _ in 0..PROGRESS_WATCHES {
+                self.count_failures(usize::from(!matches!(stream.message().await, Ok(Some(_)))));
+            }
+            let until = self.until + opened.elapsed();
+            while Instant::now() < until {
                 let begun = Instant::now();
                 let response = stream.message().await;
                 self.note(begun, &response);
@@ -327,7 +339,7 @@ impl Attacker {
     async fn read_unread(&self) -> Result<(), Failure> {
         let connection = Connection::open(self.endpoint(0)).await?;
         let frame = calls::framed(&range_of(BULK));
-        let responses = (0..20).map(|_| connection.raw("/etcdserverpb.KV/Range", calls::body_of(frame.clone())));
+        let responses = (0..20).map(|_| connection.raw("/etcdserverpb.KV/Range", frame.clone()));
         // The responses are kept, and nothing reads them.
         let _responses = timeout(Duration::from_secs(30), join_all(responses)).await;
         self.wait_for_end().await;

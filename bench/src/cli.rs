@@ -137,7 +137,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Arguments {
-    /// Measure running servers with a closed loop of clients
+    /// Measure running servers with a closed loop of clients. Only for tests: it overwrites keys, and leaves them behind
     Load(LoadArguments),
     /// Start clusters of several binaries, one after the other, and compare them
     Compare(CompareArguments),
@@ -150,7 +150,7 @@ enum Arguments {
     Growth(GrowthOptions),
     /// Attack clusters with expensive requests, and measure what ordinary clients notice
     Hostile(HostileArguments),
-    /// Attack running servers, as `hostile` does
+    /// Attack running servers with the keys that `hostile` has written. Only for tests: it overwrites, deletes and compacts data
     Attack(AttackArguments),
     /// Keep so many cores busy in each tenth of a second
     #[command(hide = true)]
@@ -292,7 +292,7 @@ struct HostileArguments {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
     /// The attacks [default: all]
-    #[arg(long, value_enum, value_delimiter = ',')]
+    #[arg(long, value_enum, value_name = "ATTACK,...", value_delimiter = ',')]
     attacks: Vec<Attack>,
     /// Number of members
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]

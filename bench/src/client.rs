@@ -3,13 +3,14 @@
 //! tonic's own transport is not used, because it adds a buffer and a task switch to every call.
 use std::{fmt, pin::Pin, str::FromStr, task};
 
+use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
     auth_client::AuthClient, cluster_client::ClusterClient, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
 use futures::future::join_all;
 use http::HeaderValue;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
@@ -101,13 +102,16 @@ impl Connection {
     }
 
     /// Sends a request as it is, and returns the response without its body. gRPC's paths name a service.
-    pub async fn raw(&self, path: &str, body: Body) -> Result<http::Response<hyper::body::Incoming>, hyper::Error> {
+    pub async fn raw(&self, path: &str, body: Bytes) -> Result<http::Response<hyper::body::Incoming>, hyper::Error> {
         let is_grpc = path.contains('.');
         let uri = format!("{}{path}", self.origin.to_string().trim_end_matches('/'));
         let builder = http::Request::builder().uri(uri).method(if is_grpc { "POST" } else { "GET" });
         let builder =
             if is_grpc { builder.header("content-type", "application/grpc").header("te", "trailers") } else { builder };
-        tower::Service::call(&mut self.channel.clone(), builder.body(body).expect("a valid path")).await
+        let is_compressed = body.first() == Some(&1);
+        let builder = if is_compressed { builder.header("grpc-encoding", "gzip") } else { builder };
+        tower::Service::call(&mut self.channel.clone(), builder.body(Body::new(Full::new(body))).expect("a valid path"))
+            .await
     }
 }
 
@@ -135,7 +139,7 @@ pub async fn make_calls(
 pub async fn metrics<const N: usize>(endpoint: &Endpoint, names: [&str; N]) -> [f64; N] {
     let text = async {
         let connection = Connection::open(endpoint).await.ok()?;
-        let response = connection.raw("/metrics", Body::empty()).await.ok()?;
+        let response = connection.raw("/metrics", Bytes::new()).await.ok()?;
         String::from_utf8(response.into_body().collect().await.ok()?.to_bytes().to_vec()).ok()
     };
     let text = text.await.unwrap_or_default();

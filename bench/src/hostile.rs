@@ -14,6 +14,7 @@ use std::{
 };
 
 use detcd_node::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest, StatusRequest};
+use futures::future::try_join_all;
 use tokio::time::{sleep, sleep_until};
 use tonic::Code;
 
@@ -22,7 +23,7 @@ use crate::{
     attack::{self, Attack, Damage},
     burn,
     cli::{Competitor, HostileOptions},
-    client::{Connection, metrics},
+    client::{Connection, make_calls, metrics},
     cluster::Cluster,
     contest::Contest,
     expiry, fill, os,
@@ -183,6 +184,7 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
         | Attack::ManyRangeCompares
         | Attack::ManyReads
         | Attack::ManyKeptValues
+        | Attack::KeptAndDeleted
         | Attack::ManyDeletions => {
             let put = |number| attack::short_put(number as u32);
             fill::write(&cluster.endpoints(), 0..attack::SHORT_KEYS.into(), put).await?;
@@ -191,11 +193,23 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
             let put = |number| PutRequest { value: value_of(number), ..attack::short_put(number as u32) };
             fill::write(&cluster.endpoints(), 0..attack::COMPARED_KEYS.into(), put).await?;
         }
+        Attack::ManyLeases => grant_many_leases(cluster).await?,
         // It waits itself.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,
         _ => {}
     }
     cluster.wait_until_idle().await
+}
+
+async fn grant_many_leases(cluster: &Cluster) -> Result<(), Failure> {
+    let ids = Vec::from_iter(attack::MANY_LEASES);
+    let batches = Vec::from_iter(ids.chunks(100));
+    let grant = async |connection: &mut Connection, number: u64| {
+        let grant_one =
+            async |id: &i64| connection.lease.clone().lease_grant(LeaseGrantRequest { id: *id, ttl: 3_600 }).await;
+        try_join_all(batches[number as usize].iter().map(grant_one)).await.map(drop)
+    };
+    make_calls(&cluster.endpoints(), batches.len() as u64, grant).await
 }
 
 /// What ordinary clients noticed.

@@ -164,9 +164,18 @@ impl Gate {
 
     /// A linearizable read of the rights, and of no keys, for a call that outlasts a change of the leader.
     async fn present(&self) -> Result<View, RequestError> {
+        self.present_for(Action::Inspect).await
+    }
+
+    /// The same, with the rights to the lease that the action renews or revokes. A preview has these only if it is asked for them.
+    async fn present_for(&self, action: Action<'_>) -> Result<View, RequestError> {
+        let read = match action {
+            Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
+            _ => Action::Inspect,
+        };
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
         loop {
-            match self.handle.read_for(Action::Inspect).await {
+            match self.handle.read_for(read).await {
                 Err(RequestError::LeaderChanged) if self.clock.now() < end => {}
                 result => return result,
             }
@@ -220,7 +229,7 @@ impl Gate {
         {
             return Ok(caller);
         }
-        match Box::pin(self.present()).await {
+        match Box::pin(self.present_for(action)).await {
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
             // After a timeout the client could not know that nothing was proposed.

@@ -1,5 +1,9 @@
 //! The expensive calls of the attacks.
-use std::sync::{LazyLock, OnceLock};
+use std::{
+    io::Write,
+    ops::Range,
+    sync::{LazyLock, OnceLock},
+};
 
 use bytes::Bytes;
 use detcd_node::proto::{
@@ -14,9 +18,10 @@ use detcd_node::proto::{
     v3electionpb::LeaderRequest,
     v3lockpb::UnlockRequest,
 };
-use http_body_util::{BodyExt, Full};
+use flate2::{Compression, write::GzEncoder};
+use http_body_util::BodyExt;
 use prost::Message;
-use tonic::{Code, Status, body::Body};
+use tonic::{Code, Status};
 
 use crate::{
     client::Connection,
@@ -37,6 +42,10 @@ pub const LARGE_KEYS: u64 = TXN_OPS as u64;
 pub const SHORT_KEYS: u32 = 160_000;
 /// The short keys that [`many_mixed_compares`] reads.
 pub const COMPARED_KEYS: u32 = 300_000;
+/// The leases of [`many_leases`]. No other attack uses these ids.
+pub const MANY_LEASES: Range<i64> = 200_000..304_000;
+/// The length of gRPC's prefix.
+const PREFIX_BYTES: usize = 5;
 
 pub fn range_of(start: &str) -> RangeRequest {
     let (key, range_end) = prefix(start);
@@ -66,13 +75,13 @@ impl Call {
             Call::Put(put) => connection.kv.put(put).await.map(drop),
             Call::Txn(txn) => connection.kv.txn(txn).await.map(drop),
             Call::FramedTxn(frame) => {
-                let response = connection.raw("/etcdserverpb.KV/Txn", body_of(frame)).await.map_err(failed)?;
+                let response = connection.raw("/etcdserverpb.KV/Txn", frame).await.map_err(failed)?;
                 let answer = response.into_body().collect().await.map_err(failed)?;
                 let status = answer.trailers().and_then(Status::from_header_map);
                 status.filter(|status| status.code() == Code::Ok).map(drop).ok_or_else(|| Status::unknown("rejected"))
             }
             Call::Framed(path, frame) => {
-                let mut answer = connection.raw(path, body_of(frame)).await.map_err(failed)?.into_body();
+                let mut answer = connection.raw(path, frame).await.map_err(failed)?.into_body();
                 let first = answer.frame().await.transpose().map_err(failed)?;
                 first.filter(|frame| frame.is_data()).map(drop).ok_or_else(|| Status::unknown("rejected"))
             }
@@ -98,11 +107,11 @@ pub fn framed(message: &impl Message) -> Bytes {
 
 fn framed_with(message: &impl Message, padding: &[u8]) -> Bytes {
     let message = [&message.encode_to_vec(), padding].concat();
-    [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat().into()
+    with_prefix(false, &message)
 }
 
-pub fn body_of(frame: Bytes) -> Body {
-    Body::new(Full::new(frame).map_err(|never| match never {}))
+fn with_prefix(is_compressed: bool, message: &[u8]) -> Bytes {
+    [&[is_compressed.into()], &(message.len() as u32).to_be_bytes()[..], message].concat().into()
 }
 
 fn op(request: Op) -> RequestOp {
@@ -118,18 +127,33 @@ pub fn leader(_: u64) -> Call {
     Call::Framed("/v3electionpb.Election/Leader", framed(&LeaderRequest { name: BULK.trim_end_matches('/').into() }))
 }
 
+/// Each with the path of its method.
+fn padded_frames() -> [(&'static str, Bytes); 5] {
+    let padding = [15 << 3, 0].repeat(1_000_000);
+    let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watches::create("none"))) };
+    [
+        ("/etcdserverpb.KV/Range", framed_with(&range_of("none"), &padding)),
+        ("/etcdserverpb.KV/Txn", framed_with(&TxnRequest::default(), &padding)),
+        ("/etcdserverpb.Watch/Watch", framed_with(&watch, &padding)),
+        ("/etcdserverpb.Lease/LeaseKeepAlive", framed_with(&LeaseKeepAliveRequest { id: LEASE }, &padding)),
+        ("/v3lockpb.Lock/Unlock", framed_with(&UnlockRequest { key: "none".into() }, &padding)),
+    ]
+}
+
 pub fn padded(number: u64) -> Call {
-    static CALLS: LazyLock<[(&str, Bytes); 5]> = LazyLock::new(|| {
-        let padding = [15 << 3, 0].repeat(1_000_000);
-        let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watches::create("none"))) };
-        [
-            ("/etcdserverpb.KV/Range", framed_with(&range_of("none"), &padding)),
-            ("/etcdserverpb.KV/Txn", framed_with(&TxnRequest::default(), &padding)),
-            ("/etcdserverpb.Watch/Watch", framed_with(&watch, &padding)),
-            ("/etcdserverpb.Lease/LeaseKeepAlive", framed_with(&LeaseKeepAliveRequest { id: LEASE }, &padding)),
-            ("/v3lockpb.Lock/Unlock", framed_with(&UnlockRequest { key: "none".into() }, &padding)),
-        ]
-    });
+    static CALLS: LazyLock<[(&str, Bytes); 5]> = LazyLock::new(padded_frames);
+    let (path, frame) = CALLS[number as usize % CALLS.len()].clone();
+    Call::Framed(path, frame)
+}
+
+pub fn compressed(number: u64) -> Call {
+    fn compress(frame: &[u8]) -> Bytes {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        let message = encoder.write_all(&frame[PREFIX_BYTES..]).and_then(|()| encoder.finish());
+        with_prefix(true, &message.expect("it writes to memory"))
+    }
+    static CALLS: LazyLock<[(&str, Bytes); 5]> =
+        LazyLock::new(|| padded_frames().map(|(path, frame)| (path, compress(&frame))));
     let (path, frame) = CALLS[number as usize % CALLS.len()].clone();
     Call::Framed(path, frame)
 }
@@ -291,6 +315,27 @@ pub fn many_deletions(_: u64) -> Call {
     let range = |key| DeleteRangeRequest { key: short_key(key), range_end: short_key(key + 5), prev_kv: false };
     static FRAME: OnceLock<Bytes> = OnceLock::new();
     Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(13, |_, key| Op::RequestDeleteRange(range(key))))).clone())
+}
+
+/// etcd's check for duplicate keys overlooks a deletion without an end.
+pub fn kept_and_deleted(_: u64) -> Call {
+    static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
+        let mut txn = full_txn(16, |_, key| Op::RequestPut(PutRequest { ignore_value: true, ..short_put(key) }));
+        let last = DeleteRangeRequest { key: short_key(SHORT_KEYS - 100), range_end: "\0".into(), prev_kv: false };
+        txn.success.insert(0, op(Op::RequestDeleteRange(last)));
+        framed(&txn)
+    });
+    Call::FramedTxn(FRAME.clone())
+}
+
+/// The leases are in no order, and each key gets another one for an odd number than for an even one.
+pub fn many_leases(number: u64) -> Call {
+    fn frame(shift: u32) -> Bytes {
+        let lease = |at: u32| MANY_LEASES.start + i64::from(at + shift) * 7_907 % (MANY_LEASES.end - MANY_LEASES.start);
+        framed(&full_txn(13, |at, key| Op::RequestPut(PutRequest { lease: lease(at), ..short_put(key) })))
+    }
+    static FRAMES: LazyLock<[Bytes; 2]> = LazyLock::new(|| [0, 1].map(frame));
+    Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
 /// `make` gets the place of an operation, and a number in no order.

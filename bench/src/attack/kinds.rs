@@ -16,7 +16,7 @@ pub enum Attack {
     WatchLargeHistory,
     /// 100 watch streams get large values that their clients do not read
     WatchUnread,
-    /// One watch stream asks for progress all the time
+    /// One stream with 100,000 watches asks for progress all the time
     WatchProgress,
     /// 16 clients count 128 prefixes in each transaction
     Counts,
@@ -36,6 +36,8 @@ pub enum Attack {
     Leaders,
     /// 16 clients pad requests of several methods with a million unknown fields
     Padded,
+    /// The same with gzip, so that each has a few kilobytes
+    Compressed,
     /// 5,000 connections on which nothing is sent
     IdleConnections,
     /// 200 clients connect, make one call and leave
@@ -72,6 +74,10 @@ pub enum Attack {
     ManyKeptValues,
     /// 16 clients delete 104,000 ranges in each transaction
     ManyDeletions,
+    /// 16 clients keep the values of 128,000 keys in each transaction, which fails because it has deleted some of them
+    KeptAndDeleted,
+    /// 16 clients give each of 104,000 keys a lease of its own in each transaction
+    ManyLeases,
     /// 16 clients write 180 MB with one transaction each, by puts that keep the value
     KeptValues,
     /// 16 clients sort 128 values of 1.4 MB, which differ in their last byte
@@ -92,7 +98,7 @@ pub enum Attack {
 
 impl Attack {
     /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
-    pub const ALL: [Attack; 43] = [
+    pub const ALL: [Attack; 46] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
         Attack::WatchRecentHistory,
@@ -109,6 +115,7 @@ impl Attack {
         Attack::Snapshots,
         Attack::Leaders,
         Attack::Padded,
+        Attack::Compressed,
         Attack::IdleConnections,
         Attack::Reconnect,
         Attack::TlsHandshakes,
@@ -135,7 +142,9 @@ impl Attack {
         Attack::ManyNestedTxns,
         Attack::ManyReads,
         Attack::ManyKeptValues,
+        Attack::KeptAndDeleted,
         Attack::ManyDeletions,
+        Attack::ManyLeases,
     ];
 
     pub fn name(self) -> String {

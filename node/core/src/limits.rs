@@ -214,8 +214,8 @@ pub const STEP_WORK_MAX: usize = 1_500;
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest pause of the leader between two such writes, in ticks.
 pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
-/// The operations of a transaction that a member with a third of a core applies in a millisecond. The leader leaves its followers that time.
-pub const SLOW_OPERATIONS_PER_MS: usize = 400;
+/// The operations of a transaction that a member with a sixth of a core applies in a millisecond. The leader leaves its followers that time.
+pub const SLOW_OPERATIONS_PER_MS: usize = 200;
 /// A write with more bytes is large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
 /// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.

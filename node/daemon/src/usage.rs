@@ -118,7 +118,7 @@ pub const FLAGS: &[Flag] = &[
     value("heartbeat-interval", "100", "time between two heartbeats of the leader, in milliseconds"),
     value("election-timeout", "1000", "time without a leader before an election, in milliseconds"),
     value("max-request-bytes", "1572864", "largest request, in bytes"),
-    value("max-txn-ops", "128", "largest number of operations in a transaction"),
+    value("max-txn-ops", "128", "largest number of operations in one branch of a transaction"),
     value(
         "quota-backend-bytes",
         "0",

@@ -56,7 +56,8 @@ impl Gate {
     }
 
     async fn admit_call(&self, who: &Credentials, action: Action<'_>) -> Result<(), RequestError> {
-        let view = if self.handle.has_caught_up() { self.own_view(who, action).await } else { self.present().await };
+        let view =
+            if self.handle.has_caught_up() { self.own_view(who, action).await } else { self.present_for(action).await };
         self.decide_with_leases(view?, who, action).await.map(drop)
     }
 

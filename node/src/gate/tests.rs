@@ -14,7 +14,7 @@ use detcd_core::{
     state_machine::{
         Preview, Response, StateMachine,
         auth::Login,
-        command::{AuthChange, Delete, Header, LoggedCommand},
+        command::{AuthChange, Delete, Header, LoggedCommand, Op, PlainTxn, Txn},
     },
     types::{Index, LeaseId, Term},
 };
@@ -27,7 +27,7 @@ use crate::{
     tokens::simple,
 };
 
-/// Ann may write only the key of the first lease. The long command deletes that of the second.
+/// Ann may write only the key of the first lease. The long command deletes that of the second, and adds one to the fourth.
 const KEYS: [&str; 3] = ["own", "deleted", "foreign"];
 
 fn apply(state: &mut StateMachine, command: Command) -> Response {
@@ -46,6 +46,7 @@ fn with_users() -> StateMachine {
         apply(&mut state, Command::LeaseGrant { id: LeaseId(lease), ttl: 60 });
         apply(&mut state, put(key, lease));
     }
+    apply(&mut state, Command::LeaseGrant { id: LeaseId(4), ttl: 60 });
     let mut change = |change| apply(&mut state, Command::Auth(change));
     for name in ["root", "ann"] {
         change(AuthChange::AddUser(pb::AuthUserAddRequest { name: name.into(), ..Default::default() }));
@@ -77,9 +78,11 @@ impl Member {
         let log_in = Command::LogIn { user: "ann".into(), secret: "secret".into() };
         let Response::LoggedIn(login) = apply(&mut state, log_in) else { panic!("a log-in returns itself") };
         let ann = Credentials { token: simple::token_of(&login).parse().ok(), certificate_name: None };
-        let long = Command::Delete(Delete { range: KeyRange::single(KEYS[1].into()), previous: false });
-        let preview = state.preview(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &long).unwrap();
-        apply(&mut state, long);
+        let delete = Op::Delete(Delete { range: KeyRange::single(KEYS[1].into()), previous: false });
+        let add = Op::Put(pb::PutRequest { key: "added".into(), lease: 4, ..Default::default() }.into());
+        let mut long = PlainTxn::of(Txn { success: vec![delete, add], ..Txn::default() }).unwrap();
+        let preview = state.preview_txn(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &mut long);
+        apply(&mut state, Command::Txn(long.decode()));
         Member { gate, ann, login, before, preview, after: Arc::new(state) }
     }
 
@@ -108,9 +111,13 @@ impl Member {
     }
 }
 
-/// For each of the three leases.
-const EXPECTED: [(Option<RequestError>, bool); 3] =
-    [(None, false), (None, true), (Some(RequestError::PermissionDenied), true)];
+/// For each of the four leases.
+const EXPECTED: [(Option<RequestError>, bool); 4] = [
+    (None, false),
+    (None, true),
+    (Some(RequestError::PermissionDenied), true),
+    (Some(RequestError::PermissionDenied), true),
+];
 
 #[test]
 fn a_renewal_waits_for_a_long_command_only_if_the_preview_denies_it() {
@@ -123,7 +130,7 @@ fn a_renewal_waits_for_a_long_command_only_if_the_preview_denies_it() {
             let ask = async |_| Ok(LeaseState { granted_ttl: 60, ttl_left: 60, keys: LeaseKeys::default() });
             member.run(member.gate.call_lease(&member.ann, LeaseId(lease), LeaseCall::KeepAlive, ask))
         };
-        assert_eq!([1, 2, 3].map(renew), EXPECTED, "has caught up: {has_caught_up}");
+        assert_eq!([1, 2, 3, 4].map(renew), EXPECTED, "has caught up: {has_caught_up}");
     }
 }
 
@@ -133,7 +140,8 @@ fn a_put_with_a_new_token_waits_for_a_long_command_only_if_the_preview_denies_it
         let member = Member::new();
         member.run(member.gate.admit(&member.ann, put(KEYS[0], lease)))
     };
-    assert_eq!([1, 2, 3].map(admit), EXPECTED);
+    // A put with the fourth lease is denied when it is applied.
+    assert_eq!([1, 2, 3].map(admit), EXPECTED[..3]);
 }
 
 #[test]
@@ -148,5 +156,5 @@ fn a_revocation_without_the_right_to_its_lease_does_not_reach_the_log() {
     member.gate.handle.set_caught_up();
     member.gate.handle.issuer.simple.add(member.login.clone(), Duration::ZERO);
     let admit = |lease| member.run(member.gate.admit(&member.ann, Command::LeaseRevoke { id: LeaseId(lease) }));
-    assert_eq!([1, 2, 3].map(admit), EXPECTED);
+    assert_eq!([1, 2, 3, 4].map(admit), EXPECTED);
 }

@@ -92,7 +92,7 @@ pub enum InjectedBug {
     OverstatedAppend,
     /// One member never answers a request for its vote.
     SilentVoter,
-    /// A leader's heartbeats to one member are lost.
+    /// A leader's heartbeats to members with an even id are lost.
     LostHeartbeats,
     /// One in 50 writes is lost on its way to the leader.
     LostProposal,
@@ -110,7 +110,7 @@ pub enum InjectedBug {
     ForgottenEntry,
     /// Members write a new term to disk only together with a vote.
     ForgottenTerm,
-    /// Members write the commit index to disk only when the term or the vote changes.
+    /// Members write the commit index to disk only with a snapshot.
     ForgottenCommit,
     /// Members write two conf changes to disk before the commit index that lies between them.
     LateCommitIndex,

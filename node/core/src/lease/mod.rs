@@ -1,7 +1,7 @@
 //! Leases and the keys attached to them: the replicated part.
 mod deadlines;
 
-use std::ops::Bound;
+use std::{hint::black_box, ops::Bound};
 
 use imbl::{OrdMap, OrdSet};
 
@@ -17,6 +17,8 @@ use crate::{
 
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
+/// Steps from one lease to the next that take as long as the search for one.
+const STEPS_PER_SEARCH: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
@@ -26,6 +28,14 @@ pub struct Lease {
     pub remaining: i64,
     /// The keys whose newest version names this lease.
     pub keys: OrdSet<Key>,
+}
+
+impl Lease {
+    /// Brings the first key of each lease into the processor's cache. It waits for all of them at once, and not for one after another.
+    pub(crate) fn prefetch(leases: &[&Lease]) {
+        let firsts = Vec::from_iter(leases.iter().map(|lease| lease.keys.get_min()));
+        black_box(firsts.into_iter().flatten().fold(0, |all, key| all | key.first().unwrap_or(&0)));
+    }
 }
 
 image!(Lease { ttl, remaining, keys });
@@ -45,6 +55,16 @@ image_by!(for OrdMap<LeaseId, Lease>, |map, out| save_map(map.len(), map, out), 
 impl Leases {
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.by_id.get(&id)
+    }
+
+    /// As [`Leases::get`] for each of these ids, which never descend. For many it is several times as fast.
+    pub fn get_ascending(&self, ids: impl ExactSizeIterator<Item = LeaseId>) -> impl Iterator<Item = Option<&Lease>> {
+        let mut all = (ids.len() * STEPS_PER_SEARCH > self.by_id.len()).then(|| self.iter().peekable());
+        ids.map(move |id| {
+            let Some(all) = &mut all else { return self.get(id) };
+            while all.next_if(|(other, _)| *other < id).is_some() {}
+            all.peek().filter(|(other, _)| *other == id).map(|(_, lease)| *lease)
+        })
     }
 
     pub fn is_empty(&self) -> bool {

@@ -1,4 +1,6 @@
 //! The footprint of some writes: the keys that they may change. To find it takes a small part of the time of the writes.
+use std::collections::BTreeSet;
+
 use imbl::OrdSet;
 
 use super::{
@@ -54,20 +56,27 @@ pub struct WrittenKeys {
     /// Of the deletions. The end is empty for a range that has none.
     starts: KeyList,
     ends: KeyList,
-    /// Whether a put that keeps something follows a deletion.
-    keeps_late: bool,
+    /// For each of `put`, the number of deletions before it, and that of the puts of `kept`.
+    before_put: Vec<(u32, u32)>,
+    /// For each of `kept`, the number of deletions before it.
+    before_kept: Vec<u32>,
+    deletions: u32,
 }
 
 impl WrittenKeys {
     pub fn add(&mut self, write: Write<'_>) {
         match write {
-            Write::Put { key, value: Some(_), lease: Some(_) } => _ = self.put.push(key),
+            Write::Put { key, value: Some(_), lease: Some(_) } => {
+                self.put.push(key);
+                self.before_put.push((self.deletions, self.before_kept.len() as u32));
+            }
             Write::Put { key, .. } => {
                 self.kept.push(key);
-                self.keeps_late |= !self.starts.is_empty();
+                self.before_kept.push(self.deletions);
             }
             Write::Delete(range) if range.is_empty() => {}
             Write::Delete(range) => {
+                self.deletions += 1;
                 self.starts.push(&range.start);
                 match &range.end {
                     RangeEnd::Single => self.ends.push_next_after(&range.start),
@@ -77,12 +86,39 @@ impl WrittenKeys {
             }
         }
     }
+
+    /// Whether a put keeps something of a key that an earlier write has deleted, and none has put again. `footprint` is that of these writes.
+    fn keeps_deleted(&self, footprint: &Footprint) -> bool {
+        if self.before_kept.last().is_none_or(|deletions| *deletions == 0) {
+            return false;
+        }
+        let borders = [&self.starts, &self.ends].map(KeyList::sorted);
+        let mut starts = borders[0].iter().peekable();
+        let mut ends = borders[1].iter().filter(|(end, _)| !end.is_empty()).peekable();
+        let mut puts = footprint.put.with(&self.before_put).peekable();
+        let mut last_put = None;
+        // The deletions that have the present key.
+        let mut around = BTreeSet::new();
+        footprint.kept.iter().any(|(key, at)| {
+            while let Some((_, deletion)) = starts.next_if(|(start, _)| *start <= key) {
+                around.insert(deletion);
+            }
+            while let Some((_, deletion)) = ends.next_if(|(end, _)| *end <= key) {
+                around.remove(&deletion);
+            }
+            while let Some(put) = puts.next_if(|(other, (_, kept))| (*other, *kept) <= (key, at)) {
+                last_put = Some(put);
+            }
+            let undone = last_put.filter(|(other, _)| *other == key).map_or(0, |(_, (deletions, _))| deletions);
+            around.range(undone..self.before_kept[at as usize]).next().is_some()
+        })
+    }
 }
 
 impl Store {
     /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
-    /// something of a key that does not exist. `can_write` is [`Store::can_write`] for them, which is slow and seldom needed.
-    pub fn footprint(&self, written: &WrittenKeys, can_write: impl FnOnce() -> bool) -> Option<Footprint> {
+    /// something of a key that does not exist.
+    pub fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
         let mut cursor = self.cursor();
@@ -92,9 +128,8 @@ impl Store {
         };
         let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
         let mut stored = self.get_ascending();
-        let all_exist = kept.iter().all(|(key, _)| stored(key).is_some());
-        let may_keep_deleted = written.keeps_late && kept.iter().any(|(key, _)| deleted.first_from(key) == Some(key));
-        (changes && all_exist && (!may_keep_deleted || can_write())).then_some(footprint)
+        let succeeds = !written.keeps_deleted(&footprint) && kept.iter().all(|(key, _)| stored(key).is_some());
+        (changes && succeeds).then_some(footprint)
     }
 
     /// Goes on to the next revision without its records. Only the keys outside their footprint are right afterwards.
@@ -163,6 +198,20 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 1_000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+        #[test]
+        fn a_put_keeps_a_deleted_key_if_the_last_write_of_it_was_a_deletion(writes in vec((range(), 0..5), 0..14)) {
+            let mut written = WrittenKeys::default();
+            let mut expected = false;
+            for (at, (range, kind)) in writes.iter().enumerate() {
+                let key = &range.start;
+                let has_key = |(other, kind): &&(KeyRange, i32)| if *kind == 0 { other.contains(key) } else { other.start == key };
+                expected |= *kind == 1 && matches!(writes[..at].iter().rfind(has_key), Some((_, 0)));
+                let put = Write::Put { key, value: Some(b""), lease: (*kind > 1).then_some(LeaseId(0)) };
+                written.add(if *kind == 0 { Write::Delete(range) } else { put });
+                prop_assert_eq!(written.keeps_deleted(&Footprint::of(&written)), expected);
+            }
+        }
 
         #[test]
         fn a_footprint_has_exactly_the_keys_of_its_writes(

@@ -25,10 +25,6 @@ impl KeyList {
         self.push(&[0])
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.ends.is_empty()
-    }
-
     pub fn get(&self, at: u32) -> &[u8] {
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
         &self.bytes[start as usize..self.ends[at as usize] as usize]

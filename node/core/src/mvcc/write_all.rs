@@ -112,13 +112,6 @@ impl Writer<'_> {
     }
 }
 
-impl Store {
-    /// Whether [`Writer::write_all`] would succeed.
-    pub fn can_write(&self, writes: &[Write<'_>]) -> bool {
-        find_changes(self, writes).is_ok()
-    }
-}
-
 /// In the order of keys, and then of history.
 fn find_changes<'a>(store: &'a Store, writes: &[Write<'a>]) -> Result<Vec<Change<'a>>, RequestError> {
     let order = sort_keys(writes.len(), |at| writes[at].first_key());

@@ -1,4 +1,4 @@
-//! The members of the cluster. Only applied conf changes modify them.
+//! The members of the cluster. While a member runs, only applied entries modify them.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -374,11 +374,12 @@ mod tests {
             learner.peer_urls = vec!["http://other:1".into()];
             assert_eq!(membership.apply(ConfChange::Add(learner)), Err(ConfChangeError::TooManyLearners));
             assert_eq!(membership.could_gain_voter(), gain);
-            assert!(membership.could_promote());
+            assert_eq!(membership.could_promote(), started >= unstarted);
             assert_eq!(membership.could_lose_voter(MemberId(1)), lose_started);
         }
         check(1, 0, true, false); // the last voter cannot be removed
         check(1, 1, false, false);
+        check(1, 2, false, false);
         check(2, 0, true, true);
         check(2, 1, false, false);
         check(3, 0, true, true);

@@ -6,7 +6,7 @@
 //! Invariants:
 //! - Each entry is applied once, in order and without gaps.
 //! - A command that fails changes nothing, and it fails on every member.
-//! - `digest` depends only on the effects of all entries so far. If two members with the same applied index have
+//! - `digest` depends only on all entries so far and their effects. If two members with the same applied index have
 //!   different digests, one of them is wrong.
 pub mod alarms;
 pub mod auth;

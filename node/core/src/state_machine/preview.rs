@@ -3,21 +3,23 @@
 //! It has the revision that the command leads to, and the command's footprint. All other keys are right. So later commands and reads
 //! that need no key of the footprint have the same results on the preview as on the state machine.
 //!
-//! The rights to a lease are those to its keys. While authentication is on, a lease in a preview has each of its keys, or one that the same users
+//! The rights to a lease are those to its keys. When they are checked, a lease in a preview has each of its keys, or one that the same users
 //! may write, and perhaps some more of the footprint. So what a preview permits is permitted, but its denial may be wrong.
 //!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
+mod attached;
 mod make;
 
-use std::{fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, sync::Arc};
 
+use self::attached::GrownLeases;
 use super::{
     AppliedEntry, StateMachine,
     auth::Action,
-    command::{Command, LoggedCommand, Op, Put, Txn},
+    command::{Caller, Command, LoggedCommand, Op, Put, Txn},
 };
 use crate::{
-    mvcc::{Footprint, Record},
+    mvcc::Footprint,
     types::{Index, LeaseId, Term},
 };
 
@@ -26,8 +28,8 @@ use crate::{
 pub struct Preview {
     state: Arc<StateMachine>,
     footprint: Arc<Footprint>,
-    /// The leases to which the long command attaches keys, in ascending order.
-    grown: Arc<[LeaseId]>,
+    /// The leases to which the long command attaches keys.
+    grown: Arc<GrownLeases>,
 }
 
 impl Preview {
@@ -49,6 +51,11 @@ impl Preview {
             Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
             Action::Propose(_) | Action::Apply(_) | Action::ReadKeys(_) | Action::Administer => false,
             // A lease would expire while its renewal waits. The caller must not trust a denial.
+            Action::RenewLease(id) if self.state.auth.is_enabled() && self.grown.contains(id) => {
+                let mut state = StateMachine::clone(&self.state);
+                self.grown.attach(id, &mut state.leases);
+                return Some(Arc::new(state));
+            }
             Action::RenewLease(_) => true,
             Action::ListLeases => !self.state.auth.is_enabled(),
         };
@@ -60,24 +67,28 @@ impl Preview {
         let mut attached = Vec::new();
         if let Ok(command) = &logged.command {
             let mut puts = Vec::new();
-            let permit = || self.state.auth.permit(&self.state.leases, &logged.header.caller, Action::Apply(command));
-            if !self.knows_data_of(command, &mut puts)
-                || puts.iter().any(|put| put.lease != LeaseId(0)) && permit().is_err()
-            {
+            if !self.knows_data_of(command, &mut puts) || !self.knows_rights(&logged.header.caller, command, &puts) {
                 return None;
             }
-            // The old record of such a key may name the same lease, and then the put would not attach it here. Nor may the put detach
-            // it, because it may stand for other keys.
-            for put in puts.iter().filter(|put| self.footprint.contains(&put.key)) {
-                let old = self.state.store.get(&put.key).map(Record::lease);
-                let old = old.filter(|old| self.grown.binary_search(old).is_ok());
-                attached.extend(old.into_iter().chain([put.lease]).map(|lease| (put.key.clone(), lease)));
-            }
+            // The old record of such a key may name the same lease, and then the put would not attach it here.
+            let within = puts.iter().filter(|put| self.footprint.contains(&put.key));
+            attached.extend(within.map(|put| (put.key.clone(), put.lease)));
         }
         let state = Arc::make_mut(&mut self.state);
         let applied = state.apply(index, term, logged, serving);
         attached.iter().for_each(|(key, lease)| state.leases.attach(key, *lease));
         Some(applied)
+    }
+
+    /// Not if the command's puts name a lease, and it is denied.
+    fn knows_rights(&mut self, caller: &Caller, command: &Command, puts: &[&Put]) -> bool {
+        let leases = BTreeSet::from_iter(puts.iter().map(|put| put.lease).filter(|lease| *lease != LeaseId(0)));
+        if leases.is_empty() || !self.state.auth.is_enabled() {
+            return true;
+        }
+        let state = Arc::make_mut(&mut self.state);
+        leases.into_iter().for_each(|lease| self.grown.attach(lease, &mut state.leases));
+        state.auth.permit(&state.leases, caller, Action::Apply(command)).is_ok()
     }
 
     /// Also collects the puts.
@@ -88,7 +99,7 @@ impl Preview {
             Command::Delete(delete) => !self.footprint.overlaps(&delete.range),
             Command::Txn(txn) => self.knows_keys_of(txn, puts),
             Command::LeaseRevoke { id } => self.state.leases.get(*id).is_none_or(|lease| {
-                self.grown.binary_search(id).is_err() && !lease.keys.iter().any(|key| self.footprint.contains(key))
+                !self.grown.contains(*id) && !lease.keys.iter().any(|key| self.footprint.contains(key))
             }),
             Command::LeaseGrant { .. } | Command::LeaseCheckpoint { .. } | Command::LogIn { .. } | Command::Nothing => {
                 true

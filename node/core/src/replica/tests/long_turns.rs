@@ -68,8 +68,8 @@ fn the_leader_pauses_after_a_write_that_took_long() {
 #[test]
 fn a_fast_leader_leaves_a_slow_member_its_time() {
     let mut members = with_three_long_writes();
-    // A slow member needs 5 ms for each.
-    members[0].replica.config.heartbeat_ms = 2;
+    // A slow member needs 10 ms for each.
+    members[0].replica.config.heartbeat_ms = 4;
     finish_applying(&mut members);
     finish_applying(&mut members);
     tick_leader(&mut members, 1);

@@ -47,6 +47,8 @@ enum Right {
 
 /// Searches in a role that take as long as joining one permission with the others.
 const SEARCHES_PER_PERMISSION: usize = 8;
+/// Leases for one [`Lease::prefetch`].
+const FETCHED_TOGETHER: usize = 64;
 
 type Decision = Result<(), RequestError>;
 
@@ -79,9 +81,17 @@ impl Auth {
             is_permitted = is_permitted && case.range(Right::Read, &compare.range).is_ok();
             visit(id, &compare);
         });
-        let mut checked = BTreeSet::new();
-        txn.for_each_op(|op| is_permitted = is_permitted && case.op(&op, &mut checked).is_ok());
-        is_permitted
+        let mut named = Vec::new();
+        txn.for_each_op(|op| {
+            let decision = match op {
+                Op::Put(put) => {
+                    case.key_of_put(&put).map(|()| named.extend((put.lease != LeaseId(0)).then_some(put.lease)))
+                }
+                op => case.op(&op, &mut BTreeSet::new()),
+            };
+            is_permitted &= decision.is_ok();
+        });
+        is_permitted && case.write_leases(named).is_ok()
     }
 
     fn case<'a>(&'a self, leases: &'a Leases, caller: &'a Caller) -> Case<'a> {
@@ -207,11 +217,24 @@ impl Case<'_> {
         self.leases.get(id).map_or(Ok(()), |lease| self.keys_of(Right::Write, lease))
     }
 
+    fn write_leases(&self, mut ids: Vec<LeaseId>) -> Decision {
+        ids.sort_unstable();
+        ids.dedup();
+        let all = Vec::from_iter(self.leases.get_ascending(ids.into_iter()).flatten());
+        all.chunks(FETCHED_TOGETHER).try_for_each(|leases| {
+            Lease::prefetch(leases);
+            leases.iter().try_for_each(|lease| self.keys_of(Right::Write, lease))
+        })
+    }
+
     /// Looks at one key of the lease in each permitted range, because there may be very many.
     fn keys_of(&self, right: Right, lease: &Lease) -> Decision {
         let mut next = lease.keys.get_min().filter(|_| self.root().is_err());
         while let Some(key) = next {
             let End::Before(end) = self.permitted_from(right, key)? else { break };
+            if lease.keys.get_max().is_some_and(|last| last[..] < end[..]) {
+                break;
+            }
             next = lease.keys.range::<_, [u8]>((Included(&end[..]), Unbounded)).next();
         }
         Ok(())

@@ -1,9 +1,9 @@
 //! Makes the preview of a command. All later entries wait for this.
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
-use super::Preview;
+use super::{Preview, attached::AttachedKeys};
 use crate::{
-    mvcc::{Footprint, KeyList, Write, WrittenKeys},
+    mvcc::{Footprint, Write, WrittenKeys},
     state_machine::{
         StateMachine,
         command::{Caller, Command, Op, PlainTxn},
@@ -20,13 +20,6 @@ impl Command {
     }
 }
 
-/// Keys that a transaction attaches, and the lease of each.
-#[derive(Default)]
-struct Attached {
-    keys: KeyList,
-    leases: Vec<LeaseId>,
-}
-
 impl StateMachine {
     /// The preview after the next entry, if that is a deletion or a revocation.
     pub fn preview(&self, index: Index, term: Term, caller: &Caller, command: &Command) -> Option<Preview> {
@@ -36,7 +29,7 @@ impl StateMachine {
             Command::Delete(delete) => {
                 let mut written = WrittenKeys::default();
                 written.add(Write::Delete(&delete.range));
-                self.store.footprint(&written, || true)
+                self.store.footprint(&written)
             }
             Command::LeaseRevoke { id } => {
                 let keys = state.leases.revoke(*id).unwrap_or_default();
@@ -50,23 +43,13 @@ impl StateMachine {
 
     /// The same for a transaction. If it may run, it keeps the results of its compares, so apply it only to this state.
     pub fn preview_txn(&self, index: Index, term: Term, caller: &Caller, txn: &mut PlainTxn) -> Preview {
-        let mut state = self.clone();
-        let mut attached = Attached::default();
+        let mut attached = AttachedKeys::default();
         let footprint = if self.decide(caller, txn) { self.footprint_of(txn, &mut attached) } else { None };
-        let Attached { keys, mut leases } = attached;
-        if footprint.is_some() && self.auth.is_enabled() && !leases.is_empty() {
-            let borders = self.auth.write_borders();
-            let mut represented = BTreeSet::new();
-            for (at, lease) in (0..).zip(&leases) {
-                let key = keys.get(at);
-                if represented.insert((*lease, borders.partition_point(|border| *border <= key))) {
-                    state.leases.attach(key, *lease);
-                }
-            }
+        let grown = Arc::new(attached.by_lease(&self.auth));
+        match footprint.filter(|_| grown.all_exist(&self.leases)) {
+            None => self.clone().into_preview(index, term, None),
+            footprint => Preview { grown, ..self.clone().into_preview(index, term, footprint) },
         }
-        leases.sort_unstable();
-        leases.dedup();
-        Preview { grown: leases.into(), ..state.into_preview(index, term, footprint) }
     }
 
     /// `footprint` is `None` if the command changes no key.
@@ -94,27 +77,19 @@ impl StateMachine {
         is_accepted
     }
 
-    /// `None` if the transaction fails or changes no key.
-    fn footprint_of(&self, txn: &PlainTxn, attached: &mut Attached) -> Option<Footprint> {
-        let writes = |op: &Op| !matches!(op, Op::Range(_));
+    /// `None` if the transaction fails or changes no key. The caller checks that the leases in `attached` exist.
+    fn footprint_of(&self, txn: &PlainTxn, attached: &mut AttachedKeys) -> Option<Footprint> {
         let mut written = WrittenKeys::default();
         let mut is_valid = true;
         txn.for_each_chosen_op(|op| {
-            is_valid &= check_without_keys(&self.store, &self.leases, &op).is_ok();
-            let Some(write) = writes(&op).then(|| as_write(&op)) else { return };
-            written.add(write);
-            if let Write::Put { key, lease: Some(lease), .. } = write
-                && lease != LeaseId(0)
-            {
-                attached.keys.push(key);
-                attached.leases.push(lease);
+            match &op {
+                Op::Put(put) if put.lease != LeaseId(0) && !put.ignore_lease => attached.push(&put.key, put.lease),
+                op => is_valid &= check_without_keys(&self.store, &self.leases, op).is_ok(),
+            }
+            if !matches!(op, Op::Range(_)) {
+                written.add(as_write(&op));
             }
         });
-        let can_write = || {
-            let mut ops = Vec::new();
-            txn.for_each_chosen_op(|op| ops.extend(Some(op).filter(writes)));
-            self.store.can_write(&Vec::from_iter(ops.iter().map(as_write)))
-        };
-        if is_valid { self.store.footprint(&written, can_write) } else { None }
+        if is_valid { self.store.footprint(&written) } else { None }
     }
 }

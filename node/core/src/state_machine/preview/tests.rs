@@ -9,7 +9,7 @@ use crate::{
         OpResponse, Response,
         alarms::{Alarm, AlarmKind},
         auth::tests::with_roles,
-        command::{Caller, Compare, Delete, Header, PlainTxn, Range, Relation, Target},
+        command::{Compare, Delete, Header, PlainTxn, Range, Relation, Target},
     },
     types::{MemberId, Revision},
 };
@@ -225,7 +225,8 @@ fn a_key_that_stands_for_others_stays_with_its_lease() {
     let success = [2, 7, 8].map(|number| Op::Put(plain_put(number, 1))).into();
     let mut member = Member::with([plain_put(7, 1)]);
     let mut preview = member.apply_long(Command::Txn(Txn { success, ..Txn::default() }), true);
-    assert!(preview.state.leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq([2, 7]));
+    let view = preview.view(Action::RenewLease(LeaseId(1))).unwrap();
+    assert!(view.leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq([2, 7]));
     assert!(member.passes(&mut preview, Command::Put(plain_put(7, 0)), true));
     assert!(!member.passes(&mut preview, Command::Put(plain_put(3, 1)), false), "Ann may not write key 8");
 }

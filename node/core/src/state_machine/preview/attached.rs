@@ -1,0 +1,64 @@
+//! The keys that a long transaction attaches to leases. It may name 100,000 leases, so each gets its keys only when its rights matter.
+use crate::{lease::Leases, mvcc::KeyList, state_machine::auth::Auth, types::LeaseId};
+
+#[derive(Default)]
+pub struct AttachedKeys {
+    keys: KeyList,
+    /// One for each key.
+    leases: Vec<LeaseId>,
+}
+
+impl AttachedKeys {
+    pub fn push(&mut self, key: &[u8], lease: LeaseId) {
+        self.keys.push(key);
+        self.leases.push(lease);
+    }
+
+    pub fn by_lease(self, auth: &Auth) -> GrownLeases {
+        let borders = if auth.is_enabled() && !self.leases.is_empty() { auth.write_borders() } else { Vec::new() };
+        let sample = |(key, lease)| {
+            let writers = borders.partition_point(|border| *border <= self.keys.get(key)) as u32;
+            Sample { lease, writers, key }
+        };
+        let mut samples: Vec<_> = (0..).zip(self.leases).map(sample).collect();
+        samples.sort_unstable_by_key(|sample| (sample.lease, sample.writers));
+        samples.dedup_by_key(|sample| (sample.lease, sample.writers));
+        GrownLeases { keys: self.keys, samples }
+    }
+}
+
+#[derive(Default)]
+pub struct GrownLeases {
+    keys: KeyList,
+    /// In the order of leases.
+    samples: Vec<Sample>,
+}
+
+/// A key that stands for all new keys of its lease between two borders of permissions. The same users may write these.
+struct Sample {
+    lease: LeaseId,
+    /// The number of borders up to the key.
+    writers: u32,
+    /// A place in the list of keys.
+    key: u32,
+}
+
+impl GrownLeases {
+    pub fn contains(&self, lease: LeaseId) -> bool {
+        self.samples_of(lease).next().is_some()
+    }
+
+    pub fn all_exist(&self, leases: &Leases) -> bool {
+        leases.get_ascending(self.samples.iter().map(|sample| sample.lease)).all(|lease| lease.is_some())
+    }
+
+    /// Attaches enough of the new keys of this lease to decide who may use it.
+    pub fn attach(&self, lease: LeaseId, leases: &mut Leases) {
+        self.samples_of(lease).for_each(|sample| leases.attach(self.keys.get(sample.key), lease));
+    }
+
+    fn samples_of(&self, lease: LeaseId) -> impl Iterator<Item = &Sample> {
+        let first = self.samples.partition_point(|sample| sample.lease < lease);
+        self.samples[first..].iter().take_while(move |sample| sample.lease == lease)
+    }
+}
