@@ -325,6 +325,8 @@ const MAY_MISS: [&str; 12] = [
     "files = 'snapshots'",
     "when = ",
 ];
+/// So may these with a single node, because they affect only the links between nodes.
+const NEED_PEERS: [&str; 2] = ["'latency'", "'loss'"];
 
 /// Faults that harm no member, each with the most milliseconds that it may take. They come on top of the others.
 const TRIALS: [(&str, u64); 4] = [
@@ -406,7 +408,8 @@ fn faults(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<S
         }
     }
     // A run without any effect of a fault would prove nothing.
-    if faults.iter().all(|fault| MAY_MISS.iter().any(|part| fault.contains(part))) {
+    let may_miss = || MAY_MISS.iter().chain(NEED_PEERS.iter().filter(|_| nodes == 1));
+    if faults.iter().all(|fault| may_miss().any(|part| fault.contains(part))) {
         faults.push(timed(draw, "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E]", "any", 2, 0));
     }
     let named = faults.into_iter().enumerate();
@@ -457,15 +460,19 @@ mod tests {
     }
 
     #[test]
-    fn a_single_node_has_a_fault_that_needs_no_other_node() {
-        let needs_others = |line: &&str| {
-            ["'latency'", "'loss'", "'snapshot_corruption'", "'partition'"].iter().any(|kind| line.contains(kind))
+    fn a_single_node_has_a_fault_that_needs_no_other_node_and_cannot_miss() {
+        let may_miss = |line: &&str| {
+            ["'latency'", "'loss'", "'partition'"].iter().chain(&MAY_MISS).any(|kind| line.contains(kind))
         };
-        let single: Vec<_> = (0..2_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
+        let single: Vec<_> = (0..2_000)
+            .chain([20261228100695, 20261227101613])
+            .map(draw)
+            .filter(|text| text.contains("{ nodes = 1,"))
+            .collect();
         assert!(single.len() > 100);
         for text in single {
             let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
-            assert!(!faults.all(|line| needs_others(&line)), "{text}");
+            assert!(!faults.all(|line| may_miss(&line)), "{text}");
         }
     }
 
