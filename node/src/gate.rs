@@ -24,6 +24,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use detcd_core::{
     error::RequestError,
     lease::Leases,
+    limits::STEP_WORK_MAX,
     replica::Answer,
     state_machine::{
         alarms::{Alarm, AlarmKind},
@@ -229,7 +230,11 @@ impl Gate {
         {
             return Ok(caller);
         }
+        let is_large =
+            matches!(action, Action::Propose(command @ Command::Txn(_)) if command.operations() > STEP_WORK_MAX);
         match Box::pin(self.present_for(action)).await {
+            // It may name 100,000 leases. Another thread checks the rights to these when it is applied.
+            Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
             // After a timeout the client could not know that nothing was proposed.

@@ -158,3 +158,14 @@ fn a_revocation_without_the_right_to_its_lease_does_not_reach_the_log() {
     let admit = |lease| member.run(member.gate.admit(&member.ann, Command::LeaseRevoke { id: LeaseId(lease) }));
     assert_eq!([1, 2, 3, 4].map(admit), EXPECTED);
 }
+
+#[test]
+fn a_large_transaction_is_admitted_by_its_keys_alone() {
+    let admit = |key: &'static str| {
+        let member = Member::new();
+        let put = Op::Put(pb::PutRequest { key: key.into(), lease: 3, ..Default::default() }.into());
+        let txn = Txn { success: vec![put; STEP_WORK_MAX + 1], ..Txn::default() };
+        member.run(member.gate.admit(&member.ann, Command::Txn(txn)))
+    };
+    assert_eq!([KEYS[0], KEYS[2]].map(admit), [(None, false), (Some(RequestError::PermissionDenied), false)]);
+}

@@ -190,7 +190,7 @@ impl Case<'_> {
     fn op(&self, op: &Op, checked: &mut BTreeSet<LeaseId>) -> Decision {
         match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
-            Op::Put(put) if checked.insert(put.lease) => self.put(put),
+            Op::Put(put) if !self.leases.is_empty() && checked.insert(put.lease) => self.put(put),
             Op::Put(put) => self.key_of_put(put),
             Op::Delete(delete) => self.delete(delete),
             Op::Txn(txn) => self.nested_txn(txn, checked),
