@@ -38,7 +38,8 @@ Standard input has three parts, and an empty line ends each: the compares, the r
   put key "it is new"
   get other --prefix
 
-The other compares are create, version, value and lease, with =, !=, < or >. The requests are get, put and del."#,
+The other compares are create, version, value and lease, with =, !=, < or >. The requests are get, put and del.
+The id of a lease is hexadecimal. If a compare does not hold, the answer is FAILURE, and the exit code still 0."#,
     |args| block_on(txn(args)),
 )
 .with(&[switch("interactive", "ask for each part").letter(b'i')]);
