@@ -80,7 +80,7 @@ impl Preview {
         Some(applied)
     }
 
-    /// Not if the command's puts name a lease, and it is denied.
+    /// Gives the leases of the puts their new keys. False if they name a lease and the command is denied, because that denial may be wrong.
     fn knows_rights(&mut self, caller: &Caller, command: &Command, puts: &[&Put]) -> bool {
         let leases = BTreeSet::from_iter(puts.iter().map(|put| put.lease).filter(|lease| *lease != LeaseId(0)));
         if leases.is_empty() || !self.state.auth.is_enabled() {

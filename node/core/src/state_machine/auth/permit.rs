@@ -111,7 +111,7 @@ struct Case<'a> {
     /// `None` if the caller's user does not exist.
     user: Option<&'a User>,
     is_root: bool,
-    /// The permissions of all its roles, if it has one, or it was worth the time to join them.
+    /// The permissions of all its roles, if it has only one role, or it was worth the time to join them.
     joined: Option<&'a Role>,
 }
 
@@ -190,6 +190,7 @@ impl Case<'_> {
     fn op(&self, op: &Op, checked: &mut BTreeSet<LeaseId>) -> Decision {
         match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
+            // Proposals are mostly checked without leases, and then filling `checked` would take most of the time.
             Op::Put(put) if !self.leases.is_empty() && checked.insert(put.lease) => self.put(put),
             Op::Put(put) => self.key_of_put(put),
             Op::Delete(delete) => self.delete(delete),

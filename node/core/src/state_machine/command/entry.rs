@@ -122,7 +122,8 @@ impl LoggedCommand {
     }
 }
 
-/// The data of an entry with a transaction that has more operations than a step may decode.
+/// The data of an entry with a transaction that has more operations than a step may decode. A preview gives any other long
+/// transaction this form, too.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargeTxn {
     pub header: Header,

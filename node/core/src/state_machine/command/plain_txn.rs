@@ -91,7 +91,8 @@ pub fn decode(txn: &Bytes) -> Option<Txn> {
     decode_part(txn, txn, TXN_DEPTH_MAX, &|_| None)
 }
 
-/// `succeeds` tells for a message whether its compares hold, if that is known. Then none is decoded, or one that fails in any store.
+/// `succeeds` tells for a message whether its compares hold, if that is known. If they do, they are left out. If not, one that
+/// always fails replaces them.
 fn decode_part(
     whole: &Bytes,
     mut message: &[u8],
@@ -324,6 +325,7 @@ fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
             *message = rest;
             Some((u32::from(key >> 3), message.split_off(..usize::from(*length))?))
         }
+        // The key of `RANGE_END` has two bytes.
         [0x82, 0x04, length @ ..128, rest @ ..] => {
             *message = rest;
             Some((RANGE_END, message.split_off(..usize::from(*length))?))
