@@ -7,7 +7,7 @@ use std::{path::Path, process::Command};
 use crate::{
     Failure,
     cli::Competitor,
-    machine,
+    machine, os,
     report::{Reading, Report, ReportRow},
 };
 
@@ -29,18 +29,32 @@ impl Contest<'_> {
         rows: Vec<String>,
         run_round: impl AsyncFn(&Competitor, &str) -> Result<Vec<Vec<Reading>>, Failure>,
     ) -> Result<(), Failure> {
+        self.measure(setup, rows, run_round).await?.publish(self.out)
+    }
+
+    /// The same, but the caller publishes the report.
+    pub async fn measure(
+        &self,
+        setup: impl IntoIterator<Item = String>,
+        rows: Vec<String>,
+        run_round: impl AsyncFn(&Competitor, &str) -> Result<Vec<Vec<Reading>>, Failure>,
+    ) -> Result<Report, Failure> {
         let mut report = self.empty_report(setup, rows)?;
         for round in 0..self.rounds {
             for index in round_order(self.competitors.len(), round) {
                 let competitor = &self.competitors[index];
                 let place = format!("round {}/{}, {}", round + 1, self.rounds, competitor.name);
+                // The files of the round before were just deleted, which may stall the disk.
+                os::sync_filesystem(self.dir).map_err(|error| {
+                    Failure::Run(format!("cannot sync {}: {error}; give another --dir", self.dir.display()))
+                })?;
                 let readings = run_round(competitor, &place).await.map_err(|failure| failure.at(&place))?;
                 for (row, readings) in report.rows.iter_mut().zip(readings) {
                     row.rounds[index].push(readings);
                 }
             }
         }
-        report.publish(self.out)
+        Ok(report)
     }
 
     /// A report with its facts and rows, and no round yet.

@@ -8,6 +8,7 @@
 use std::{
     convert::Infallible,
     fs,
+    ops::Range,
     process::{Child, Command, Stdio},
     sync::{Arc, Mutex},
     time::{Duration, Instant},
@@ -29,6 +30,7 @@ use crate::{
     expiry, fill, os,
     process::{CpuTime, Memory},
     report::{Measure, Reading},
+    stalls::Probe,
     stats::Latencies,
     users,
 };
@@ -48,7 +50,9 @@ const STEP_BOUND: &str = "0.005";
 
 const P99: Measure = Measure { name: "ordinary p99, ms", decimals: 1, headline: true };
 const P99_RATIO: Measure = Measure { name: "p99 / beside a busy process", decimals: 2, headline: true };
-const LONGEST: Measure = Measure { name: "longest ordinary call, ms", decimals: 0, headline: true };
+const LONGEST: Measure = Measure { name: "longest ordinary call, ms", decimals: 0, headline: false };
+const SYNCING: Measure = Measure { name: "disk busy meanwhile, ms", decimals: 0, headline: false };
+const STOLEN: Measure = Measure { name: "stolen meanwhile, ms", decimals: 0, headline: false };
 const ELECTIONS: Measure = Measure { name: "elections", decimals: 0, headline: true };
 const PEAK: Measure = Measure { name: "peak resident, MB", decimals: 0, headline: true };
 const ATTACK_TIME: Measure = Measure { name: "attack's median call, ms", decimals: 1, headline: true };
@@ -73,7 +77,10 @@ pub async fn command(options: &HostileOptions) -> Result<(), Failure> {
     ];
     let rows = options.attacks.iter().map(|attack| attack.name()).collect();
     let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
-    contest.run(setup, rows, async |competitor, place| run_round(options, competitor, place).await).await
+    let round = async |competitor: &Competitor, place: &str| run_round(options, competitor, place).await;
+    let mut report = contest.measure(setup, rows, round).await?;
+    report.summary = report.render_worst_rounds(&[LONGEST, SYNCING, STOLEN]);
+    report.publish(contest.out)
 }
 
 async fn run_round(
@@ -116,7 +123,9 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     prepare(cluster, attack).await?;
     cluster.pids().iter().for_each(|pid| forget_peak(*pid));
     let (term, steps) = (term(cluster).await?, long_steps(cluster).await);
+    let probe = Probe::start(&options.dir);
     let (load, damage) = ordinary(cluster, run_attacker(options, cluster, attack)).await?;
+    let stalls = probe.stop()?;
     let damage = damage?;
     cluster.check_running()?;
     let peak = Memory::of(&cluster.pids())?.resident_bytes_max;
@@ -134,6 +143,8 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
         (P99, p99),
         (P99_RATIO, p99 / p99_beside),
         (LONGEST, load.latencies.max_ms()),
+        (SYNCING, stalls.syncing(&load.longest).as_secs_f64() * 1e3),
+        (STOLEN, stalls.stolen(&load.longest).as_secs_f64() * 1e3),
         (ELECTIONS, elections as f64),
         (PEAK, peak as f64 / 1e6),
         (ATTACK_TIME, if damage.calls == 0 { f64::NAN } else { damage.median_ms }),
@@ -213,14 +224,25 @@ async fn grant_many_leases(cluster: &Cluster) -> Result<(), Failure> {
 }
 
 /// What ordinary clients noticed.
+#[derive(Clone)]
 struct Load {
     latencies: Latencies,
+    /// When the longest call began and ended.
+    longest: Range<Instant>,
     failed: u64,
     /// The number of cores that this machine kept busy in each [`burn::PART`].
     cores: Vec<f64>,
 }
 
 impl Load {
+    fn record(&mut self, call: Range<Instant>) {
+        let latency = call.end - call.start;
+        self.latencies.record_at_pace(latency, PACE);
+        if latency > self.longest.end - self.longest.start {
+            self.longest = call;
+        }
+    }
+
     fn mean_cores(&self) -> f64 {
         self.cores.iter().sum::<f64>() / self.cores.len().max(1) as f64
     }
@@ -228,7 +250,9 @@ impl Load {
 
 /// Lets the ordinary clients work during `work`, and a little longer.
 async fn ordinary<T>(cluster: &Cluster, work: impl Future<Output = T>) -> Result<(Load, T), Failure> {
-    let load = Arc::new(Mutex::new((Latencies::new(), 0)));
+    let now = Instant::now();
+    let load = Load { latencies: Latencies::new(), longest: now..now, failed: 0, cores: Vec::new() };
+    let load = Arc::new(Mutex::new(load));
     let mut clients = tokio::task::JoinSet::new();
     for (client, endpoint) in (0..CLIENTS).zip(cluster.endpoints().into_iter().cycle()) {
         clients.spawn(call_at_pace(client, Connection::open(&endpoint).await?, load.clone()));
@@ -244,8 +268,8 @@ async fn ordinary<T>(cluster: &Cluster, work: impl Future<Output = T>) -> Result
         Err(failure) = measure_cores(&mut cores) => return Err(failure),
     };
     clients.shutdown().await;
-    let (latencies, failed) = std::mem::replace(&mut *load.lock().expect("nothing panics"), (Latencies::new(), 0));
-    Ok((Load { latencies, failed, cores }, result))
+    let load = load.lock().expect("nothing panics").clone();
+    Ok((Load { cores, ..load }, result))
 }
 
 async fn measure_cores(cores: &mut Vec<f64>) -> Result<Infallible, Failure> {
@@ -260,7 +284,7 @@ async fn measure_cores(cores: &mut Vec<f64>) -> Result<Infallible, Failure> {
     }
 }
 
-async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<(Latencies, u64)>>) {
+async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<Load>>) {
     // The clients do not all call at the same time.
     let mut due = Instant::now() + PACE * client as u32 / CLIENTS as u32;
     let mut called = None;
@@ -278,10 +302,10 @@ async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<(
         let mut load = load.lock().expect("nothing panics");
         match result {
             Ok(()) => {
-                load.0.record_at_pace(begun.elapsed(), PACE);
+                load.record(begun..Instant::now());
                 (due, called) = ((due + PACE).max(Instant::now()), None);
             }
-            Err(_) => load.1 += 1,
+            Err(_) => load.failed += 1,
         }
     }
 }

@@ -37,7 +37,7 @@ const PEAK: Measure = Measure { name: "peak resident so far / data", decimals: 2
 const P50: Measure = Measure { name: "puts' p50, ms", decimals: 2, headline: false };
 const P99: Measure = Measure { name: "puts' p99, ms", decimals: 2, headline: true };
 const P99_RATIO: Measure = Measure { name: "puts' p99 / plain load", decimals: 2, headline: true };
-const MAX: Measure = Measure { name: "longest put, ms", decimals: 1, headline: true };
+const MAX: Measure = Measure { name: "longest put, ms", decimals: 1, headline: false };
 const ENDED: Measure = Measure { name: "until it ended, s", decimals: 2, headline: true };
 const SERVING: Measure = Measure { name: "until it serves, s", decimals: 2, headline: true };
 const CAUGHT_UP: Measure = Measure { name: "until it caught up, s", decimals: 2, headline: true };
@@ -59,9 +59,10 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let rows = ROWS.map(str::to_owned).to_vec();
     let LargeOptions { competitors, rounds, dir, out, .. } = options;
     let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
-    contest
-        .run(describe_setup(options), rows, async |competitor, place| run_round(options, competitor, place).await)
-        .await
+    let round = async |competitor: &Competitor, place: &str| run_round(options, competitor, place).await;
+    let mut report = contest.measure(describe_setup(options), rows, round).await?;
+    report.summary = report.render_worst_rounds(&[MAX]);
+    report.publish(contest.out)
 }
 
 /// The least number of puts before a member is killed. Most do fewer in the rows before.

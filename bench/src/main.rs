@@ -35,6 +35,7 @@ mod os;
 mod process;
 mod report;
 mod simulation;
+mod stalls;
 mod stats;
 mod turns;
 mod users;

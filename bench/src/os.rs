@@ -1,5 +1,13 @@
 //! System calls that the standard library lacks. All unsafe code of this crate is here.
-use std::{io, mem::MaybeUninit, os::unix::process::CommandExt, process::Command, time::Duration};
+use std::{
+    fs::File,
+    io,
+    mem::MaybeUninit,
+    os::{fd::AsRawFd, unix::process::CommandExt},
+    path::Path,
+    process::Command,
+    time::Duration,
+};
 
 /// The unit of the CPU times in `/proc/PID/stat`.
 pub fn clock_ticks_per_second() -> u64 {
@@ -19,6 +27,16 @@ pub fn cpu_of_children() -> Duration {
     };
     let of = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1_000);
     of(usage.ru_utime) + of(usage.ru_stime)
+}
+
+/// Waits until the file system of `dir` has written all its changes.
+pub fn sync_filesystem(dir: &Path) -> io::Result<()> {
+    let dir = File::open(dir)?;
+    // SAFETY: no memory is involved, and the file is open.
+    match unsafe { libc::syncfs(dir.as_raw_fd()) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
 }
 
 /// Sends SIGTERM to a child. The caller must not have waited for the child, because its id could then be reused.

@@ -15,10 +15,12 @@ impl CpuTime {
 
     /// The time in which this machine's cores were busy, including time that the hypervisor took.
     pub fn of_machine() -> Result<CpuTime, Failure> {
-        let path = "/proc/stat";
-        let text = fs::read_to_string(path).map_err(|error| Failure::Run(format!("cannot read {path}: {error}")))?;
-        let ticks = parse_machine_ticks(&text);
-        ticks.map(CpuTime::from_ticks).ok_or_else(|| Failure::Run(format!("cannot understand {path}")))
+        Ok(CpuTime::from_ticks(read_machine_ticks()?.busy))
+    }
+
+    /// The time that the hypervisor took from this machine's cores.
+    pub fn stolen() -> Result<CpuTime, Failure> {
+        Ok(CpuTime::from_ticks(read_machine_ticks()?.stolen))
     }
 
     fn from_ticks(ticks: u64) -> CpuTime {
@@ -96,12 +98,23 @@ fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     Some(user + system)
 }
 
+struct MachineTicks {
+    busy: u64,
+    stolen: u64,
+}
+
+fn read_machine_ticks() -> Result<MachineTicks, Failure> {
+    let path = "/proc/stat";
+    let text = fs::read_to_string(path).map_err(|error| Failure::Run(format!("cannot read {path}: {error}")))?;
+    parse_machine_ticks(&text).ok_or_else(|| Failure::Run(format!("cannot understand {path}")))
+}
+
 /// The first line is `cpu user nice system idle iowait irq softirq steal ...`. The later fields are included in `user`.
-fn parse_machine_ticks(stat: &str) -> Option<u64> {
+fn parse_machine_ticks(stat: &str) -> Option<MachineTicks> {
     let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
     let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;
     let [user, nice, system, _idle, _iowait, irq, softirq, steal, ..] = fields[..] else { return None };
-    Some(user + nice + system + irq + softirq + steal)
+    Some(MachineTicks { busy: user + nice + system + irq + softirq + steal, stolen: steal })
 }
 
 fn parse_status_bytes(status: &str, field: &str) -> Option<u64> {
@@ -130,10 +143,10 @@ mod tests {
     #[test]
     fn idle_and_waiting_time_is_not_busy() {
         #[track_caller]
-        fn check(stat: &str, expected: Option<u64>) {
-            assert_eq!(parse_machine_ticks(stat), expected);
+        fn check(stat: &str, expected: Option<(u64, u64)>) {
+            assert_eq!(parse_machine_ticks(stat).map(|ticks| (ticks.busy, ticks.stolen)), expected);
         }
-        check("cpu  1 2 4 1000 2000 8 16 32 5000 6000\ncpu0 9 9 9 9 9 9 9 9 9 9\n", Some(63));
+        check("cpu  1 2 4 1000 2000 8 16 32 5000 6000\ncpu0 9 9 9 9 9 9 9 9 9 9\n", Some((63, 32)));
         check("cpu  1 2 4 1000", None);
         check("intr 5\n", None);
     }

@@ -50,6 +50,23 @@ impl Report {
         format!("{facts}\n{}{}\n{}", self.summary, self.render_medians(), self.render_rounds())
     }
 
+    /// A table of the round in which the first of these measures was highest. It leaves out the rows that lack one.
+    pub fn render_worst_rounds(&self, measures: &[Measure]) -> String {
+        let names = measures.iter().map(|measure| measure.name.into()).collect();
+        let mut table = table_head(&["worst round of", "competitor"], names);
+        for row in &self.rows {
+            let places: Option<Vec<_>> = measures.iter().map(|measure| row.place_of(*measure)).collect();
+            let Some(places) = places else { continue };
+            for (competitor, rounds) in self.competitors.iter().zip(&row.rounds) {
+                let worst = rounds.iter().max_by(|a, b| a[places[0]].1.total_cmp(&b[places[0]].1));
+                let worst = worst.expect("there is a round");
+                let shown = places.iter().map(|at| worst[*at]).map(|(measure, value)| number(value, measure.decimals));
+                table += &table_line([row.name.clone(), competitor.clone()].into_iter().chain(shown));
+            }
+        }
+        table + "\n"
+    }
+
     fn render_medians(&self) -> String {
         let (first, others) = self.competitors.split_first().expect("a comparison has a competitor");
         let ratios = others.iter().map(|other| format!("{first} / {other}"));
@@ -89,9 +106,13 @@ impl Report {
 impl ReportRow {
     /// The median ratio of the first competitor to another one.
     pub fn ratio(&self, measure: Measure, other: usize) -> f64 {
-        let (at, _) = self.measures().find(|(_, own)| *own == measure).expect("the row has this measure");
+        let at = self.place_of(measure).expect("the row has this measure");
         let ratios = self.values(0, at).into_iter().zip(self.values(other, at)).map(|(first, other)| first / other);
         median(&ratios.collect::<Vec<_>>())
+    }
+
+    fn place_of(&self, measure: Measure) -> Option<usize> {
+        self.measures().position(|(_, own)| own == measure)
     }
 
     fn measures(&self) -> impl Iterator<Item = (usize, Measure)> {
@@ -127,6 +148,9 @@ fn number(value: f64, decimals: usize) -> String {
     if value.is_nan() {
         return "-".into();
     }
+    if value < 0.0 {
+        return format!("-{}", number(-value, decimals));
+    }
     let text = format!("{value:.decimals$}");
     let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     let mut grouped = String::new();
@@ -151,6 +175,7 @@ mod tests {
         }
         check(0.0, 0, "0");
         check(f64::NAN, 0, "-");
+        check(-123.0, 0, "-123");
         check(999.6, 0, "1,000");
         check(12.345, 2, "12.35");
         check(123_456.7, 0, "123,457");
@@ -158,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_has_medians_and_then_all_rounds() {
+    fn a_report_shows_worst_rounds_medians_and_all_rounds() {
         let ops = Measure { name: "ops/s", decimals: 0, headline: true };
         let p50 = Measure { name: "p50, ms", decimals: 2, headline: true };
         let failed = Measure { name: "failed calls", decimals: 0, headline: false };
@@ -176,6 +201,12 @@ mod tests {
                 ReportRow { name: "memory".into(), rounds: vec![memory([90.0, 80.0, 85.0]), memory([0.0; 3])] },
             ],
         };
+        insta::assert_snapshot!(report.render_worst_rounds(&[ops, p50]), @r"
+        | worst round of | competitor | ops/s | p50, ms |
+        | --- | --- | ---: | ---: |
+        | put-100 | new | 12,000 | 2.50 |
+        | put-100 | old | 6,000 | 5.00 |
+        ");
         insta::assert_snapshot!(report.render(), @r"
         - 2 cores
         - 3 members

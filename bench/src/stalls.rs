@@ -1,0 +1,91 @@
+//! Notices when the machine itself holds up its programs: the disk answers late, or the hypervisor takes the cores.
+//!
+//! A thread syncs a small file again and again. The servers share that disk, so their writes may also be why it is slow.
+use std::{
+    ops::Range,
+    os::unix::fs::FileExt,
+    path::Path,
+    sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel},
+    thread::{self, JoinHandle},
+    time::{Duration, Instant},
+};
+
+use crate::{Failure, process::CpuTime};
+
+/// Between two syncs.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Its thread ends when it is dropped.
+pub struct Probe {
+    running: Sender<()>,
+    thread: JoinHandle<Result<Stalls, Failure>>,
+}
+
+impl Probe {
+    pub fn start(dir: &Path) -> Probe {
+        let dir = dir.to_owned();
+        let (running, stopped) = channel();
+        Probe { running, thread: thread::spawn(move || take_samples(&dir, &stopped)) }
+    }
+
+    pub fn stop(self) -> Result<Stalls, Failure> {
+        drop(self.running);
+        self.thread.join().expect("the probe does not panic")
+    }
+}
+
+fn take_samples(dir: &Path, stopped: &Receiver<()>) -> Result<Stalls, Failure> {
+    let failed = |error| Failure::Run(format!("cannot sync a file in {}: {error}; give another --dir", dir.display()));
+    let file = tempfile::tempfile_in(dir).map_err(failed)?;
+    let mut stolen_before = CpuTime::stolen()?;
+    let mut samples = Vec::new();
+    while stopped.recv_timeout(PAUSE) == Err(RecvTimeoutError::Timeout) {
+        let begun = Instant::now();
+        file.write_all_at(&[1], 0).and_then(|()| file.sync_data()).map_err(failed)?;
+        let stolen = CpuTime::stolen()?;
+        samples.push(Sample { sync: begun..Instant::now(), stolen: stolen - stolen_before });
+        stolen_before = stolen;
+    }
+    Ok(Stalls(samples))
+}
+
+struct Sample {
+    sync: Range<Instant>,
+    /// From the end of the sync before to the end of this one.
+    stolen: Duration,
+}
+
+/// What a probe has seen.
+pub struct Stalls(Vec<Sample>);
+
+impl Stalls {
+    /// The part of this time in which the probe waited for the disk.
+    pub fn syncing(&self, time: &Range<Instant>) -> Duration {
+        let overlap = |Sample { sync, .. }: &Sample| sync.end.min(time.end) - sync.start.max(time.start);
+        self.0.iter().map(overlap).sum()
+    }
+
+    /// What the hypervisor took from all cores together, from the last sample before this time to the first one after it.
+    pub fn stolen(&self, time: &Range<Instant>) -> Duration {
+        let before = |moment| self.0.partition_point(|sample| sample.sync.end < moment);
+        self.0.iter().take(before(time.end) + 1).skip(before(time.start)).map(|sample| sample.stolen).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_stalls_during_a_call_count_for_it() {
+        let ms = Duration::from_millis;
+        let start = Instant::now();
+        let time = |range: Range<u64>| start + ms(range.start)..start + ms(range.end);
+        let samples = [(0..1, 1), (20..220, 2), (240..243, 4), (260..300, 8)];
+        let stalls = Stalls(samples.map(|(sync, stolen)| Sample { sync: time(sync), stolen: ms(stolen) }).into());
+        for (call, syncing, stolen) in [(100..242, 122, 6), (225..235, 0, 4), (0..400, 244, 15), (350..400, 0, 0)] {
+            let call = time(call);
+            assert_eq!((stalls.syncing(&call), stalls.stolen(&call)), (ms(syncing), ms(stolen)));
+        }
+    }
+}
