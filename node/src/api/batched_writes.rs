@@ -1,7 +1,7 @@
 //! Collects what a connection's task writes during one poll, and sends it together.
 //!
-//! hyper writes the trailers of a gRPC answer separately from its data. Each write would cost a packet, which takes the server and the
-//! client some microseconds.
+//! hyper writes the trailers of a gRPC answer separately from its data, and a large answer in frames of 16 KiB. Each write would cost a
+//! packet and wake the client, which takes longer than to copy it.
 use std::{
     future::{Future, poll_fn},
     io,
@@ -13,10 +13,14 @@ use std::{
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+/// Of a batch of short writes. With more it would wait for its turn, see `connection.rs`.
+const SHORT_BYTES_MAX: usize = 8 << 10;
+/// Of a batch that has a longer write: seven frames.
+const LONG_BYTES_MAX: usize = 120 << 10;
 /// Longer writes are not copied.
-const BYTES_MAX: usize = 8 << 10;
+const COPIED_BYTES_MAX: usize = 32 << 10;
 
-/// A byte stream whose short writes are sent at the end of the poll. Flushing it does nothing.
+/// A byte stream whose writes are sent at the end of the poll at the latest. Flushing it does nothing.
 pub struct BatchedWrites<T>(Arc<Mutex<Stream<T>>>);
 
 /// Both are the same stream.
@@ -28,7 +32,7 @@ impl<T> Clone for BatchedWrites<T> {
 
 struct Stream<T> {
     io: T,
-    /// At most [`BYTES_MAX`] bytes. Without any it has no memory, because most connections are idle.
+    /// At most [`LONG_BYTES_MAX`] bytes. Without any it has no memory, because most connections are idle.
     unsent: Vec<u8>,
     /// False if `io` may still buffer bytes of earlier writes, as TLS does.
     is_flushed: bool,
@@ -87,12 +91,18 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<T> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let (stream, bytes) = (&mut *self.0.lock(), slices.iter().map(|slice| slice.len()).sum());
-        if stream.unsent.len() + bytes > BYTES_MAX {
+        let is_long = stream.unsent.len().max(bytes) > SHORT_BYTES_MAX;
+        let bytes_max = if is_long { LONG_BYTES_MAX } else { SHORT_BYTES_MAX };
+        if bytes > COPIED_BYTES_MAX || stream.unsent.len() + bytes > bytes_max {
             ready!(stream.poll_send(cx))?;
         }
-        if bytes > BYTES_MAX {
+        if bytes > COPIED_BYTES_MAX {
             stream.is_flushed = false;
             return Pin::new(&mut stream.io).poll_write_vectored(cx, slices);
+        }
+        if stream.unsent.len() + bytes > COPIED_BYTES_MAX {
+            // More is likely to follow, and a list that grows step by step is copied each time.
+            stream.unsent.reserve_exact(LONG_BYTES_MAX - stream.unsent.len());
         }
         slices.iter().for_each(|slice| stream.unsent.extend_from_slice(slice));
         Poll::Ready(Ok(bytes))
@@ -136,10 +146,10 @@ mod tests {
     #[tokio::test]
     async fn the_writes_of_a_poll_are_sent_together() {
         let (mut client, server) = duplex(1 << 20);
-        let long = vec![b'x'; BYTES_MAX + 1];
+        let long = vec![b'x'; COPIED_BYTES_MAX + 1];
         let steps: [&[&[u8]]; 3] = [&[b"head", b"data", b"end"], &[b"more"], &[b"before", &long, b"after"]];
         let mut task = pin!(BatchedWrites::new(server).run(|stream| write(stream, &steps)));
-        let mut buffer = vec![0; 2 * BYTES_MAX];
+        let mut buffer = vec![0; 2 * COPIED_BYTES_MAX];
         for step in steps {
             assert!(task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
             let len = client.read(&mut buffer).await.unwrap();
@@ -148,9 +158,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_a_long_write_makes_a_batch_long() {
+        for (bytes, together) in [(1_000, 8), (9 + (16 << 10), 7), (COPIED_BYTES_MAX + 1, 0)] {
+            let (mut client, server) = duplex(1 << 20);
+            let mut stream = BatchedWrites::new(server);
+            for _ in 0..together {
+                stream.write_all(&vec![1; bytes]).await.unwrap();
+            }
+            let mut buffer = vec![0; 1 << 20];
+            assert!(futures::poll!(pin!(client.read(&mut buffer))).is_pending());
+            stream.write_all(&vec![1; bytes]).await.unwrap();
+            assert_eq!(client.read(&mut buffer).await.unwrap(), bytes * together.max(1));
+        }
+    }
+
+    #[tokio::test]
     async fn a_client_that_takes_little_gets_everything() {
         let (mut client, server) = duplex(100);
-        let parts: Vec<_> = (0..50u8).map(|number| vec![number; usize::from(number) * 500]).collect();
+        let parts: Vec<_> = (0..50u8).map(|number| vec![number; usize::from(number) * 1_000]).collect();
         let step: Vec<&[u8]> = parts.iter().map(Vec::as_slice).collect();
         let steps = [step.as_slice()];
         let mut received = Vec::new();
