@@ -16,6 +16,7 @@ use detcd_core::{
 };
 use futures::future::{Either, select};
 use prost::Message;
+use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Request, Status, body::Body};
 
 use super::{
@@ -103,15 +104,17 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
-        let checked = if message.len() <= DECODED_BYTES_MAX {
-            decode_txn(message, self.txn_ops_max)?
+        let (checked, turn) = if message.len() <= DECODED_BYTES_MAX {
+            (decode_txn(message, self.txn_ops_max)?, None)
         } else {
             Box::pin(self.decode_long_txn(message)).await?
         };
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
-            return self.propose(&who, Command::Txn(txn), trace).await;
+            let (header, outcome) = self.apply(&who, Command::Txn(txn), trace).await.map_err(status)?;
+            drop(turn);
+            return self.answer_write(header, outcome).await.map_err(applied_without_answer);
         }
         let ranges = txn.success.len().max(txn.failure.len());
         let query = Query::Txn(txn);
@@ -165,18 +168,27 @@ impl Api {
         .await
     }
 
-    async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
+    /// A write with many operations comes with its turn.
+    async fn decode_long_txn(
+        &self,
+        message: Bytes,
+    ) -> Result<(Result<Txn, RequestError>, Option<OwnedSemaphorePermit>), Status> {
         let ops_max = self.txn_ops_max;
         // With few operations it is an ordinary write of large values, which must not wait for the others.
         let few = message.clone();
         let decode_few = move || count_operations(&few, STEP_WORK_MAX).map(|_| decode_txn(few, ops_max));
         if let Some(decoded) = self.decoders.run(decode_few).await {
-            return decoded;
+            return Ok((decoded?, None));
         }
-        // The plain form needs half of the time and memory. Only the other way finds etcd's error.
-        let decode = move || match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
-            Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
-            None => decode_txn(message, ops_max),
+        let turn = self.gate.turn_to_decode(message.len()).await.map_err(status)?;
+        let decode = move || {
+            // The plain form needs half of the time and memory. Only the other way finds etcd's error.
+            let checked = match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
+                Some(txn) => check::duplicates(&txn).map(|()| txn),
+                None => decode_txn(message, ops_max)?,
+            };
+            let keeps_turn = checked.as_ref().is_ok_and(|txn| !reads_only(txn) && txn.operations() > STEP_WORK_MAX);
+            Ok((checked, keeps_turn.then_some(turn)))
         };
         let decoded = self.long_requests.begin().await.run(&*self.host.threads, decode).await;
         decoded.ok_or(status(RequestError::Stopped))?

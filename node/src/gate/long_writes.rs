@@ -1,4 +1,7 @@
 //! A member's long writes and large ones take turns, because everything after them in the log waits for them.
+//!
+//! Transactions with many operations also take turns before they are decoded. Decoded, they take up to 30 times the memory, and
+//! decoding them would slow down the one that is in the log.
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -20,21 +23,31 @@ use crate::{background, tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
+/// Bytes of the messages with many operations that a member has decoded and not applied, unless it is a single one.
+const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
 
 /// Of all connections of a member.
 #[derive(Clone)]
 pub struct WriteTurns {
     long: Arc<Semaphore>,
-    /// This and the next have a permit for each byte.
+    /// This and all below have a permit for each byte.
     large: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
+    decoded: Arc<Semaphore>,
+    /// Not a part of `waiting`. Otherwise these could leave no room for the transaction that they wait for.
+    undecoded: Arc<Semaphore>,
 }
 
 impl Default for WriteTurns {
     fn default() -> WriteTurns {
-        let [long, large, waiting] =
-            [1, LARGE_WRITES_BYTES_MAX, WAITING_WRITES_BYTES_MAX].map(|permits| Arc::new(Semaphore::new(permits)));
-        WriteTurns { long, large, waiting }
+        let semaphore = |permits| Arc::new(Semaphore::new(permits));
+        WriteTurns {
+            long: semaphore(1),
+            large: semaphore(LARGE_WRITES_BYTES_MAX),
+            waiting: semaphore(WAITING_WRITES_BYTES_MAX),
+            decoded: semaphore(DECODED_TXNS_BYTES_MAX),
+            undecoded: semaphore(WAITING_WRITES_BYTES_MAX),
+        }
     }
 }
 
@@ -42,6 +55,7 @@ impl Default for WriteTurns {
 pub(super) enum Turn {
     Long,
     Large { bytes: usize },
+    Decode { bytes: usize },
 }
 
 impl WriteTurns {
@@ -52,12 +66,13 @@ impl WriteTurns {
         memory: usize,
         timeout: impl Future<Output = ()>,
     ) -> Result<OwnedSemaphorePermit, RequestError> {
-        let place = self.waiting.try_acquire_many(memory.min(WAITING_WRITES_BYTES_MAX) as u32);
-        let _place = place.map_err(|_| RequestError::TooManyRequests)?;
-        let (turns, permits) = match turn {
-            Turn::Long => (&self.long, 1),
-            Turn::Large { bytes } => (&self.large, bytes.min(LARGE_WRITES_BYTES_MAX)),
+        let (places, turns, permits) = match turn {
+            Turn::Long => (&self.waiting, &self.long, 1),
+            Turn::Large { bytes } => (&self.waiting, &self.large, bytes.min(LARGE_WRITES_BYTES_MAX)),
+            Turn::Decode { bytes } => (&self.undecoded, &self.decoded, bytes.min(DECODED_TXNS_BYTES_MAX)),
         };
+        let place = places.try_acquire_many(memory.min(WAITING_WRITES_BYTES_MAX) as u32);
+        let _place = place.map_err(|_| RequestError::TooManyRequests)?;
         if turns.available_permits() < permits {
             rare::reached(Rare::LongWriteWaits);
         }
@@ -69,6 +84,12 @@ impl WriteTurns {
 }
 
 impl Gate {
+    /// For a message of so many bytes with many operations. If it writes, keep the turn until it is applied.
+    pub async fn turn_to_decode(&self, bytes: usize) -> Result<OwnedSemaphorePermit, RequestError> {
+        let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
+        self.write_turns.wait(Turn::Decode { bytes }, CALL_BYTES + bytes, self.clock.sleep(time / 2)).await
+    }
+
     /// `None` for an ordinary write.
     pub(super) async fn turn_of(&self, command: &Command) -> Result<Option<Turn>, RequestError> {
         let work_max = self.handle.limits.parallel_write_work_max;
@@ -137,6 +158,19 @@ mod tests {
         assert!(poll!(&mut largest).is_pending());
         drop(second);
         assert!(largest.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn messages_that_wait_to_be_decoded_leave_room_for_the_decoded_one() {
+        let turns = WriteTurns::default();
+        let decode = |bytes| turns.wait(Turn::Decode { bytes }, bytes, pending());
+        let decoded = decode(DECODED_TXNS_BYTES_MAX).await.unwrap();
+        let mut next = pin!(decode(WAITING_WRITES_BYTES_MAX));
+        assert!(poll!(&mut next).is_pending());
+        assert_eq!(decode(1).await.unwrap_err(), RequestError::TooManyRequests);
+        assert!(turns.wait(Turn::Long, WAITING_WRITES_BYTES_MAX, pending()).await.is_ok());
+        drop(decoded);
+        assert!(next.await.is_ok());
     }
 
     #[tokio::test]
