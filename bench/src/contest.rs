@@ -44,7 +44,7 @@ impl Contest<'_> {
             for index in round_order(self.competitors.len(), round) {
                 let competitor = &self.competitors[index];
                 let place = format!("round {}/{}, {}", round + 1, self.rounds, competitor.name);
-                // The files of the round before were just deleted, which may stall the disk.
+                // Otherwise the kernel writes during this round what a build or an earlier round has left.
                 os::sync_filesystem(self.dir).map_err(|error| {
                     Failure::Run(format!("cannot sync {}: {error}; give another --dir", self.dir.display()))
                 })?;

@@ -136,6 +136,8 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     let margin = (MARGIN.as_secs_f64() / burn::PART.as_secs_f64()) as usize;
     let cores = load.cores.iter().skip(margin).map(|cores| format!("{cores:.2}"));
     let burn: Vec<_> = ["burn".to_owned()].into_iter().chain(cores).collect();
+    // Both runs have its load.
+    let _probe = Probe::start(&options.dir);
     let beside = ordinary(cluster, async { wait(spawn(&burn)?).await }).await?;
     beside.1?;
     let (p99, p99_beside) = (load.latencies.percentile_ms(99.0), beside.0.latencies.percentile_ms(99.0));

@@ -18,6 +18,7 @@ use crate::{
     load::{self, Figures, Plan, Until},
     process::Memory,
     report::{Measure, Reading},
+    stalls::Probe,
     workload::{Data, KeyOrder, Workload},
 };
 
@@ -38,6 +39,7 @@ const P50: Measure = Measure { name: "puts' p50, ms", decimals: 2, headline: fal
 const P99: Measure = Measure { name: "puts' p99, ms", decimals: 2, headline: true };
 const P99_RATIO: Measure = Measure { name: "puts' p99 / plain load", decimals: 2, headline: true };
 const MAX: Measure = Measure { name: "longest put, ms", decimals: 1, headline: false };
+const SYNC: Measure = Measure { name: "longest sync of another file, ms", decimals: 1, headline: false };
 const ENDED: Measure = Measure { name: "until it ended, s", decimals: 2, headline: true };
 const SERVING: Measure = Measure { name: "until it serves, s", decimals: 2, headline: true };
 const CAUGHT_UP: Measure = Measure { name: "until it caught up, s", decimals: 2, headline: true };
@@ -61,7 +63,7 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
     let round = async |competitor: &Competitor, place: &str| run_round(options, competitor, place).await;
     let mut report = contest.measure(describe_setup(options), rows, round).await?;
-    report.summary = report.render_worst_rounds(&[MAX]);
+    report.summary = report.render_worst_rounds(&[MAX, SYNC]);
     report.publish(contest.out)
 }
 
@@ -192,15 +194,17 @@ impl Round<'_> {
     }
 
     async fn load(&mut self) -> Result<Vec<Reading>, Failure> {
+        let probe = Probe::start(&self.options.dir);
         let figures = load::run(&self.scattered()).await?;
         self.plain_p99_ms = figures.p99_ms;
-        self.readings(&figures, [])
+        self.readings(&figures, probe, [])
     }
 
     async fn checkpoints(&mut self) -> Result<Vec<Reading>, Failure> {
         self.restart(End::Stop, Some(CHECKPOINT_ENTRIES)).await?;
+        let probe = Probe::start(&self.options.dir);
         let figures = load::run(&self.scattered()).await?;
-        let readings = self.readings(&figures, [])?;
+        let readings = self.readings(&figures, probe, [])?;
         self.restart(End::Stop, None).await?;
         Ok(readings)
     }
@@ -218,22 +222,30 @@ impl Round<'_> {
             }
             Ok((begun.elapsed(), bytes))
         };
+        let probe = Probe::start(&self.options.dir);
         let (figures, (time, bytes)) = load::run_during(&self.scattered(), saving).await?;
-        self.readings(&figures, [(SAVED, time.as_secs_f64()), (SAVED_MB, bytes as f64 / 1e6)])
+        self.readings(&figures, probe, [(SAVED, time.as_secs_f64()), (SAVED_MB, bytes as f64 / 1e6)])
     }
 
     async fn add_learner(&mut self) -> Result<Vec<Reading>, Failure> {
         let plan = self.scattered();
+        let probe = Probe::start(&self.options.dir);
         let (figures, (time, _learner)) = load::run_during(&plan, self.cluster.add_learner()).await?;
-        self.readings(&figures, [(CAUGHT_UP, time.as_secs_f64())])
+        self.readings(&figures, probe, [(CAUGHT_UP, time.as_secs_f64())])
     }
 
-    fn readings<const N: usize>(&mut self, figures: &Figures, first: [Reading; N]) -> Result<Vec<Reading>, Failure> {
+    fn readings<const N: usize>(
+        &mut self,
+        figures: &Figures,
+        probe: Probe,
+        first: [Reading; N],
+    ) -> Result<Vec<Reading>, Failure> {
         self.puts += figures.operations;
         let ratio = figures.p99_ms / self.plain_p99_ms;
         let puts =
             [(OPS, figures.operations_per_second), (P50, figures.p50_ms), (P99, figures.p99_ms), (P99_RATIO, ratio)];
-        let rest = [(MAX, figures.max_ms)].into_iter().chain(self.memory()?);
+        let sync_ms = probe.stop()?.longest_sync().as_secs_f64() * 1e3;
+        let rest = [(MAX, figures.max_ms), (SYNC, sync_ms)].into_iter().chain(self.memory()?);
         Ok(first.into_iter().chain(puts).chain(rest).collect())
     }
 }

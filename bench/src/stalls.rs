@@ -59,6 +59,10 @@ struct Sample {
 pub struct Stalls(Vec<Sample>);
 
 impl Stalls {
+    pub fn longest_sync(&self) -> Duration {
+        self.0.iter().map(|sample| sample.sync.end - sample.sync.start).max().unwrap_or_default()
+    }
+
     /// The part of this time in which the probe waited for the disk.
     pub fn syncing(&self, time: &Range<Instant>) -> Duration {
         let overlap = |Sample { sync, .. }: &Sample| sync.end.min(time.end) - sync.start.max(time.start);
@@ -83,6 +87,7 @@ mod tests {
         let time = |range: Range<u64>| start + ms(range.start)..start + ms(range.end);
         let samples = [(0..1, 1), (20..220, 2), (240..243, 4), (260..300, 8)];
         let stalls = Stalls(samples.map(|(sync, stolen)| Sample { sync: time(sync), stolen: ms(stolen) }).into());
+        assert_eq!(stalls.longest_sync(), ms(200));
         for (call, syncing, stolen) in [(100..242, 122, 6), (225..235, 0, 4), (0..400, 244, 15), (350..400, 0, 0)] {
             let call = time(call);
             assert_eq!((stalls.syncing(&call), stalls.stolen(&call)), (ms(syncing), ms(stolen)));
