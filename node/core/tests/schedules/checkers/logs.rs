@@ -134,9 +134,8 @@ impl Checkers {
         let promise_is_durable = match kind {
             // These messages promise no term: they have none, or one that the sender has not entered yet.
             MsgProp | MsgReadIndex | MsgPreVote | MsgPreVoteResp => true,
-            MsgVote => voted_for(member),
-            MsgVoteResp if !message.reject() => {
-                let candidate = MemberId(message.to());
+            MsgVote | MsgVoteResp if !message.reject() => {
+                let candidate = if kind == MsgVote { member } else { MemberId(message.to()) };
                 let first = *self.votes.entry((member, term)).or_insert(candidate);
                 self.require(Property::OneVotePerTerm, first == candidate, || {
                     format!("{member} voted for {first} and for {candidate} in term {term}")
