@@ -202,6 +202,19 @@ mod tests {
     }
 
     #[test]
+    fn few_and_many_ascending_ids_find_their_leases() {
+        let mut leases = Leases::default();
+        for id in (2..1_000).step_by(2) {
+            leases.grant(LeaseId(id), id).unwrap();
+        }
+        for ids in [vec![-1, 4, 4, 5, 998, 999], Vec::from_iter((-4..2_004).map(|twice| twice / 2))] {
+            let expected = ids.iter().map(|id| (id % 2 == 0 && (2..1_000).contains(id)).then_some(*id));
+            let found = leases.get_ascending(ids.iter().copied().map(LeaseId));
+            assert!(found.map(|lease| lease.map(|lease| lease.ttl)).eq(expected), "{} ids", ids.len());
+        }
+    }
+
+    #[test]
     fn leases_are_listed_in_the_order_of_the_backend() {
         let ids = [1, 5, i64::MAX, i64::MIN, -7, -1].map(LeaseId);
         let mut leases = Leases::default();

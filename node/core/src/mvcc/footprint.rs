@@ -60,7 +60,6 @@ pub struct WrittenKeys {
     before_put: Vec<(u32, u32)>,
     /// For each of `kept`, the number of deletions before it.
     before_kept: Vec<u32>,
-    deletions: u32,
 }
 
 impl WrittenKeys {
@@ -68,15 +67,14 @@ impl WrittenKeys {
         match write {
             Write::Put { key, value: Some(_), lease: Some(_) } => {
                 self.put.push(key);
-                self.before_put.push((self.deletions, self.before_kept.len() as u32));
+                self.before_put.push((self.starts.count(), self.kept.count()));
             }
             Write::Put { key, .. } => {
                 self.kept.push(key);
-                self.before_kept.push(self.deletions);
+                self.before_kept.push(self.starts.count());
             }
             Write::Delete(range) if range.is_empty() => {}
             Write::Delete(range) => {
-                self.deletions += 1;
                 self.starts.push(&range.start);
                 match &range.end {
                     RangeEnd::Single => self.ends.push_next_after(&range.start),

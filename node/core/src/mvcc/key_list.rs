@@ -1,4 +1,6 @@
 //! Many keys in one buffer, which takes a small part of the memory and of the processor's cache that one allocation for each would.
+use std::hint::black_box;
+
 use super::key_order::sort_keys;
 
 #[derive(Debug, Default)]
@@ -25,9 +27,20 @@ impl KeyList {
         self.push(&[0])
     }
 
+    /// The place that the next key gets.
+    pub fn count(&self) -> u32 {
+        self.ends.len() as u32
+    }
+
     pub fn get(&self, at: u32) -> &[u8] {
         let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
         &self.bytes[start as usize..self.ends[at as usize] as usize]
+    }
+
+    /// Brings these keys into the processor's cache. It waits for all of them at once, and not for one after another.
+    pub fn prefetch(&self, places: &[u32]) {
+        black_box(places.iter().fold(0, |all, at| all | self.ends[*at as usize]));
+        black_box(places.iter().fold(0, |all, at| all | self.get(*at).first().unwrap_or(&0)));
     }
 
     /// The places in the order of their keys. Equal keys keep their order.

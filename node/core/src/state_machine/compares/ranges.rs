@@ -2,6 +2,8 @@
 //!
 //! One pass goes from border to border of the ranges, and reads the keys between them. The column of each field takes them in batches, which end at
 //! the borders of that field's compares. At its end, a compare is decided by the batches since its start.
+use std::hint::black_box;
+
 use super::{
     column::{Column, Value},
     demand::{Demand, Field},
@@ -13,7 +15,7 @@ use crate::{
 
 /// The most records that a column has not taken yet. They stay in the processor's cache until then.
 const RECENT_LEN_MAX: usize = 256;
-/// The cases of so many borders are fetched in one short loop, in which the processor waits for many at once.
+/// So many borders and their cases are brought into the cache in short loops, in which the processor waits for many at once.
 const FETCHED_TOGETHER: usize = 64;
 
 #[derive(Default)]
@@ -30,6 +32,13 @@ pub struct Case {
     pub demand: Demand<u32>,
     /// The id of its transaction.
     pub txn: u32,
+}
+
+impl Case {
+    /// Reads both fields, because they may be in two lines of the cache.
+    fn touch(&self) -> u32 {
+        self.txn | u32::from(matches!(self.demand, Demand::Fixed(_)))
+    }
 }
 
 impl RangeCompares {
@@ -50,11 +59,13 @@ impl RangeCompares {
         let mut pass = Pass::new(store, self.cases.iter().map(demand_of));
         let mut firsts = vec![0; self.cases.len()];
         let mut open = 0;
-        let mut fetched = Vec::new();
         for places in self.sorted_borders().chunks(FETCHED_TOGETHER) {
-            fetched.clear();
-            fetched.extend(places.iter().map(|at| (self.borders.get(*at), self.cases[*at as usize / 2])));
-            for (at, (key, case)) in places.iter().zip(&fetched) {
+            self.borders.prefetch(places);
+            let ranges = places.iter().map(|at| *at as usize / 2);
+            black_box(ranges.fold(0, |all, range| all | self.cases[range].touch() | firsts[range]));
+            for at in places {
+                let key = self.borders.get(*at);
+                let case = &self.cases[*at as usize / 2];
                 let is_end = at % 2 == 1;
                 match open {
                     0 => pass.cursor.skip_to(key),
