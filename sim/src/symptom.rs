@@ -24,7 +24,7 @@ pub enum What<'a> {
     Violation(&'static str, &'a Violation),
 }
 
-/// What came first is first. Of what came at the same moment, that is what convinces most.
+/// What came first is first. Of what came with the same event, that is what convinces most.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
     let abort =
         run.abort.iter().map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });

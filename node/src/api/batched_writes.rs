@@ -13,9 +13,9 @@ use std::{
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Of a batch of short writes. With more it would wait for its turn, see `connection.rs`.
-const SHORT_BYTES_MAX: usize = 8 << 10;
-/// Of a batch that has a longer write: seven frames.
+use super::connection::SHORT_BYTES_MAX;
+
+/// Of a batch that has a long write: seven frames. A batch of short writes stays short, so that it waits for no turn.
 const LONG_BYTES_MAX: usize = 120 << 10;
 /// Longer writes are not copied.
 const COPIED_BYTES_MAX: usize = 32 << 10;

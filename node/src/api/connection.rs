@@ -15,8 +15,8 @@ use crate::{
     turns::{Place, Turns},
 };
 
-/// Writes with fewer bytes do not wait for their turn.
-const SHORT_BYTES: usize = 8 << 10;
+/// Writes of up to so many bytes do not wait for their turn.
+pub const SHORT_BYTES_MAX: usize = 8 << 10;
 /// The end of a connection counts as this many bytes, because it takes some 50 us to close a socket.
 const END_BYTES: usize = 32 << 10;
 /// A new connection takes about this many polls until its first request is answered.
@@ -63,7 +63,7 @@ impl Connection {
         cx: &mut Context<'_>,
         write: impl FnOnce(Pin<&mut NotSilent>, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        if bytes >= SHORT_BYTES && !self.has_turn {
+        if bytes > SHORT_BYTES_MAX && !self.has_turn {
             ready!(self.turns.poll(&mut self.place, bytes, cx));
             self.has_turn = true;
         }

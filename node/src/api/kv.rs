@@ -10,14 +10,14 @@ use detcd_core::{
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
-        command::{Command, Range, Txn, count_operations, decode_plain_txn},
+        command::{Command, Range, Txn, count_operations, decode_plain_txn, is_large_write},
     },
     types::{Revision, TraceId},
 };
 use futures::future::{Either, select};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
-use tonic::{Request, Status, body::Body};
+use tonic::{Request, Status, body::Body, metadata::MetadataMap};
 
 use super::{
     Api,
@@ -104,9 +104,11 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
-        let (checked, turn) = if message.len() <= DECODED_BYTES_MAX {
-            (decode_txn(message, self.txn_ops_max)?, None)
+        let mut turn = None;
+        let checked = if message.len() <= DECODED_BYTES_MAX {
+            decode_txn(message, self.txn_ops_max)?
         } else {
+            turn = Box::pin(self.turn_to_decode(&metadata, message.clone())).await?;
             Box::pin(self.decode_long_txn(message)).await?
         };
         self.check_leader(&metadata).await?;
@@ -116,6 +118,7 @@ impl Api {
             drop(turn);
             return self.answer_write(header, outcome).await.map_err(applied_without_answer);
         }
+        drop(turn);
         let ranges = txn.success.len().max(txn.failure.len());
         let query = Query::Txn(txn);
         let view = self.current(&who, &query).await.map_err(status)?;
@@ -168,27 +171,28 @@ impl Api {
         .await
     }
 
-    /// A write with many operations comes with its turn.
-    async fn decode_long_txn(
-        &self,
-        message: Bytes,
-    ) -> Result<(Result<Txn, RequestError>, Option<OwnedSemaphorePermit>), Status> {
+    /// Only a write with many operations needs one.
+    async fn turn_to_decode(&self, metadata: &MetadataMap, txn: Bytes) -> Result<Option<OwnedSemaphorePermit>, Status> {
+        let bytes = txn.len();
+        if !self.decoders.run(move || is_large_write(&txn, STEP_WORK_MAX)).await {
+            return Ok(None);
+        }
+        self.check_leader(metadata).await?;
+        self.gate.turn_to_decode(bytes).await.map(Some).map_err(status)
+    }
+
+    async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
         let ops_max = self.txn_ops_max;
         // With few operations it is an ordinary write of large values, which must not wait for the others.
         let few = message.clone();
         let decode_few = move || count_operations(&few, STEP_WORK_MAX).map(|_| decode_txn(few, ops_max));
         if let Some(decoded) = self.decoders.run(decode_few).await {
-            return Ok((decoded?, None));
+            return decoded;
         }
-        let turn = self.gate.turn_to_decode(message.len()).await.map_err(status)?;
-        let decode = move || {
-            // The plain form needs half of the time and memory. Only the other way finds etcd's error.
-            let checked = match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
-                Some(txn) => check::duplicates(&txn).map(|()| txn),
-                None => decode_txn(message, ops_max)?,
-            };
-            let keeps_turn = checked.as_ref().is_ok_and(|txn| !reads_only(txn) && txn.operations() > STEP_WORK_MAX);
-            Ok((checked, keeps_turn.then_some(turn)))
+        // The plain form needs half of the time and memory. Only the other way finds etcd's error.
+        let decode = move || match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
+            Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
+            None => decode_txn(message, ops_max),
         };
         let decoded = self.long_requests.begin().await.run(&*self.host.threads, decode).await;
         decoded.ok_or(status(RequestError::Stopped))?

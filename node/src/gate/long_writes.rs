@@ -23,7 +23,7 @@ use crate::{background, tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
-/// Bytes of the messages with many operations that a member has decoded and not applied, unless it is a single one.
+/// Bytes of the messages with many operations that are decoded while their clients wait, unless it is a single one.
 const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
 
 /// Of all connections of a member.
@@ -84,7 +84,7 @@ impl WriteTurns {
 }
 
 impl Gate {
-    /// For a message of so many bytes with many operations. If it writes, keep the turn until it is applied.
+    /// For a write with many operations, whose message has so many bytes. Keep the turn until it is applied.
     pub async fn turn_to_decode(&self, bytes: usize) -> Result<OwnedSemaphorePermit, RequestError> {
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
         self.write_turns.wait(Turn::Decode { bytes }, CALL_BYTES + bytes, self.clock.sleep(time / 2)).await

@@ -233,7 +233,7 @@ impl EncodedCommand {
     }
 }
 
-/// The command of a request, or the error with which every member rejects it. Requests that only read are applied as
+/// The command of a request, or the error with which every member rejects it. Reads, except for ranges, are applied as
 /// nothing, because only the member that was asked needs their result.
 fn command_of(mut request: pb::InternalRaftRequest) -> Result<Result<Command, RequestError>, CommandError> {
     let command = if let Some(range) = request.range {

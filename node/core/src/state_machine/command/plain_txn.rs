@@ -152,6 +152,27 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
     Some(left)
 }
 
+/// Whether an encoded transaction has more than `max` operations, and one that is no range. It need not be valid or plain. What
+/// follows a field that is no message does not count.
+pub fn is_large_write(txn: &[u8], max: usize) -> bool {
+    /// `None` if there are more than `left`.
+    fn subtract(txn: &[u8], depth: usize, left: usize) -> Option<usize> {
+        contents(txn).try_fold(left, |left, op| match op {
+            Some((NESTED, nested)) if depth > 1 => subtract(nested, depth - 1, left.checked_sub(1)?),
+            _ => left.checked_sub(1),
+        })
+    }
+    subtract(txn, TXN_DEPTH_MAX, max).is_none() && contents(txn).flatten().any(|(kind, _)| kind != RANGE)
+}
+
+/// For each field of a transaction, the kind and the message of its operation, if it is one.
+fn contents(mut txn: &[u8]) -> impl Iterator<Item = Option<(u32, &[u8])>> {
+    std::iter::from_fn(move || match take_field(&mut txn)? {
+        (SUCCESS | FAILURE, mut op) => Some(take_field(&mut op)),
+        _ => Some(None),
+    })
+}
+
 /// A range, a put or a deletion. Each has bytes in its first two fields, and numbers in the others.
 #[derive(Default)]
 struct Flat<'a> {
@@ -420,6 +441,8 @@ mod tests {
             let count = txn.operations();
             let entry = pb::InternalRaftRequest { txn: Some(txn.clone().into_proto()), ..Default::default() };
             prop_assert_eq!(encode_entry(txn.clone()), entry.encode_to_vec());
+            let writes = txn.success.iter().chain(&txn.failure).any(|op| !matches!(op, Op::Range(_)));
+            prop_assert_eq!([count.saturating_sub(1), count].map(|max| is_large_write(&bytes, max)), [writes, false]);
             prop_assert_eq!(decode(&bytes), Some(txn));
             prop_assert_eq!(count_operations(&bytes, count), Some(count));
             prop_assert!(count == 0 || count_operations(&bytes, count - 1).is_none());
@@ -435,6 +458,7 @@ mod tests {
             let bytes = Bytes::from(bytes);
             let txn = decode(&bytes);
             prop_assert_eq!(count_operations(&bytes, usize::MAX), txn.as_ref().map(Txn::operations));
+            prop_assert!(!is_large_write(&bytes, bytes.len()));
             prop_assert!(txn.is_none() || txn == by_prost(&bytes));
         }
     }
