@@ -103,6 +103,7 @@ impl Storage {
         if snapshots.has_snapshot().await? || !found.is_empty() {
             return Err(Failure::LostLog { path: dir, wal: config.wal_dir() });
         }
+        snapshots.remove_temporary_files().await?;
         let wal = Wal::create(disk, &config.wal_dir(), sizes(config), metadata, initial).await?;
         Ok(Storage { wal, snapshots })
     }
@@ -143,8 +144,9 @@ impl Storage {
             let revision = loaded.state_machine.store.revision();
             return Err(Failure::OldCopy { path: snapshots.dir().join("db"), revision });
         }
-        // Everything is valid, and only now are files changed. The log comes first, because its snapshot record decides
-        // which snapshot counts.
+        // Everything is valid, and only now are files changed. This makes room for the rest.
+        snapshots.remove_temporary_files().await?;
+        // The log comes before the snapshots, because its snapshot record decides which of them counts.
         wal.rewrite_tail().await?;
         snapshots.clean_up(start, &loaded).await?;
         // A crash may have kept the snapshot, and lost the record that its entries are committed.

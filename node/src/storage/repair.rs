@@ -83,6 +83,7 @@ impl Patient {
     pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<Patient, Failure> {
         let (snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
         let log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
+        snapshots.remove_temporary_files().await?;
         let mut patient = Patient { disk, member_dir: member_dir(config), log, snapshots };
         // The log goes on from this one. A snapshot of the same index that is received now would take its name.
         if patient.snapshots.has_received(patient.log_start()).await? {

@@ -90,6 +90,8 @@ struct Shared {
     received: Mutex<BTreeSet<Index>>,
     /// How many temporary names were given.
     temporary_names: AtomicU64,
+    /// The temporary files of earlier processes, until they are removed.
+    unfinished: Mutex<Vec<String>>,
 }
 
 /// A checkpoint that is durable, under temporary names.
@@ -103,7 +105,9 @@ pub struct Written {
 }
 
 impl Snapshots {
-    /// Opens the directory and removes temporary files. Also returns the valid `.snap` files, the newest first.
+    /// Opens the directory, and changes no file. Also returns the valid `.snap` files, the newest first.
+    ///
+    /// [`Snapshots::remove_temporary_files`] must follow before a snapshot is written.
     pub async fn open(disk: Arc<dyn Disk>, dir: &Path, kept: usize) -> Result<(Snapshots, Vec<LogStart>), Failure> {
         create_dir(&*disk, dir).await?;
         // The lock comes before any change, because another process may use the directory.
@@ -117,6 +121,7 @@ impl Snapshots {
             renaming: AsyncMutex::default(),
             received: Mutex::default(),
             temporary_names: AtomicU64::default(),
+            unfinished: Mutex::default(),
         };
         let snapshots = Snapshots { disk, dir: dir.to_owned(), kept, shared: Arc::new(shared) };
         let names = snapshots.names().await.map_err(|error| failed("list", dir, error))?;
@@ -125,10 +130,9 @@ impl Snapshots {
             let lock = snapshots.disk.lock(&path).await.map_err(|error| open_failed(&path, error))?;
             *snapshots.shared.db.lock() = Some(lock);
         }
-        for name in names.iter().filter(|name| name.starts_with("tmp") || name.starts_with("db.tmp")) {
-            snapshots.remove(name).await.map_err(|error| failed("remove", &dir.join(name), error))?;
-        }
-        // A process may have renamed the other files and been killed before the sync.
+        let temporary = names.iter().filter(|name| name.starts_with("tmp") || name.starts_with("db.tmp"));
+        snapshots.shared.unfinished.lock().extend(temporary.cloned());
+        // A process may have renamed files and been killed before the sync.
         snapshots.disk.sync_dir(dir).await.map_err(|error| failed("sync", dir, error))?;
         let mut found: Vec<_> = names.iter().filter_map(|name| snap::parse_name(name)).collect();
         found.sort();
@@ -147,6 +151,17 @@ impl Snapshots {
             }
         }
         Ok((snapshots, valid))
+    }
+
+    /// Removes what earlier processes have not finished. A member that refuses to start must leave that, too.
+    pub async fn remove_temporary_files(&self) -> Result<(), Failure> {
+        let dir = &self.dir;
+        let names = std::mem::take(&mut *self.shared.unfinished.lock());
+        for name in &names {
+            self.remove(name).await.map_err(|error| failed("remove", &dir.join(name), error))?;
+            self.disk.sync_dir(dir).await.map_err(|error| failed("sync", dir, error))?;
+        }
+        Ok(())
     }
 
     async fn read_snap(&self, path: &Path) -> io::Result<Result<LogStart, SnapshotFileError>> {

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use super::{Checksum, PAUSE_MAX, Pieces, ReceiveError, SnapshotEncoder, Snapshots, receive};
 use crate::{
     error::Failure,
-    host::{Clock, Sleep},
+    host::{Clock, Disk, Open, Sleep},
     testing::{Memory, Nowhere, snapshot, snapshot_message as message},
 };
 
@@ -234,4 +234,18 @@ async fn a_checkpoint_pauses_after_each_chunk_for_as_long_as_it_took() {
     assert!(pauses(5, millisecond).await.is_empty());
     // The disk was stalled. A pause of the same length would not help.
     assert!(pauses(20_000, Duration::from_secs(60)).await.iter().all(|pause| *pause == PAUSE_MAX));
+}
+
+#[tokio::test]
+async fn opening_leaves_temporary_files_until_the_member_may_start() {
+    let disk = Arc::<Memory>::default();
+    let dir = Path::new("/snap");
+    let names = ["before-repair.db", "db.tmp.1", "tmp-0.db"];
+    for name in names {
+        disk.open(&dir.join(name), Open::Create).await.unwrap();
+    }
+    let (snapshots, _) = Snapshots::open(disk, dir, 5).await.unwrap();
+    assert_eq!(snapshots.names().await.unwrap(), names);
+    snapshots.remove_temporary_files().await.unwrap();
+    assert_eq!(snapshots.names().await.unwrap(), ["before-repair.db"]);
 }
