@@ -146,7 +146,7 @@ impl Moment {
             NodeEvent::Recovered { term, vote, commit, before, last, entries, applied, revision, members, .. } => {
                 let last_term = entries.last().map_or(0, |(term, _)| term.0);
                 (node.role, node.term, node.before, node.last) = ("follower", term.0, before.0, (last.0, last_term));
-                (node.commit, node.applied) = (commit.0, (applied.0, revision.0));
+                (node.commit, node.applied) = (commit.0.max(applied.0), (applied.0, revision.0));
                 (node.voters, node.learners) = (members.voters.clone(), members.learners.clone());
                 node.durable = Written { term: term.0, vote: vote.0, commit: commit.0, last: node.last };
             }

@@ -54,7 +54,9 @@ impl MemberPasts {
 fn update(member: &mut Member, event: &NodeEvent) -> bool {
     match event {
         NodeEvent::Recovered { term, commit, applied, members, .. } => {
-            member.raft = RaftStatus { term: term.0, leader: None, committed: commit.0, applied: applied.0 };
+            // A crash may keep a checkpoint, and lose the record that its entries are committed.
+            let committed = commit.0.max(applied.0);
+            member.raft = RaftStatus { term: term.0, leader: None, committed, applied: applied.0 };
             set_members(member, &members.voters, &members.learners);
         }
         NodeEvent::RoleChanged { term, leader, .. } => {
@@ -91,8 +93,31 @@ fn sorted(ids: &[MemberId]) -> Arc<[u64]> {
 
 #[cfg(test)]
 mod tests {
+    use detcd_core::types::{Digest, Index, Revision, Term};
+
     use super::*;
     use crate::history::Nanos;
+
+    #[test]
+    fn what_a_checkpoint_includes_is_committed_after_a_restart() {
+        for (commit, applied, expected) in [(9, 10, 10), (9, 4, 9)] {
+            let recovered = NodeEvent::Recovered {
+                term: Term(2),
+                vote: MemberId(0),
+                commit: Index(commit),
+                before: Index(0),
+                last: Index(10),
+                entries: Box::default(),
+                applied: Index(applied),
+                revision: Revision(1),
+                digest: Digest(0),
+                members: Box::default(),
+            };
+            let mut member = Member::default();
+            update(&mut member, &recovered);
+            assert_eq!(member.raft.committed, expected);
+        }
+    }
 
     #[test]
     fn only_a_member_with_other_data_may_have_the_id_of_another() {
