@@ -171,7 +171,7 @@ impl Api {
         .await
     }
 
-    /// Only a write with many operations needs one.
+    /// `None` unless the transaction writes and has many operations.
     async fn turn_to_decode(&self, metadata: &MetadataMap, txn: Bytes) -> Result<Option<OwnedSemaphorePermit>, Status> {
         let bytes = txn.len();
         if !self.decoders.run(move || is_large_write(&txn, STEP_WORK_MAX)).await {

@@ -144,7 +144,7 @@ impl Storage {
             let revision = loaded.state_machine.store.revision();
             return Err(Failure::OldCopy { path: snapshots.dir().join("db"), revision });
         }
-        // Everything is valid, and only now are files changed. This makes room for the rest.
+        // Everything is valid, and only now are files changed. Temporary files go first, to free space.
         snapshots.remove_temporary_files().await?;
         // The log comes before the snapshots, because its snapshot record decides which of them counts.
         wal.rewrite_tail().await?;

@@ -153,7 +153,7 @@ impl Snapshots {
         Ok((snapshots, valid))
     }
 
-    /// Removes what earlier processes have not finished. A member that refuses to start must leave that, too.
+    /// Removes the files that earlier processes left unfinished. Call it after the checks, because a refusal says that nothing was changed.
     pub async fn remove_temporary_files(&self) -> Result<(), Failure> {
         let dir = &self.dir;
         let names = std::mem::take(&mut *self.shared.unfinished.lock());
