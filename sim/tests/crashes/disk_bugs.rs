@@ -67,12 +67,6 @@ impl Disk for BuggyDisk {
 
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> BoxFuture<'a, io::Result<Arc<dyn File>>> {
         Box::pin(async move {
-            let dir = path.parent().filter(|dir| dir.ends_with("wal") && how == Open::Create);
-            if let Some(dir) = dir.filter(|_| !self.bug.allows_new_segments())
-                && self.disk.list(dir).await?.iter().any(|name| name.ends_with(".wal"))
-            {
-                return Err(io::ErrorKind::StorageFull.into());
-            }
             let file = self.disk.open(path, how).await?;
             let (disk, bug, delayed_renames) = (self.disk.clone(), self.bug, self.delayed_renames.clone());
             Ok(Arc::new(BuggyFile { file, disk, bug, delayed_renames, path: path.to_owned() }) as Arc<dyn File>)
@@ -142,7 +136,16 @@ impl File for BuggyFile {
     }
 
     fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>> {
-        self.file.allocate(len)
+        Box::pin(async move {
+            let is_new = self.path.extension().is_some_and(|extension| extension == "tmp");
+            let dir = self.path.parent().filter(|dir| dir.ends_with("wal") && is_new);
+            if let Some(dir) = dir.filter(|_| !self.bug.allows_new_segments())
+                && self.disk.list(dir).await?.iter().any(|name| name.ends_with(".wal"))
+            {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            self.file.allocate(len).await
+        })
     }
 
     fn sync(&self) -> BoxFuture<'_, io::Result<()>> {

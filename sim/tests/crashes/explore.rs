@@ -99,7 +99,9 @@ pub async fn explore(script: &Script, bug: Option<DiskBug>) -> Result<Counts, Ex
 ///
 /// The bootstrap of the log is left out: if the sync of a new directory fails, its name may never become durable,
 /// because no later operation changes it.
-pub async fn fail_each_sync(script: &Script) -> Result<u64, String> {
+///
+/// The next start has `room`. If the member refuses it for that reason, it gets all the room that it needs.
+pub async fn fail_each_sync(script: &Script, room: Room) -> Result<u64, String> {
     let mut explorer = Explorer::new(script, None);
     let bootstrapped = {
         let disk = explorer.disk(&Image::default());
@@ -114,9 +116,24 @@ pub async fn fail_each_sync(script: &Script) -> Result<u64, String> {
         }
         disk.remove_faults();
         let context = |error: String| format!("{}, sync {failing} failed: {error}", script.name);
-        let (mut process, found) = explorer.start(&disk).await.map_err(context)?;
+        match room {
+            Room::Enough => {}
+            Room::ForEmptyFiles => explorer.bug = Some(DiskBug::NoSpaceForSegment),
+            Room::None => _ = disk.limit_capacity(0),
+        }
+        let mut started = explorer.start(&disk).await;
+        explorer.bug = None;
+        disk.remove_faults();
+        if room == Room::None && started.as_ref().is_err_and(|error| error.contains("No space left")) {
+            started = explorer.start(&disk).await;
+        }
+        let (mut process, found) = started.map_err(context)?;
         let term = hard_state(found.hard_state.term.0 + 1, found.hard_state.commit.0);
-        process.act(&Action::Append(vec![batch(Vec::new(), Some(term))])).await.map_err(context)?;
+        let appended = process.act(&Action::Append(vec![batch(Vec::new(), Some(term))])).await;
+        // The batch is written first, and then a full segment finds no room for the next one.
+        if room != Room::ForEmptyFiles {
+            appended.map_err(context)?;
+        }
         // An image has only what is durable.
         let durable = explorer.disk(&disk.image());
         let (_, left) = explorer.start(&durable).await.map_err(context)?;
@@ -127,6 +144,14 @@ pub async fn fail_each_sync(script: &Script) -> Result<u64, String> {
         }
     }
     unreachable!("some sync number is beyond the last sync")
+}
+
+/// The free space of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Room {
+    Enough,
+    ForEmptyFiles,
+    None,
 }
 
 /// Equal for disks that make no difference to a start: the content of temporary files does not count, because a start

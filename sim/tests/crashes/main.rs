@@ -20,7 +20,7 @@ use std::time::Instant;
 
 use crate::{
     disk_bugs::DiskBug,
-    explore::{Counts, ExploreError, explore, fail_each_sync},
+    explore::{Counts, ExploreError, Room, explore, fail_each_sync},
     script::Script,
 };
 use detcd_sim::executor::Executor;
@@ -69,10 +69,12 @@ fn state_found_after_a_failed_sync_is_durable() {
     let scripts = [scripts::append(), scripts::rotate(), scripts::checkpoint(), scripts::install()];
     let mut failed = 0;
     for script in scripts.into_iter().flatten() {
-        let run = async { fail_each_sync(&script).await };
-        failed += Executor::new(1).block_on(run).unwrap_or_else(|error| panic!("{error}"));
+        for room in [Room::Enough, Room::ForEmptyFiles, Room::None] {
+            let run = async { fail_each_sync(&script, room).await };
+            failed += Executor::new(1).block_on(run).unwrap_or_else(|error| panic!("room {room:?}: {error}"));
+        }
     }
-    assert!(failed > 100, "only {failed} syncs failed");
+    assert!(failed > 300, "only {failed} syncs failed");
 }
 
 /// A start then continues with the last segment, because it cannot create a new one.

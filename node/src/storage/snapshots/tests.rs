@@ -17,8 +17,10 @@ use parking_lot::Mutex;
 
 use super::{Checksum, PAUSE_MAX, Pieces, ReceiveError, SnapshotEncoder, Snapshots, receive};
 use crate::{
+    config::Config,
     error::Failure,
     host::{Clock, Disk, Open, Sleep},
+    storage::Storage,
     testing::{Memory, Nowhere, snapshot, snapshot_message as message},
 };
 
@@ -248,4 +250,18 @@ async fn opening_leaves_temporary_files_until_the_member_may_start() {
     assert_eq!(snapshots.names().await.unwrap(), names);
     snapshots.remove_temporary_files().await.unwrap();
     assert_eq!(snapshots.names().await.unwrap(), ["before-repair.db"]);
+}
+
+#[tokio::test]
+async fn a_member_that_refuses_its_log_leaves_temporary_files() {
+    let config = Config::new("n1", "/data");
+    let disk = Arc::<Memory>::default();
+    let segment = config.wal_dir().join("0000000000000000-0000000000000000.wal");
+    let temporary = config.snap_dir().join("tmp-0.db");
+    for path in [&segment, &temporary] {
+        disk.open(path, Open::Create).await.unwrap().write_at(0, vec![1; 4096]).await.unwrap();
+    }
+    let refusal = Storage::open(&config, disk.clone()).await.err().unwrap().to_string();
+    assert!(refusal.contains("nothing was changed"), "{refusal}");
+    assert!(disk.files.lock().contains_key(&temporary));
 }

@@ -38,16 +38,20 @@ impl Segment<'_> {
 
     /// Creates the segment with `bytes` as its beginning. It is durable when this returns.
     pub async fn create(&self, bytes: Vec<u8>) -> Result<Arc<dyn File>, Failure> {
-        let file = self.write(&bytes).await?;
+        let file = self.write(self.create_temporary().await?, &bytes).await?;
         self.publish().await?;
         Ok(file)
     }
 
     /// Rewrites an existing segment, of which `bytes` is the whole content and `end` the offset at which its records
     /// end. After that offset only zeros remain. If the disk has no room for a second file, the old `file` is repaired
-    /// in place. In that case the name of the file may not be durable after an earlier failed sync.
+    /// in place.
+    ///
+    /// An empty file must fit. The sync of the rename that gave the segment its name may have failed, and a later sync
+    /// makes that rename durable only with a new change of one of its two names.
     pub async fn rewrite_tail(&self, file: &Arc<dyn File>, bytes: &[u8], end: usize) -> Result<Arc<dyn File>, Failure> {
-        match self.write(&bytes[..end]).await {
+        let empty = self.create_temporary().await?;
+        match self.write(empty, &bytes[..end]).await {
             Ok(again) => {
                 self.publish().await?;
                 Ok(again)
@@ -63,12 +67,16 @@ impl Segment<'_> {
         }
     }
 
-    /// Writes the segment under a temporary name, durably.
-    async fn write(&self, bytes: &[u8]) -> Result<Arc<dyn File>, Failure> {
+    async fn create_temporary(&self) -> Result<Arc<dyn File>, Failure> {
         self.remove_temporary().await?;
         let temporary = self.temporary();
+        self.disk.open(&temporary, Open::Create).await.map_err(|error| failed("create", &temporary, error))
+    }
+
+    /// Writes the segment to its temporary file, durably.
+    async fn write(&self, file: Arc<dyn File>, bytes: &[u8]) -> Result<Arc<dyn File>, Failure> {
+        let temporary = self.temporary();
         let fail = |action, error| failed(action, &temporary, error);
-        let file = self.disk.open(&temporary, Open::Create).await.map_err(|error| fail("create", error))?;
         let length = self.size.max(bytes.len() as u64);
         file.allocate(length).await.map_err(|error| fail("allocate space for", error))?;
         let last = bytes.len().saturating_sub(1) / WRITE_BYTES * WRITE_BYTES;

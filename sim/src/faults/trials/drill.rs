@@ -54,7 +54,8 @@ pub async fn disturb(machine: &mut IsolatedMachine, config: &Config, draw: &mut 
     let earlier = draw.below(most).min(draw.below(most));
     let is_full = draw.chance(20);
     if is_full {
-        machine.disk().limit_capacity(machine.disk().used());
+        // With some room an empty file still fits, and the log is repaired in place.
+        machine.disk().limit_capacity(machine.disk().used() + draw.one_of(&[0, config.segment_bytes / 2]));
     }
     machine.disk().fail_io(io, FaultSpan::OneAfter(earlier), Paths::all());
     start_and_stop(machine, config).await;
