@@ -35,7 +35,7 @@ use detcd_core::{
     types::{MemberId, TraceId},
 };
 
-pub use self::{credentials::Credentials, leases::AdmittedCall, watches::Watches};
+pub use self::{credentials::Credentials, leases::AdmittedCall, long_writes::DecodeTurn, watches::Watches};
 use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
 use crate::{
     host::{Clock, Host, Threads},

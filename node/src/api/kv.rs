@@ -3,21 +3,19 @@
 //! A read that looks at many records runs beside the driver. So does the conversion of a large answer.
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
-    limits::{REQUEST_BYTES_MAX, STEP_WORK_MAX},
+    limits::REQUEST_BYTES_MAX,
     rare::{self, Rare},
     state_machine::{
         DeferredRange, Response as Outcome,
-        command::{Command, Range, Txn, count_operations, decode_plain_txn, is_large_write},
+        command::{Command, Range},
     },
     types::{Revision, TraceId},
 };
 use futures::future::{Either, select};
 use prost::Message;
-use tokio::sync::OwnedSemaphorePermit;
-use tonic::{Request, Status, body::Body, metadata::MetadataMap};
+use tonic::{Request, Status, body::Body};
 
 use super::{
     Api,
@@ -27,15 +25,13 @@ use super::{
     query::{Query, reads_only},
     status::status,
     trace,
-    unary::{self, DECODED_BYTES_MAX, Long, Sending},
+    unary::{self, Long, Sending},
     unsent::{Room, Unsent},
 };
 use crate::{
     gate::Credentials,
     inbox::View,
-    proto::etcdserverpb::{
-        CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader, TxnRequest,
-    },
+    proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader},
     thread_limit::Permit,
     turns::Place,
 };
@@ -104,19 +100,16 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
-        let mut turn = None;
-        let checked = if message.len() <= DECODED_BYTES_MAX {
-            decode_txn(message, self.txn_ops_max)?
-        } else {
-            turn = Box::pin(self.turn_to_decode(&metadata, message.clone())).await?;
-            Box::pin(self.decode_long_txn(message)).await?
-        };
+        let (checked, turn) = self.decode_txn(&metadata, message).await?;
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
-            let (header, outcome) = self.apply(&who, Command::Txn(txn), trace).await.map_err(status)?;
-            drop(turn);
-            return self.answer_write(header, outcome).await.map_err(applied_without_answer);
+            let apply = self.apply(&who, Command::Txn(txn), trace);
+            let applied = match turn {
+                Some(turn) => turn.keep_for(Box::pin(apply)).await,
+                None => apply.await,
+            };
+            return self.answer_write(applied).await;
         }
         drop(turn);
         let ranges = txn.success.len().max(txn.failure.len());
@@ -142,11 +135,16 @@ impl Api {
     }
 
     async fn propose(&self, who: &Credentials, command: Command, trace: TraceId) -> Result<Sending, Status> {
-        let (header, outcome) = self.apply(who, command, trace).await.map_err(status)?;
-        self.answer_write(header, outcome).await.map_err(applied_without_answer)
+        let applied = self.apply(who, command, trace).await;
+        self.answer_write(applied).await
     }
 
-    async fn answer_write(&self, header: ResponseHeader, outcome: Outcome) -> Result<Sending, Status> {
+    async fn answer_write(&self, applied: Result<(ResponseHeader, Outcome), RequestError>) -> Result<Sending, Status> {
+        let (header, outcome) = applied.map_err(status)?;
+        self.send_outcome(header, outcome).await.map_err(applied_without_answer)
+    }
+
+    async fn send_outcome(&self, header: ResponseHeader, outcome: Outcome) -> Result<Sending, Status> {
         let is_deferred = matches!(outcome, Outcome::DeferredTxn(_));
         if !is_deferred && records_in(&outcome, DeferredRange::work) <= self.overview.limits.inline_range_keys_max {
             return self.send(Answer::of(&header, outcome)).await;
@@ -169,33 +167,6 @@ impl Api {
             .await
         })
         .await
-    }
-
-    /// `None` unless the transaction writes and has many operations.
-    async fn turn_to_decode(&self, metadata: &MetadataMap, txn: Bytes) -> Result<Option<OwnedSemaphorePermit>, Status> {
-        let bytes = txn.len();
-        if !self.decoders.run(move || is_large_write(&txn, STEP_WORK_MAX)).await {
-            return Ok(None);
-        }
-        self.check_leader(metadata).await?;
-        self.gate.turn_to_decode(bytes).await.map(Some).map_err(status)
-    }
-
-    async fn decode_long_txn(&self, message: Bytes) -> Result<Result<Txn, RequestError>, Status> {
-        let ops_max = self.txn_ops_max;
-        // With few operations it is an ordinary write of large values, which must not wait for the others.
-        let few = message.clone();
-        let decode_few = move || count_operations(&few, STEP_WORK_MAX).map(|_| decode_txn(few, ops_max));
-        if let Some(decoded) = self.decoders.run(decode_few).await {
-            return decoded;
-        }
-        // The plain form needs half of the time and memory. Only the other way finds etcd's error.
-        let decode = move || match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
-            Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
-            None => decode_txn(message, ops_max),
-        };
-        let decoded = self.long_requests.begin().await.run(&*self.host.threads, decode).await;
-        decoded.ok_or(status(RequestError::Stopped))?
     }
 
     /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.
@@ -277,13 +248,6 @@ impl Api {
 /// rejection, and would write again.
 fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
-}
-
-/// The outer error is that of a malformed message, and the inner one that of an invalid transaction.
-fn decode_txn(message: Bytes, ops_max: usize) -> Result<Result<Txn, RequestError>, Status> {
-    let request: TxnRequest = unary::decode_here(message)?;
-    let txn = check::operations(&request, ops_max).and_then(|()| Txn::try_from(request));
-    Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
 }
 
 /// With the most records that its answer may have.

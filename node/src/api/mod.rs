@@ -8,6 +8,7 @@ pub mod check;
 mod cluster;
 mod connection;
 mod contenders;
+mod decode_txn;
 mod deferred;
 mod election;
 mod gateway;

@@ -6,6 +6,7 @@ use std::{pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
+    lease::Leases,
     limits::{LARGE_WRITES_BYTES_MAX, SMALL_WRITE_BYTES_MAX, STEP_WORK_MAX, WAITING_WRITES_BYTES_MAX, WRITE_WORK},
     rare::{self, Rare},
     replica::Answer,
@@ -18,8 +19,8 @@ use detcd_core::{
 use futures::future::{Either, select};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::{Admitted, Gate};
-use crate::{background, tasks};
+use super::{Admitted, Credentials, Gate};
+use crate::{background, host::Sleep, tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
@@ -33,20 +34,46 @@ pub struct WriteTurns {
     /// This and all below have a permit for each byte.
     large: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
-    decoded: Arc<Semaphore>,
-    /// Not a part of `waiting`. Otherwise these could leave no room for the transaction that they wait for.
-    undecoded: Arc<Semaphore>,
+    decoding: Decoding,
+    /// For callers that are not logged in although they must be, so that they cannot fill the queue of the users.
+    anonymous_decoding: Decoding,
+}
+
+#[derive(Clone)]
+struct Decoding {
+    turns: Arc<Semaphore>,
+    /// Not a part of [`WriteTurns::waiting`]. Otherwise these could leave no room for the transaction that they wait for.
+    waiting: Arc<Semaphore>,
 }
 
 impl Default for WriteTurns {
     fn default() -> WriteTurns {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
+        let decoding =
+            || Decoding { turns: semaphore(DECODED_TXNS_BYTES_MAX), waiting: semaphore(WAITING_WRITES_BYTES_MAX) };
         WriteTurns {
             long: semaphore(1),
             large: semaphore(LARGE_WRITES_BYTES_MAX),
             waiting: semaphore(WAITING_WRITES_BYTES_MAX),
-            decoded: semaphore(DECODED_TXNS_BYTES_MAX),
-            undecoded: semaphore(WAITING_WRITES_BYTES_MAX),
+            decoding: decoding(),
+            anonymous_decoding: decoding(),
+        }
+    }
+}
+
+/// The turn of a transaction, from before it is decoded until it is applied.
+pub struct DecodeTurn {
+    _permit: OwnedSemaphorePermit,
+    /// The time of a request, which began before the wait for this turn.
+    timeout: Sleep,
+}
+
+impl DecodeTurn {
+    /// Keeps the turn until the write ends, or its time.
+    pub async fn keep_for<T>(self, write: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
+        match select(self.timeout, pin!(write)).await {
+            Either::Left(_) => Err(RequestError::Timeout),
+            Either::Right((result, _)) => result,
         }
     }
 }
@@ -55,7 +82,7 @@ impl Default for WriteTurns {
 pub(super) enum Turn {
     Long,
     Large { bytes: usize },
-    Decode { bytes: usize },
+    Decode { bytes: usize, is_anonymous: bool },
 }
 
 impl WriteTurns {
@@ -69,7 +96,10 @@ impl WriteTurns {
         let (places, turns, permits) = match turn {
             Turn::Long => (&self.waiting, &self.long, 1),
             Turn::Large { bytes } => (&self.waiting, &self.large, bytes.min(LARGE_WRITES_BYTES_MAX)),
-            Turn::Decode { bytes } => (&self.undecoded, &self.decoded, bytes.min(DECODED_TXNS_BYTES_MAX)),
+            Turn::Decode { bytes, is_anonymous } => {
+                let Decoding { turns, waiting } = if is_anonymous { &self.anonymous_decoding } else { &self.decoding };
+                (waiting, turns, bytes.min(DECODED_TXNS_BYTES_MAX))
+            }
         };
         let place = places.try_acquire_many(memory.min(WAITING_WRITES_BYTES_MAX) as u32);
         let _place = place.map_err(|_| RequestError::TooManyRequests)?;
@@ -84,10 +114,17 @@ impl WriteTurns {
 }
 
 impl Gate {
-    /// For a write with many operations, whose message has so many bytes. Keep the turn until it is applied.
-    pub async fn turn_to_decode(&self, bytes: usize) -> Result<OwnedSemaphorePermit, RequestError> {
+    /// For a write with many operations, whose message has so many bytes. It denies nothing, because this member may lag, and
+    /// because in etcd the errors of an invalid transaction come first.
+    pub async fn turn_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodeTurn, RequestError> {
+        let auth = self.handle.auth();
+        let known =
+            self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect));
+        let turn = Turn::Decode { bytes, is_anonymous: known.is_err() };
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
-        self.write_turns.wait(Turn::Decode { bytes }, CALL_BYTES + bytes, self.clock.sleep(time / 2)).await
+        let timeout = self.clock.sleep(time);
+        let permit = self.write_turns.wait(turn, CALL_BYTES + bytes, self.clock.sleep(time / 2)).await?;
+        Ok(DecodeTurn { _permit: permit, timeout })
     }
 
     /// `None` for an ordinary write.
@@ -163,7 +200,7 @@ mod tests {
     #[tokio::test]
     async fn messages_that_wait_to_be_decoded_leave_room_for_the_decoded_one() {
         let turns = WriteTurns::default();
-        let decode = |bytes| turns.wait(Turn::Decode { bytes }, bytes, pending());
+        let decode = |bytes| turns.wait(Turn::Decode { bytes, is_anonymous: false }, bytes, pending());
         let decoded = decode(DECODED_TXNS_BYTES_MAX).await.unwrap();
         let mut next = pin!(decode(WAITING_WRITES_BYTES_MAX));
         assert!(poll!(&mut next).is_pending());
@@ -171,6 +208,20 @@ mod tests {
         assert!(turns.wait(Turn::Long, WAITING_WRITES_BYTES_MAX, pending()).await.is_ok());
         drop(decoded);
         assert!(next.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_turn_to_decode_lasts_until_its_write_ends_or_its_time() {
+        let turns = Arc::new(Semaphore::new(1));
+        let turn = |timeout: Sleep| DecodeTurn { _permit: turns.clone().try_acquire_owned().unwrap(), timeout };
+        let (apply, applied) = oneshot::channel();
+        let mut write = pin!(turn(Box::pin(pending())).keep_for(async { applied.await.unwrap() }));
+        assert!(poll!(&mut write).is_pending());
+        assert_eq!(turns.available_permits(), 0);
+        apply.send(Ok(7)).unwrap();
+        assert_eq!(write.await, Ok(7));
+        assert_eq!(turn(Box::pin(ready(()))).keep_for::<()>(pending()).await, Err(RequestError::Timeout));
+        assert_eq!(turns.available_permits(), 1);
     }
 
     #[tokio::test]

@@ -6,6 +6,7 @@ use std::{
 };
 
 use detcd_core::{
+    limits::WAITING_WRITES_BYTES_MAX,
     mvcc::KeyRange,
     proto::{
         authpb::{Permission, permission},
@@ -168,4 +169,17 @@ fn a_large_transaction_is_admitted_by_its_keys_alone() {
         member.run(member.gate.admit(&member.ann, Command::Txn(txn)))
     };
     assert_eq!([KEYS[0], KEYS[2]].map(admit), [(None, false), (Some(RequestError::PermissionDenied), false)]);
+}
+
+#[tokio::test]
+async fn callers_without_a_log_in_cannot_fill_the_users_queue_for_decoding() {
+    let Member { gate, ann, login, .. } = Member::new();
+    gate.handle.issuer.simple.add(login, Duration::ZERO);
+    let nobody = Credentials::default();
+    let forger = Credentials { token: "forged.1".parse().ok(), certificate_name: None };
+    let _turn = gate.turn_to_decode(&nobody, WAITING_WRITES_BYTES_MAX).await.unwrap();
+    let mut waiting = pin!(gate.turn_to_decode(&forger, WAITING_WRITES_BYTES_MAX));
+    assert!(futures::poll!(&mut waiting).is_pending());
+    assert_eq!(gate.turn_to_decode(&nobody, 1).await.err(), Some(RequestError::TooManyRequests));
+    assert!(gate.turn_to_decode(&ann, WAITING_WRITES_BYTES_MAX).await.is_ok());
 }

@@ -8,7 +8,7 @@ use prost::{DecodeError, Message, encoding::message};
 use super::{
     Command, Put, Range, Txn, auth,
     convert::alarm_request,
-    plain_txn::{self, HEADER, PlainTxn},
+    plain_txn::{self, HEADER, HEADER_BYTES, PlainTxn},
 };
 use crate::{
     error::RequestError,
@@ -22,9 +22,6 @@ use crate::{
     state_machine::Downgrade,
     types::{LeaseId, MemberId, RequestId, Revision},
 };
-
-/// A header takes about so many bytes, unless it names a user.
-pub(super) const HEADER_BYTES: usize = 24;
 
 /// The user who sent a request. While authentication is off, requests have no user: the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

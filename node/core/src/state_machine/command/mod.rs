@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 pub use self::auth::AuthChange;
 pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LargeTxn, LeaseFields, LoggedCommand};
-pub use self::plain_txn::{PlainTxn, count_operations, decode as decode_plain_txn, is_large_write};
+pub use self::plain_txn::{PlainTxn, count_operations, decode as decode_plain_txn, has_only_ranges};
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
     state_machine::{Downgrade, alarms::Alarm},

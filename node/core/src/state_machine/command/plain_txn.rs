@@ -13,7 +13,7 @@ use prost::{
 };
 
 pub use self::walk::PlainTxn;
-use super::{Compare, Op, Put, Relation, Target, Txn, entry::HEADER_BYTES};
+use super::{Compare, Op, Put, Relation, Target, Txn};
 use crate::{
     limits::TXN_DEPTH_MAX,
     mvcc::KeyRange,
@@ -25,6 +25,8 @@ use crate::{
     types::LeaseId,
 };
 
+/// A header takes about so many bytes, unless it names a user.
+pub(super) const HEADER_BYTES: usize = 24;
 /// Fields of `InternalRaftRequest`.
 const TXN: u32 = 6;
 pub(super) const HEADER: u32 = 100;
@@ -152,25 +154,16 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
     Some(left)
 }
 
-/// Whether an encoded transaction has more than `max` operations, and one that is no range. It need not be valid or plain. What
-/// follows a field that is no message does not count.
-pub fn is_large_write(txn: &[u8], max: usize) -> bool {
-    /// `None` if there are more than `left`.
-    fn subtract(txn: &[u8], depth: usize, left: usize) -> Option<usize> {
-        contents(txn).try_fold(left, |left, op| match op {
-            Some((NESTED, nested)) if depth > 1 => subtract(nested, depth - 1, left.checked_sub(1)?),
-            _ => left.checked_sub(1),
-        })
+/// Whether an encoded transaction has nothing but compares and ranges. An unknown field may hide a write, so it counts as one.
+pub fn has_only_ranges(mut txn: &[u8]) -> bool {
+    while !txn.is_empty() {
+        match take_field(&mut txn) {
+            Some((COMPARE, _)) => {}
+            Some((SUCCESS | FAILURE, op)) if matches!(only_field(op), Some((RANGE, _))) => {}
+            _ => return false,
+        }
     }
-    subtract(txn, TXN_DEPTH_MAX, max).is_none() && contents(txn).flatten().any(|(kind, _)| kind != RANGE)
-}
-
-/// For each field of a transaction, the kind and the message of its operation, if it is one.
-fn contents(mut txn: &[u8]) -> impl Iterator<Item = Option<(u32, &[u8])>> {
-    std::iter::from_fn(move || match take_field(&mut txn)? {
-        (SUCCESS | FAILURE, mut op) => Some(take_field(&mut op)),
-        _ => Some(None),
-    })
+    true
 }
 
 /// A range, a put or a deletion. Each has bytes in its first two fields, and numbers in the others.
@@ -433,6 +426,10 @@ mod tests {
         pb::TxnRequest::decode(bytes.clone()).ok()?.try_into().ok()
     }
 
+    fn reads_only(txn: &Txn) -> bool {
+        txn.success.iter().chain(&txn.failure).all(|op| matches!(op, Op::Range(_)))
+    }
+
     proptest! {
         #[test]
         fn a_plain_transaction_is_read_counted_and_written(request in txn()) {
@@ -441,8 +438,9 @@ mod tests {
             let count = txn.operations();
             let entry = pb::InternalRaftRequest { txn: Some(txn.clone().into_proto()), ..Default::default() };
             prop_assert_eq!(encode_entry(txn.clone()), entry.encode_to_vec());
-            let writes = txn.success.iter().chain(&txn.failure).any(|op| !matches!(op, Op::Range(_)));
-            prop_assert_eq!([count.saturating_sub(1), count].map(|max| is_large_write(&bytes, max)), [writes, false]);
+            prop_assert_eq!(has_only_ranges(&bytes), reads_only(&txn));
+            // Field 9 is unknown, and has the number 1.
+            prop_assert!(!has_only_ranges(&[&[9 << 3, 1], &bytes[..]].concat()));
             prop_assert_eq!(decode(&bytes), Some(txn));
             prop_assert_eq!(count_operations(&bytes, count), Some(count));
             prop_assert!(count == 0 || count_operations(&bytes, count - 1).is_none());
@@ -458,7 +456,7 @@ mod tests {
             let bytes = Bytes::from(bytes);
             let txn = decode(&bytes);
             prop_assert_eq!(count_operations(&bytes, usize::MAX), txn.as_ref().map(Txn::operations));
-            prop_assert!(!is_large_write(&bytes, bytes.len()));
+            prop_assert!(!has_only_ranges(&bytes) || by_prost(&bytes).as_ref().is_none_or(reads_only));
             prop_assert!(txn.is_none() || txn == by_prost(&bytes));
         }
     }
