@@ -101,10 +101,10 @@ impl KeyValue {
 pub struct Content(pub u64);
 
 impl Content {
-    /// `alive` is the value, the create revision and the version, and none for a deletion.
-    pub fn add(&mut self, key: &[u8], modified: i64, alive: Option<(&[u8], i64, i64)>) {
-        let (value, created, version) = alive.unwrap_or_default();
-        let numbers = [modified, created, version, i64::from(alive.is_some()), key.len() as i64];
+    /// `alive` is the value, the create revision, the version and the lease, and none for a deletion.
+    pub fn add(&mut self, key: &[u8], modified: i64, alive: Option<(&[u8], i64, i64, i64)>) {
+        let (value, created, version, lease) = alive.unwrap_or_default();
+        let numbers = [modified, created, version, lease, i64::from(alive.is_some()), key.len() as i64];
         let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().chain(value).copied());
         let hash =
             bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
@@ -401,6 +401,10 @@ pub enum Event {
         node: NodeNumber,
         kind: ExitKind,
     },
+    /// A node's process has created a cluster of its own, or opened it again. It reports no events of that cluster.
+    OwnCluster {
+        node: NodeNumber,
+    },
     /// Fault injection changed the content of this node's disk.
     Tampered {
         node: NodeNumber,
@@ -498,6 +502,7 @@ impl Event {
             Event::Started { .. } => "started",
             Event::Killed { .. } => "killed",
             Event::Exited { .. } => "exited",
+            Event::OwnCluster { .. } => "own_cluster",
             Event::Tampered { .. } => "tampered",
             Event::Unsynced { .. } => "unsynced",
             Event::Store { .. } => "store",

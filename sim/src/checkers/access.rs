@@ -8,7 +8,8 @@
 //!   etcd, it also calls a token invalid if it has waited in vain for the entry of the log-in.
 //! - If the request is linearizable, these states have all that any member had applied before the call.
 //! - A watch is decided as a serializable read, when it is created. `watch` checks that its events are in its range. A
-//!   restarted member may decide by old roles, but then the watch gets no events from after their change.
+//!   restarted member may decide by old roles, but then the watch gets no events from after their change, unless the
+//!   member has reached a state in which the watcher has the right again.
 //!
 //! What it does not see: the end of a token's time to live, certificates, and the operator's conf changes.
 use std::collections::{BTreeMap, BTreeSet};
@@ -256,7 +257,9 @@ impl Access {
                 return Ok(CHECKED);
             }
             Watched::Events { events, .. } if let Some((call, last)) = self.outdated.get(&watcher) => {
-                if let Some(event) = events.iter().find(|event| event.kv.modified > *last) {
+                if let Some(event) = events.iter().find(|event| event.kv.modified > *last)
+                    && !self.has_right_again(call)
+                {
                     let expected = format!(
                         "no event after revision {last}, because the right had ended before the member's start"
                     );
@@ -281,6 +284,12 @@ impl Access {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);
         replayed.iter().rev().take_while(is_denied).last().map(|state| state.revision)
+    }
+
+    /// Whether the member had a state since the call, not older than its start, in which a new watch would get the same events.
+    fn has_right_again(&self, call: &Call) -> bool {
+        let mut moments = self.moments(call, self.members[call.node].index_at_start);
+        moments.any(|(_, state)| self.has_right(call, &call.request, state))
     }
 
     /// The states in which the call may have been decided, with their indexes. The member's latest one comes first.

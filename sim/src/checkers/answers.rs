@@ -5,6 +5,7 @@
 //! - The answer to a request that neither writes nor waits is the model's for one of the applied indexes of the call. So
 //!   is a refusal. If the request is linearizable, this index is at least what any member had applied before the call.
 //! - The leader answers about the time of a lease. A deposed one may do so for [`DEPOSED_ELECTIONS`] election timeouts.
+//! - A process in a cluster of its own answers only about itself, with the revision of an empty store.
 //!
 //! What it does not see: sizes, versions, names and URLs, and the hash of the whole backend. Writes, and reads of the
 //! current keys, are left to `strict_serializability` and `serializable_reads`; requests that wait to `contests`; denials to
@@ -96,6 +97,7 @@ impl Answers {
         let Some(call) = self.calls.remove(&op) else { return Ok(NOTHING) };
         let checked = match outcome {
             Outcome::Ok(answer) if self.pasts.may_be_copy_of(call.node, answer.member) => return Ok(NOTHING),
+            Outcome::Ok(answer) if self.may_be_of_own_cluster(&call, answer) => return Ok(NOTHING),
             Outcome::Ok(answer) => self.check_answer(&call, answer).map_err(|expected| (expected, with_header(answer))),
             Outcome::Failed(error) if let Some(refusal) = Refusal::of(error) => {
                 self.check_refusal(&call, refusal, error).map_err(|expected| (expected, format!("the error {error:?}")))
@@ -119,13 +121,15 @@ impl Answers {
         if call.request.writes() || call.request.waits() || validity::check(&call.request) == Err(refusal) {
             return Ok(());
         }
-        let refuses =
-            |state: &State, member: &Member| self.replay.model.read(&call.request, state, member) == Err(refusal);
-        // A process that has started a cluster of its own reports no events, and an error has no header that would name that cluster.
-        if self.pasts.since(call.node, call.since).is_empty() && refuses(&self.states[0].1, &Member::default()) {
-            return Ok(());
-        }
-        self.find_moment(call, refuses)
+        self.find_moment(call, |state, member| self.replay.model.read(&call.request, state, member) == Err(refusal))
+    }
+
+    /// Such a cluster has no quorum. So its process only tells about itself, and its store is empty.
+    fn may_be_of_own_cluster(&self, call: &Call, answer: &Answer) -> bool {
+        self.pasts.had_own_cluster_since(call.node, call.since)
+            && call.request.is_serializable()
+            && !call.request.reads_keys()
+            && answer.revision <= self.states[0].1.revision
     }
 
     fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), Expected> {

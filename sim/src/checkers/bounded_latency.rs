@@ -262,7 +262,8 @@ impl BoundedLatency {
         let is_refusal = model::is_refusal(error);
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(call.called_at.0.saturating_sub(self.bound_ns));
-        let is_learners_error = self.latest_config.is_learners_error(call.node, since, error);
+        let is_learners_error =
+            self.latest_config.is_learners_error(call.node, since, self.delays.end_for_peers(call.node), error);
         let is_broken = call.is_disconnected && is_broken_connection(error);
         let is_full = self.has_short_queues && error.contains("etcdserver: too many requests");
         is_refusal || is_broken || is_full || !call.request.is_for_learners() && is_learners_error

@@ -193,7 +193,7 @@ impl Watch {
     fn may_end(&self, now: Nanos, watcher: WatcherId, watch: &OpenWatch, reason: &str) -> bool {
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(watch.requested_at.0.saturating_sub(self.delivery_ns));
-        self.latest_config.is_learners_error(watch.node, since, reason)
+        self.latest_config.is_learners_error(watch.node, since, self.delays.end_for_peers(watch.node), reason)
             || !self.members[watch.node].is_running // clients also try spare machines
             || reason == NO_ANSWER && self.delays.end_for_watcher(watcher, watch.node) >= now
     }

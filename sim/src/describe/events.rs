@@ -62,6 +62,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Killed { node, power_loss: true } => (Subject::Node(*node), "loses power".into()),
         Event::Killed { node, power_loss: false } => (Subject::Node(*node), "is killed".into()),
         Event::Exited { node, kind } => (Subject::Node(*node), format!("ends by itself: {kind:?}")),
+        Event::OwnCluster { node } => (Subject::Node(*node), "is in a cluster of its own".into()),
         Event::Tampered { node, damage: Damage::Rot } => {
             (Subject::Node(*node), "has a damaged disk from now on".into())
         }

@@ -111,6 +111,6 @@ impl Store {
 }
 
 fn add(content: &mut Content, kv: &KeyValue) {
-    let alive = (!kv.is_deletion()).then_some((kv.value.as_bytes(), kv.created, kv.version));
+    let alive = (!kv.is_deletion()).then_some((kv.value.as_bytes(), kv.created, kv.version, kv.lease));
     content.add(kv.key.as_bytes(), kv.modified, alive);
 }

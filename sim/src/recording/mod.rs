@@ -187,6 +187,7 @@ impl Record {
             }
             Event::OwnWrite { node, request, .. } => self.add("own_write", node.0 as u64, request),
             Event::OnBehalf { request, identity, .. } => self.add("on_behalf", *request, identity),
+            Event::OwnCluster { node } => self.add("own_cluster", node.0 as u64, &()),
             Event::Tampered { node, damage } => self.add("tampered", node.0 as u64, damage),
             Event::Store { node, revision, compacted, content } => {
                 self.add("store", node.0 as u64, &(revision, compacted, content));
@@ -231,6 +232,10 @@ impl Record {
 impl WorldObserver for Recorder {
     fn process_started(&self, node: NodeNumber, member: u64) {
         self.record(Event::Started { node, member });
+    }
+
+    fn own_cluster_opened(&self, node: NodeNumber) {
+        self.record(Event::OwnCluster { node });
     }
 
     fn process_killed(&self, node: NodeNumber, power_loss: bool) {

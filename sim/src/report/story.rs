@@ -140,9 +140,11 @@ impl Story {
                 self.waiting = None;
                 true
             }
-            Event::Started { .. } | Event::Killed { .. } | Event::Exited { .. } | Event::Tampered { .. } => {
-                self.has_begun
-            }
+            Event::Started { .. }
+            | Event::Killed { .. }
+            | Event::Exited { .. }
+            | Event::OwnCluster { .. }
+            | Event::Tampered { .. } => self.has_begun,
             _ => false,
         }
     }

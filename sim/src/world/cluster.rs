@@ -509,7 +509,7 @@ async fn run_process(node: Node) {
     };
     let mut host = machine.host(incarnation, &config);
     if let Some(unobserved) = apart {
-        host.probe = Arc::new(unobserved);
+        host.probe = unobserved.probe(&machine);
     }
     let number = machine.number;
     let turns = busy::Turns::new(&machine, incarnation, &state, turn);

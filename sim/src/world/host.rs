@@ -115,11 +115,24 @@ impl Unobserved {
     pub fn has_cluster(&self) -> bool {
         self.has_cluster.load(Relaxed)
     }
+
+    /// For a process on this machine.
+    pub fn probe(self, machine: &Machine) -> Arc<dyn Probe> {
+        Arc::new(UnobservedProcess { unobserved: self, machine: machine.clone() })
+    }
 }
 
-impl Probe for Unobserved {
-    fn note(&self, _event: NodeEvent) {
-        self.has_cluster.store(true, Relaxed);
+struct UnobservedProcess {
+    unobserved: Unobserved,
+    machine: Machine,
+}
+
+impl Probe for UnobservedProcess {
+    fn note(&self, event: NodeEvent) {
+        self.unobserved.has_cluster.store(true, Relaxed);
+        if matches!(event, NodeEvent::Recovered { .. }) {
+            self.machine.observer.own_cluster_opened(self.machine.number);
+        }
     }
 }
 

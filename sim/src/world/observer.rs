@@ -42,6 +42,9 @@ pub trait WorldObserver: NetObserver + DiskObserver {
     /// A process was killed, alone or with its machine's power.
     fn process_killed(&self, _node: NodeNumber, _power_loss: bool) {}
 
+    /// A process is in another cluster than the simulated one.
+    fn own_cluster_opened(&self, _node: NodeNumber) {}
+
     /// A process ended by itself.
     fn process_exited(&self, _node: NodeNumber, _kind: ExitKind) {}
 

@@ -19,12 +19,15 @@ pub struct LatestConfig {
     learners: Vec<u64>,
     /// Until when former learners were learners. One that was removed stays one for as long as it runs.
     learner_until: BTreeMap<u64, Nanos>,
+    /// Until when each node's own membership had it as a learner.
+    own_learner_until: PerNode<Option<Nanos>>,
     /// When members were removed.
     removed: BTreeMap<u64, Nanos>,
 }
 
 impl LatestConfig {
     pub fn observe(&mut self, event: &Stamped) {
+        self.observe_own_role(event);
         match &event.event {
             Event::Started { node, member } => self.members[*node] = *member,
             Event::Node { event: NodeEvent::ConfChangeApplied { index, voters, learners, valid: true }, .. }
@@ -46,6 +49,18 @@ impl LatestConfig {
         }
     }
 
+    fn observe_own_role(&mut self, event: &Stamped) {
+        let Event::Node { node, event: what } = &event.event else { return };
+        let learners = match what {
+            NodeEvent::ConfChangeApplied { learners, .. } => learners,
+            NodeEvent::Recovered { members, .. } | NodeEvent::SnapshotInstalled { members, .. } => &members.learners,
+            _ => return,
+        };
+        let is_learner = learners.iter().any(|id| id.0 == self.members[*node]);
+        let until = &mut self.own_learner_until[*node];
+        *until = if is_learner { Some(Nanos(u64::MAX)) } else { (*until).min(Some(event.at)) };
+    }
+
     /// The node of each voter; `None` for a voter that never started.
     pub fn voters(&self) -> impl ExactSizeIterator<Item = Option<NodeNumber>> {
         let node_of = |id: &u64| self.members.iter().find(|(_, member)| *member == id).map(|(node, _)| node);
@@ -58,10 +73,42 @@ impl LatestConfig {
     }
 
     /// Whether `error` is how a learner rejects a request, and the node's member was a learner at some time after
-    /// `since`.
-    pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, error: &str) -> bool {
+    /// `since`. It also counts as one while it does not know of its promotion, and the network delays its peers' messages.
+    pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);
-        error.contains(NOT_FOR_LEARNERS) && was_learner
+        let could_not_know = delayed_until > since && self.own_learner_until[node] >= Some(since);
+        error.contains(NOT_FOR_LEARNERS) && (was_learner || could_not_know)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detcd_core::types::{Index, MemberId};
+
+    use super::*;
+
+    #[test]
+    fn a_promoted_member_counts_as_a_learner_only_while_the_network_delays_the_news() {
+        let node = NodeNumber(2);
+        let applied = |node, index, voters: &[u64], learners: &[u64]| {
+            let [voters, learners] = [voters, learners].map(|ids| ids.iter().copied().map(MemberId).collect());
+            let event = NodeEvent::ConfChangeApplied { index: Index(index), voters, learners, valid: true };
+            Event::Node { node, event }
+        };
+        let mut config = LatestConfig::default();
+        let events = [
+            (0, Event::Started { node, member: 2 }),
+            (10, applied(node, 5, &[1], &[2])),
+            (20, applied(NodeNumber(1), 6, &[1, 2], &[])),
+            (50, applied(node, 6, &[1, 2], &[])),
+        ];
+        for (at, event) in events {
+            config.observe(&Stamped { at: Nanos(at), sequence: at, event });
+        }
+        for (since, delayed_until, expected) in [(20, 0, true), (30, 25, false), (30, 50, true), (60, 70, false)] {
+            let is_right = config.is_learners_error(node, Nanos(since), Nanos(delayed_until), NOT_FOR_LEARNERS);
+            assert_eq!(is_right, expected, "since {since}, delayed until {delayed_until}");
+        }
     }
 }

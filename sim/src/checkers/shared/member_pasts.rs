@@ -15,6 +15,8 @@ pub struct MemberPasts {
     pasts: PerNode<Vec<Member>>,
     /// Whether a fault has given the member other data.
     has_other_data: PerNode<bool>,
+    /// The last place at which the node was in a cluster of its own. It had an empty store there.
+    own_cluster_at: PerNode<Option<usize>>,
 }
 
 impl MemberPasts {
@@ -32,6 +34,10 @@ impl MemberPasts {
         self.has_other_data[node] && self.present.iter().any(|(other, present)| other != node && present.id == member)
     }
 
+    pub fn had_own_cluster_since(&self, node: NodeNumber, place: usize) -> bool {
+        self.own_cluster_at[node] >= Some(place)
+    }
+
     pub fn observe(&mut self, event: &Stamped) {
         match &event.event {
             Event::Started { node, member } => {
@@ -39,6 +45,10 @@ impl MemberPasts {
                 self.present[*node].id = *member;
             }
             Event::Tampered { node, damage: Damage::Replaced } => self.has_other_data[*node] = true,
+            Event::OwnCluster { node } => {
+                self.pasts[*node].push(Member::default());
+                self.own_cluster_at[*node] = Some(self.now(*node));
+            }
             Event::Node { node, event } => {
                 let member = &mut self.present[*node];
                 if update(member, event) {

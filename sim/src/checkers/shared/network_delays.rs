@@ -48,6 +48,15 @@ impl NetworkDelays {
         self.between(Host::Client(watcher.client()), Host::Node(node))
     }
 
+    /// When no connection between this member and another one is delayed any more.
+    pub fn end_for_peers(&self, node: NodeNumber) -> Nanos {
+        let ends = self.until.iter().filter_map(|(hosts, until)| match hosts {
+            (Host::Node(a), Host::Node(b)) if *a == node || *b == node => Some(*until),
+            _ => None,
+        });
+        ends.max().unwrap_or_default()
+    }
+
     /// When the leader reaches enough healthy voters for a quorum, itself included.
     pub fn end_for_quorum(&self, leader: NodeNumber, healthy: &Healthy, latest_config: &LatestConfig) -> Nanos {
         let others = latest_config.voters().filter(|voter| *voter != Some(leader));

@@ -7,8 +7,8 @@ use detcd_core::{
 use super::{CONFIG, CheckerConfig, Checkers, Verdict, all};
 use crate::{
     history::{
-        Auth, Event, KeyValue, Keys, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped, TimeToLive, Watch,
-        Watched, WatchedEvent, WatcherId,
+        Answer, Auth, Body, Event, Identity, KeyValue, Keys, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped,
+        TimeToLive, Token, Watch, Watched, WatchedEvent, WatcherId,
     },
     model::Refusal,
 };
@@ -27,11 +27,18 @@ fn a_restarted_member_gives_no_events_by_rights_that_had_ended() {
         Watched::Created { revision: 1 },
         Watched::Events { revision: 2, events: vec![put] },
     ];
-    let watching =
-        [vec![applied(LAGGING, 1)], watching.map(|what| Event::Watch { watcher: WatcherId(0), what }).into()].concat();
+    let [asked, created, events] = watching.map(|what| Event::Watch { watcher: WatcherId(0), what });
+    let created = vec![applied(LAGGING, 1), asked, created];
+    let events = vec![events];
     let start = vec![Event::Started { node: LAGGING, member: 1 }];
-    assert!(holds("access", [start.clone(), enabling(), watching.clone()].concat()));
-    assert!(!holds("access", [enabling(), start, watching].concat()));
+    assert!(holds("access", [start.clone(), enabling(), created.clone(), events.clone()].concat()));
+    let outdated = [enabling(), start, created].concat();
+    assert!(!holds("access", [outdated.clone(), events.clone()].concat()));
+
+    // The right comes back, which counts once the member knows it.
+    let disabled = [outdated, disabling()].concat();
+    assert!(!holds("access", [disabled.clone(), events.clone()].concat()));
+    assert!(holds("access", [disabled, vec![applied(LAGGING, 4)], events].concat()));
 }
 
 #[test]
@@ -81,6 +88,21 @@ pub(super) fn enabling() -> Vec<Event> {
     };
     let has_a_past = Event::Node { node: OTHER, event: NodeEvent::Committed { index: Index(0) } };
     [has_a_past].into_iter().chain((1..).zip(requests).flat_map(write)).collect()
+}
+
+/// Root logs in at the other member, and disables access control with the fourth entry.
+fn disabling() -> Vec<Event> {
+    let login = OpId::new(1, 1);
+    let call = |op, request, token| Event::Call { op, client: 1, node: OTHER, request: Request::Auth(request), token };
+    let answer = Answer { member: 2, revision: 1, term: 2, body: Body::Done };
+    vec![
+        call(login, Auth::LogIn(ROOT.into(), "a".into()), None),
+        Event::Return { op: login, outcome: Outcome::Ok(answer) },
+        call(OpId(4), Auth::Disable, Some(Token { user: ROOT.into(), login: login.0 })),
+        Event::Node { node: OTHER, event: NodeEvent::Proposed { trace: TraceId(4), request: RequestId(4) } },
+        Event::OnBehalf { node: OTHER, request: 4, identity: Identity { user: ROOT.into(), revision: 3 } },
+        applied(OTHER, 4),
+    ]
 }
 
 pub(super) fn applied(node: NodeNumber, index: u64) -> Event {

@@ -416,22 +416,32 @@ fn key_linearizability_needs_no_index_and_no_revision() {
     }
 }
 
-/// It has started a cluster of its own, whose store is empty.
 #[test]
-fn a_process_that_reports_no_events_may_refuse_a_revision_as_future() {
-    let is_violated = |why: &str| {
-        let (op, node) = (OpId::new(1, 1), NodeNumber(2));
-        let request = Request::Maintenance(Maintenance::HashKv { revision: 9 });
-        let outcome = Outcome::Failed(format!("OutOfRange: etcdserver: mvcc: required revision {why}"));
+fn a_process_in_a_cluster_of_its_own_answers_only_about_its_empty_store() {
+    let op = OpId::new(1, 1);
+    let node = NodeNumber(2);
+    let holds = |apart, request: &Request, outcome| {
         let events = [
             Event::Started { node, member: 2 },
-            Event::Call { op, client: 1, node, request, token: None },
+            Event::OwnCluster { node: apart },
+            Event::Call { op, client: 1, node, request: request.clone(), token: None },
             Event::Return { op, outcome },
         ];
         let history: Vec<_> =
             (0..).zip(events).map(|(sequence, event)| Stamped { at: Nanos(0), sequence, event }).collect();
-        matches!(check("answers", &history), Verdict::Violated(_))
+        !matches!(check("answers", &history), Verdict::Violated(_))
     };
-    assert!(!is_violated("is a future revision"));
-    assert!(is_violated("has been compacted"));
+    let hash = Request::Maintenance(Maintenance::HashKv { revision: 9 });
+    let refused = |why| Outcome::Failed(format!("OutOfRange: etcdserver: mvcc: required revision {why}"));
+    assert!(holds(node, &hash, refused("is a future revision")));
+    assert!(!holds(node, &hash, refused("has been compacted")));
+    assert!(!holds(NodeNumber(1), &hash, refused("is a future revision")));
+
+    let status = Request::Maintenance(Maintenance::Status);
+    let get = Request::Range(Range { serializable: true, ..Range::new(Keys::all()) });
+    let answered = |revision| Outcome::Ok(Answer { member: 7, term: 1, revision, body: Body::Done });
+    assert!(holds(node, &status, answered(1)));
+    assert!(!holds(node, &status, answered(2)));
+    assert!(!holds(NodeNumber(1), &status, answered(1)));
+    assert!(!holds(node, &get, answered(1)));
 }

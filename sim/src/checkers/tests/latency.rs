@@ -135,7 +135,7 @@ fn a_removed_learner_may_go_on_to_answer_as_one() {
         for event in [Event::Started { node: OTHER, member: 2 }, change(1, &[1], &[2]), change(2, voters_after, &[])] {
             config.observe(&Stamped { at: Nanos(0), sequence: 0, event });
         }
-        config.is_learners_error(OTHER, Nanos(SECOND), "etcdserver: rpc not supported for learner")
+        config.is_learners_error(OTHER, Nanos(SECOND), Nanos(0), "etcdserver: rpc not supported for learner")
     };
     assert!(may_later(&[1]));
     assert!(!may_later(&[1, 2]));

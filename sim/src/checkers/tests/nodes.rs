@@ -146,8 +146,8 @@ fn content(history: &History) -> (i64, Content) {
     let (mut content, everything) = (Content::default(), Keys { start: "".into(), end: Some("z".into()) });
     for (before, after) in history.states.iter().zip(&history.states[1..]) {
         for event in before.events(after, &everything, false) {
-            let KeyValue { key, value, created, modified, version, .. } = &event.kv;
-            let alive = (!event.deleted).then_some((value.as_bytes(), *created, *version));
+            let KeyValue { key, value, created, modified, version, lease } = &event.kv;
+            let alive = (!event.deleted).then_some((value.as_bytes(), *created, *version, *lease));
             content.add(key.as_bytes(), *modified, alive);
         }
     }

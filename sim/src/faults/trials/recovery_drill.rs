@@ -11,6 +11,7 @@ use std::{
 use detcd_core::{
     event::NodeEvent,
     format::{bbolt::CHECKSUM_PLACE, snap},
+    limits::Limits,
     state_machine::v2store,
     types::Index,
 };
@@ -212,7 +213,9 @@ impl<'a> Drill<'a> {
     }
 
     fn without_force(&self) -> Config {
-        Config { force_new_cluster: false, ..self.config.clone() }
+        // A copy with the order for a repair first tries its peers, one after the other. None of them is in this network.
+        let limits = Limits { peer_connect_timeout_ms: 1, ..self.config.limits };
+        Config { force_new_cluster: false, limits, ..self.config.clone() }
     }
 
     fn put_copy_back(&mut self) {
