@@ -6,6 +6,9 @@
 set -eu
 cd "$(dirname "$0")"
 
+# Without debug information the build is shorter, and the code is the same.
+export GOFLAGS='-mod=readonly -gcflags=all=-dwarf=false -ldflags=-w' CGO_ENABLED=0
+
 fail() {
     echo "reference-etcd: $1" >&2
     exit 1
@@ -27,10 +30,10 @@ build_36() {
     command -v go >/dev/null || fail "etcd 3.6 is built with Go: install Go 1.21 or later"
     echo "reference-etcd: building etcd 3.6; this takes a few minutes the first time" >&2
     for tool in etcd=server etcdctl=etcdctl etcdutl=etcdutl; do
-        GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -trimpath -o "bin/3.6.new/${tool%%=*}" "go.etcd.io/etcd/${tool#*=}/v3" ||
+        go build -trimpath -o "bin/3.6.new/${tool%%=*}" "go.etcd.io/etcd/${tool#*=}/v3" ||
             fail "go build of ${tool%%=*} failed, see above; it needs the Go module proxy or a filled module cache"
     done
-    GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -trimpath -o bin/3.6.new/load ./load || fail "go build of load failed, see above"
+    go build -trimpath -o bin/3.6.new/load ./load || fail "go build of load failed, see above"
     build_alerts || fail "the alerts of etcd-mixin could not be built, see above"
 }
 
@@ -39,7 +42,7 @@ build_alerts() (
     cd alerts
     etcd=$(go mod download -json go.etcd.io/etcd/v3@v3.6.4 | sed -n 's/^.*"Dir": "\(.*\)".*$/\1/p')
     [ -d "$etcd/contrib/mixin" ] || return 1
-    GOFLAGS=-mod=readonly CGO_ENABLED=0 go build -trimpath -ldflags "-X main.mixin=$etcd/contrib/mixin" -o ../bin/3.6.new/alerts .
+    go build -trimpath -ldflags "-w -X main.mixin=$etcd/contrib/mixin" -o ../bin/3.6.new/alerts .
 )
 
 fetch_35() {
