@@ -261,7 +261,22 @@ pub fn parse_url(url: &str) -> Option<(&str, bool)> {
     };
     let (host, port) = rest.rsplit_once(':')?;
     let is_host = !host.is_empty()
-        && !host.contains('/')
+        && !host.contains(|char: char| char == '/' || char.is_ascii_control())
         && (!host.contains(':') || host.starts_with('[') && host.ends_with(']'));
     (is_host && port.parse::<u16>().is_ok()).then_some((rest, tls))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Members put the address of a peer into a header.
+    #[test]
+    fn each_accepted_address_is_a_valid_header() {
+        for char in (0..=u8::MAX).map(char::from) {
+            let url = format!("http://a{char}b:2380");
+            assert!(parse_url(&url).is_none_or(|(address, _)| http::HeaderValue::from_str(address).is_ok()), "{url:?}");
+        }
+        assert_eq!(parse_url("https://a-b:2380"), Some(("a-b:2380", true)));
+    }
 }
