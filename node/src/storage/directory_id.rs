@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::disk::{failed, open_failed, read_whole};
 use crate::{
     error::Failure,
-    host::{Disk, Open, is_full},
+    host::{Disk, File, Open, is_full},
 };
 
 /// Runs that a directory remembers. If there were more, a peer that remembers an older one is believed.
@@ -128,7 +128,10 @@ impl DirectoryId {
         match (id.write(&content).await, before) {
             (Ok(()), _) => {}
             // A member must be able to restart on a full disk. It continues the last run.
-            (Err(error), Some(before)) if is_full(&error) => *id.content.lock() = before,
+            (Err(error), Some(before)) if is_full(&error) => {
+                id.sync_name().await.map_err(|error| failed("write", &id.path, error))?;
+                *id.content.lock() = before;
+            }
             (Err(error), _) => return Err(failed("write", &id.path, error)),
         }
         Ok(id)
@@ -195,14 +198,29 @@ impl DirectoryId {
     }
 
     async fn write(&self, content: &Content) -> io::Result<()> {
+        let (temporary, file) = self.create_temporary().await?;
+        file.write_sync(0, format(content).into_bytes()).await?;
+        self.disk.rename(&temporary, &self.path).await?;
+        self.sync_dir().await
+    }
+
+    /// Makes the rename of the last process durable. If its sync has failed, that needs a new change of one of its two names.
+    async fn sync_name(&self) -> io::Result<()> {
+        self.create_temporary().await?;
+        self.sync_dir().await
+    }
+
+    async fn create_temporary(&self) -> io::Result<(PathBuf, Arc<dyn File>)> {
         let temporary = self.path.with_extension("json.tmp");
         match self.disk.remove(&temporary).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let file = self.disk.open(&temporary, Open::Create).await?;
-        file.write_sync(0, format(content).into_bytes()).await?;
-        self.disk.rename(&temporary, &self.path).await?;
+        Ok((temporary, file))
+    }
+
+    async fn sync_dir(&self) -> io::Result<()> {
         self.disk.sync_dir(self.path.parent().expect("the file is in a directory")).await
     }
 }

@@ -183,7 +183,7 @@ struct Start {
 
 /// Keeps the events since the disk got its content, for error messages.
 #[derive(Default)]
-struct EventLog(Mutex<Vec<DiskEvent>>);
+pub struct EventLog(Mutex<Vec<DiskEvent>>);
 
 impl DiskObserver for EventLog {
     fn disk(&self, _: u64, event: DiskEvent) {

@@ -9,8 +9,10 @@
 //! - `process.rs` performs the actions with the node's own storage code.
 //! - `explore.rs` crashes them.
 //! - `disk_bugs.rs` has bugs that the exploration must find, to show that it can.
+//! - `full_disk.rs` has starts on a full disk.
 mod disk_bugs;
 mod explore;
+mod full_disk;
 mod history;
 mod process;
 mod script;

@@ -50,7 +50,14 @@ impl Segment<'_> {
     /// An empty file must fit. The sync of the rename that gave the segment its name may have failed, and a later sync
     /// makes that rename durable only with a new change of one of its two names.
     pub async fn rewrite_tail(&self, file: &Arc<dyn File>, bytes: &[u8], end: usize) -> Result<Arc<dyn File>, Failure> {
-        let empty = self.create_temporary().await?;
+        let empty = match self.create_temporary().await {
+            Err(Failure::Disk { error, .. }) if is_full(&error) => {
+                // The last process may have filled the disk with a part of the next segment.
+                Segment { sequence: self.sequence + 1, ..*self }.remove_temporary().await?;
+                self.create_temporary().await?
+            }
+            created => created?,
+        };
         match self.write(empty, &bytes[..end]).await {
             Ok(again) => {
                 self.publish().await?;
