@@ -242,9 +242,14 @@ impl Gate {
         }
     }
 
-    pub async fn propose(&self, admitted: Admitted, trace: TraceId) -> Result<Answer, RequestError> {
+    pub async fn propose(
+        &self,
+        admitted: Admitted,
+        decode_turn: Option<&DecodeTurn>,
+        trace: TraceId,
+    ) -> Result<Answer, RequestError> {
         if let Some(turn) = self.turn_of(&admitted.command).await? {
-            return Box::pin(self.propose_in_turn(turn, admitted, trace)).await;
+            return Box::pin(self.propose_in_turn(turn, admitted, decode_turn, trace)).await;
         }
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }

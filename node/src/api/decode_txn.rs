@@ -43,13 +43,14 @@ impl Api {
         message: Bytes,
     ) -> Result<(Checked, Option<DecodeTurn>), Status> {
         let ops_max = self.txn_ops_max;
+        let who = self.credentials(metadata);
         let copy = message.clone();
         let turn = match self.decoders.run(move || content(copy, ops_max)).await? {
             Content::FewOperations(checked) => return Ok((checked, None)),
-            Content::OnlyRanges => None,
-            Content::Other => {
+            Content::OnlyRanges if !self.gate.is_anonymous(&who) => None,
+            Content::OnlyRanges | Content::Other => {
                 self.check_leader(metadata).await?;
-                Some(self.gate.turn_to_decode(&self.credentials(metadata), message.len()).await.map_err(status)?)
+                Some(self.gate.turn_to_decode(&who, message.len()).await.map_err(status)?)
             }
         };
         let permit = self.long_requests.begin().await;

@@ -18,7 +18,7 @@ use prost::Message;
 use tonic::{Request, Status, body::Body};
 
 use super::{
-    Api,
+    Api, Applied,
     answer::{Answer, CHUNK_BYTES, memory_of},
     check,
     deferred::read_all,
@@ -104,11 +104,7 @@ impl Api {
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
-            let apply = self.apply(&who, Command::Txn(txn), trace);
-            let applied = match turn {
-                Some(turn) => turn.keep_for(Box::pin(apply)).await,
-                None => apply.await,
-            };
+            let applied = self.apply_in_turn(&who, Command::Txn(txn), turn, trace).await;
             return self.answer_write(applied).await;
         }
         drop(turn);
@@ -139,7 +135,7 @@ impl Api {
         self.answer_write(applied).await
     }
 
-    async fn answer_write(&self, applied: Result<(ResponseHeader, Outcome), RequestError>) -> Result<Sending, Status> {
+    async fn answer_write(&self, applied: Applied) -> Result<Sending, Status> {
         let (header, outcome) = applied.map_err(status)?;
         self.send_outcome(header, outcome).await.map_err(applied_without_answer)
     }

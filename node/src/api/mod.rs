@@ -53,7 +53,7 @@ use self::{gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passw
 use crate::{
     config::{Config, WebAccess},
     corruption::Checker,
-    gate::{Credentials, Gate},
+    gate::{Credentials, DecodeTurn, Gate},
     host::{BoxFuture, Host, Origin},
     http::Pages,
     inbox::Handle,
@@ -65,6 +65,9 @@ use crate::{
     thread_limit::ThreadLimit,
     turns::Turns,
 };
+
+/// The result of a write.
+type Applied = Result<(ResponseHeader, Response), RequestError>;
 
 /// The metadata key with which a client can tag a request. The node's events about the request carry the tag.
 pub const TRACE_KEY: &str = "detcd-trace";
@@ -176,15 +179,21 @@ impl Api {
     }
 
     /// Replicates a command. Returns its outcome with the header of the answer.
-    async fn apply(
+    fn apply(&self, who: &Credentials, command: Command, trace: TraceId) -> impl Future<Output = Applied> {
+        self.apply_in_turn(who, command, None, trace)
+    }
+
+    /// The turn ends when this returns.
+    async fn apply_in_turn(
         &self,
         who: &Credentials,
         command: Command,
+        turn: Option<DecodeTurn>,
         trace: TraceId,
-    ) -> Result<(ResponseHeader, Response), RequestError> {
+    ) -> Applied {
         let admitted = self.gate.admit(who, command).await?;
         self.check_space(&admitted).await?;
-        let answer = self.gate.propose(admitted, trace).await?;
+        let answer = self.gate.propose(admitted, turn.as_ref(), trace).await?;
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 

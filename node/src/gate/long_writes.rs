@@ -20,7 +20,7 @@ use futures::future::{Either, select};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{Admitted, Credentials, Gate};
-use crate::{background, host::Sleep, tasks};
+use crate::{background, tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
@@ -64,18 +64,8 @@ impl Default for WriteTurns {
 /// The turn of a transaction, from before it is decoded until it is applied.
 pub struct DecodeTurn {
     _permit: OwnedSemaphorePermit,
-    /// The time of a request, which began before the wait for this turn.
-    timeout: Sleep,
-}
-
-impl DecodeTurn {
-    /// Keeps the turn until the write ends, or its time.
-    pub async fn keep_for<T>(self, write: impl Future<Output = Result<T, RequestError>>) -> Result<T, RequestError> {
-        match select(self.timeout, pin!(write)).await {
-            Either::Left(_) => Err(RequestError::Timeout),
-            Either::Right((result, _)) => result,
-        }
-    }
+    /// When it began to wait.
+    since: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -114,17 +104,20 @@ impl WriteTurns {
 }
 
 impl Gate {
-    /// For a write with many operations, whose message has so many bytes. It denies nothing, because this member may lag, and
-    /// because in etcd the errors of an invalid transaction come first.
-    pub async fn turn_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodeTurn, RequestError> {
+    /// Whether this member's own users, which may lag, require a log-in that the caller lacks.
+    pub fn is_anonymous(&self, who: &Credentials) -> bool {
         let auth = self.handle.auth();
-        let known =
-            self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect));
-        let turn = Turn::Decode { bytes, is_anonymous: known.is_err() };
+        self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
+    }
+
+    /// For a transaction with many operations, whose message has so many bytes. It denies nothing, because in etcd the errors of
+    /// an invalid transaction come first.
+    pub async fn turn_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodeTurn, RequestError> {
+        let turn = Turn::Decode { bytes, is_anonymous: self.is_anonymous(who) };
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
-        let timeout = self.clock.sleep(time);
+        let since = self.clock.now();
         let permit = self.write_turns.wait(turn, CALL_BYTES + bytes, self.clock.sleep(time / 2)).await?;
-        Ok(DecodeTurn { _permit: permit, timeout })
+        Ok(DecodeTurn { _permit: permit, since })
     }
 
     /// `None` for an ordinary write.
@@ -146,14 +139,17 @@ impl Gate {
         &self,
         turn: Turn,
         Admitted { caller, command }: Admitted,
+        decode_turn: Option<&DecodeTurn>,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
         let operations = command.operations();
         let memory = CALL_BYTES + command.bytes() + operations * size_of::<Op>();
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
-        let timeout = self.clock.sleep(time);
+        let waited =
+            decode_turn.map_or(Duration::ZERO, |turn| self.clock.now().saturating_sub(turn.since)).min(time / 2);
+        let timeout = self.clock.sleep(time - waited);
         // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its turn too late.
-        let permit = self.write_turns.wait(turn, memory, self.clock.sleep(time / 2)).await?;
+        let permit = self.write_turns.wait(turn, memory, self.clock.sleep(time / 2 - waited)).await?;
         let command = if operations > STEP_WORK_MAX {
             // With the low priority of a read, because this is slow and only other long writes wait for it.
             background::read(&*self.threads, || command.encode()).await.ok_or(RequestError::Stopped)?
@@ -179,8 +175,35 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures::poll;
+    use parking_lot::Mutex;
 
     use super::*;
+    use crate::{
+        host::{Clock, Sleep},
+        testing,
+    };
+
+    /// Notes each sleep, and ends it at once.
+    #[derive(Default)]
+    struct HastyClock {
+        now: Mutex<Duration>,
+        sleeps: Mutex<Vec<Duration>>,
+    }
+
+    impl Clock for HastyClock {
+        fn now(&self) -> Duration {
+            *self.now.lock()
+        }
+
+        fn wall(&self) -> Duration {
+            self.now()
+        }
+
+        fn sleep(&self, time: Duration) -> Sleep {
+            self.sleeps.lock().push(time);
+            Box::pin(ready(()))
+        }
+    }
 
     #[tokio::test]
     async fn large_writes_go_together_up_to_their_limit() {
@@ -211,17 +234,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_turn_to_decode_lasts_until_its_write_ends_or_its_time() {
-        let turns = Arc::new(Semaphore::new(1));
-        let turn = |timeout: Sleep| DecodeTurn { _permit: turns.clone().try_acquire_owned().unwrap(), timeout };
-        let (apply, applied) = oneshot::channel();
-        let mut write = pin!(turn(Box::pin(pending())).keep_for(async { applied.await.unwrap() }));
-        assert!(poll!(&mut write).is_pending());
-        assert_eq!(turns.available_permits(), 0);
-        apply.send(Ok(7)).unwrap();
-        assert_eq!(write.await, Ok(7));
-        assert_eq!(turn(Box::pin(ready(()))).keep_for::<()>(pending()).await, Err(RequestError::Timeout));
-        assert_eq!(turns.available_permits(), 1);
+    async fn the_wait_to_be_decoded_shortens_the_wait_for_a_turn() {
+        let clock = Arc::new(HastyClock::default());
+        let gate = Gate { clock: clock.clone(), ..Gate::new(testing::handle(), &testing::host()) };
+        let _other = gate.write_turns.wait(Turn::Long, 1, pending()).await.unwrap();
+        let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
+        for (waited_ms, expected) in [(1_000, [4_000, 1_500]), (4_000, [2_500, 0])] {
+            *clock.now.lock() = Duration::from_millis(waited_ms);
+            clock.sleeps.lock().clear();
+            let admitted = Admitted { caller: Default::default(), command: Command::Nothing };
+            let result = gate.propose_in_turn(Turn::Long, admitted, Some(&decode_turn), TraceId(0)).await;
+            assert_eq!(result.err(), Some(RequestError::TooManyRequests));
+            assert_eq!(
+                *clock.sleeps.lock(),
+                expected.map(Duration::from_millis),
+                "the times for the answer and the turn"
+            );
+        }
     }
 
     #[tokio::test]
