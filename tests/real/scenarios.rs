@@ -52,5 +52,5 @@ fn a_real_member_that_forgets_its_data_is_found() {
     let scenario = "cluster.nodes = 1\n\
         faults = [{ kind = 'kill', on = 'n1', at_ms = [9_000], duration_ms = 500, keep_quorum = false }]";
     let Some((code, summary)) = run(scenario, "rm -rf \"$TMPDIR\"/detcd-real-*/n1") else { return };
-    assert!(code == 1 && summary.to_string().contains("revision"), "{summary}");
+    assert!(code == 1 && summary["why"].to_string().contains("revision"), "{summary}");
 }

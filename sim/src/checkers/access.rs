@@ -9,7 +9,7 @@
 //! - If the request is linearizable, these states have all that any member had applied before the call.
 //! - A watch is decided as a serializable read, when it is created. `watch` checks that its events are in its range. A
 //!   restarted member may decide by old roles, but then the watch gets no events from after their change, unless the
-//!   member has reached a state in which the watcher has the right again.
+//!   member has reached a state in which authentication is off again.
 //!
 //! What it does not see: the end of a token's time to live, certificates, and the operator's conf changes.
 use std::collections::{BTreeMap, BTreeSet};
@@ -258,7 +258,7 @@ impl Access {
             }
             Watched::Events { events, .. } if let Some((call, last)) = self.outdated.get(&watcher) => {
                 if let Some(event) = events.iter().find(|event| event.kv.modified > *last)
-                    && !self.has_right_again(call)
+                    && !self.is_off_again(call)
                 {
                     let expected = format!(
                         "no event after revision {last}, because the right had ended before the member's start"
@@ -286,10 +286,10 @@ impl Access {
         replayed.iter().rev().take_while(is_denied).last().map(|state| state.revision)
     }
 
-    /// Whether the member had a state since the call, not older than its start, in which a new watch would get the same events.
-    fn has_right_again(&self, call: &Call) -> bool {
+    /// Whether the member had a state since the call, not older than its start, in which authentication was off.
+    fn is_off_again(&self, call: &Call) -> bool {
         let mut moments = self.moments(call, self.members[call.node].index_at_start);
-        moments.any(|(_, state)| self.has_right(call, &call.request, state))
+        moments.any(|(_, state)| !state.users.is_enabled)
     }
 
     /// The states in which the call may have been decided, with their indexes. The member's latest one comes first.

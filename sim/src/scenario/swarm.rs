@@ -199,7 +199,8 @@ fn workload(
     vec![
         // So many that some of them use another member than one that a fault affects to the end.
         format!("clients = {}", draw.between(5, 10)),
-        format!("watchers = {}", draw.between(1, 4)),
+        // Beside few members, a single watcher may try only spare machines.
+        format!("watchers = {}", draw.between(if nodes < 3 { 3 } else { 1 }, 4)),
         format!("watches = {}", draw.between(1, 4)),
         format!("keys = {}", draw.one_of(&[1, 3, 6, 10, 50])),
         // Short runs have more calls a second, so that all runs have some hundreds of them.
@@ -212,7 +213,8 @@ fn workload(
         format!("keep_alive_ms = {}", 10 * election.0),
         format!("rest_ms = {}", if rests { draw.between(1, 5) * election.0 * u64::from(may_rest) } else { 0 }),
         format!("value_bytes_max = {bytes}"),
-        format!("serializable_percent = {}", draw.between(10, 50)),
+        // With fewer, faults and denials may leave none of them to check.
+        format!("serializable_percent = {}", draw.between(25, 50)),
         format!("gateway_percent = {}", draw.one_of(&[0, 0, 0, 0, 10, 50])),
         format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),
         "fragment_percent = 50".into(),

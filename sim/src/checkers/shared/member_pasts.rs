@@ -17,12 +17,14 @@ pub struct MemberPasts {
     has_other_data: PerNode<bool>,
     /// The last place at which the node was in a cluster of its own. It had an empty store there.
     own_cluster_at: PerNode<Option<usize>>,
+    /// The place after that, once its process has ended.
+    own_cluster_end: PerNode<usize>,
 }
 
 impl MemberPasts {
     /// The place of the present in this node's past.
     pub fn now(&self, node: NodeNumber) -> usize {
-        self.pasts[node].len().saturating_sub(1)
+        self.pasts[node].len().saturating_sub(1).max(self.own_cluster_end[node])
     }
 
     pub fn since(&self, node: NodeNumber, place: usize) -> &[Member] {
@@ -48,6 +50,9 @@ impl MemberPasts {
             Event::OwnCluster { node } => {
                 self.pasts[*node].push(Member::default());
                 self.own_cluster_at[*node] = Some(self.now(*node));
+            }
+            Event::Killed { node, .. } | Event::Exited { node, .. } => {
+                self.own_cluster_end[*node] = self.own_cluster_at[*node].map_or(0, |place| place + 1);
             }
             Event::Node { node, event } => {
                 let member = &mut self.present[*node];
@@ -126,6 +131,18 @@ mod tests {
             let mut member = Member::default();
             update(&mut member, &recovered);
             assert_eq!(member.raft.committed, expected);
+        }
+    }
+
+    #[test]
+    fn a_cluster_of_its_own_ends_with_the_process() {
+        let node = NodeNumber(1);
+        let mut pasts = MemberPasts::default();
+        for (event, has_it) in [(Event::OwnCluster { node }, true), (Event::Killed { node, power_loss: false }, false)]
+        {
+            pasts.observe(&Stamped { at: Nanos(0), sequence: 0, event });
+            assert_eq!(pasts.had_own_cluster_since(node, pasts.now(node)), has_it);
+            assert_eq!(pasts.since(node, pasts.now(node)).len(), usize::from(has_it));
         }
     }
 

@@ -122,6 +122,6 @@ mod tests {
             Scenario::parse("swarm", &text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
             all += &text;
         }
-        assert!(FAULTS.iter().all(|fault| all.contains(&scaled(fault, Election(100)))));
+        assert!(FAULTS.iter().all(|fault| all.contains(&(scaled(fault, Election(100)) + ", on ="))));
     }
 }

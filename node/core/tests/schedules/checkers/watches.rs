@@ -76,7 +76,10 @@ impl Checkers {
         })?;
         let hash = |event: &Event| {
             let record = &event.record;
-            hash_bytes(&[record.key(), record.value(), &record.version().to_le_bytes()].concat())
+            let fields = record.fields();
+            let numbers =
+                [fields.version, fields.created.0, fields.lease.0, fields.key.len() as i64].map(i64::to_le_bytes);
+            hash_bytes(&[fields.key, fields.value, numbers.as_flattened()].concat())
         };
         let events_received = events.iter().fold(0, |before: u64, event| before.rotate_left(7) ^ hash(event));
         let first = *self.history.entry(revision).or_insert(events_received);
