@@ -245,7 +245,7 @@ impl Gate {
     pub async fn propose(
         &self,
         admitted: Admitted,
-        decode_turn: Option<&DecodeTurn>,
+        decode_turn: Option<DecodeTurn>,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
         if let Some(turn) = self.turn_of(&admitted.command).await? {

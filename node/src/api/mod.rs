@@ -183,7 +183,6 @@ impl Api {
         self.apply_in_turn(who, command, None, trace)
     }
 
-    /// The turn ends when this returns.
     async fn apply_in_turn(
         &self,
         who: &Credentials,
@@ -193,7 +192,7 @@ impl Api {
     ) -> Applied {
         let admitted = self.gate.admit(who, command).await?;
         self.check_space(&admitted).await?;
-        let answer = self.gate.propose(admitted, turn.as_ref(), trace).await?;
+        let answer = self.gate.propose(admitted, turn, trace).await?;
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 

@@ -24,7 +24,7 @@ use crate::{background, tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
-/// Bytes of the messages with many operations that are decoded while their clients wait, unless it is a single one.
+/// Bytes of the messages with many operations that are decoded at a time, unless it is a single one.
 const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
 
 /// Of all connections of a member.
@@ -139,14 +139,14 @@ impl Gate {
         &self,
         turn: Turn,
         Admitted { caller, command }: Admitted,
-        decode_turn: Option<&DecodeTurn>,
+        decode_turn: Option<DecodeTurn>,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
         let operations = command.operations();
         let memory = CALL_BYTES + command.bytes() + operations * size_of::<Op>();
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
-        let waited =
-            decode_turn.map_or(Duration::ZERO, |turn| self.clock.now().saturating_sub(turn.since)).min(time / 2);
+        let since = decode_turn.as_ref().map(|turn| turn.since);
+        let waited = since.map_or(Duration::ZERO, |since| self.clock.now().saturating_sub(since)).min(time / 2);
         let timeout = self.clock.sleep(time - waited);
         // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its turn too late.
         let permit = self.write_turns.wait(turn, memory, self.clock.sleep(time / 2 - waited)).await?;
@@ -159,9 +159,16 @@ impl Gate {
         // A task of its own keeps the turn if the client leaves.
         let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
+        // A lost write must not keep the turn for longer than the next one may wait.
+        let end_of_turn = self.clock.sleep(time / 2);
         tasks::spawn(async move {
-            let _ = reply.send(handle.propose_as(caller, command, trace).await);
-            drop(permit);
+            let write = pin!(handle.propose_as(caller, command, trace));
+            let first = select(write, end_of_turn).await;
+            drop((permit, decode_turn));
+            let _ = reply.send(match first {
+                Either::Left((answer, _)) => answer,
+                Either::Right((_, write)) => write.await,
+            });
         });
         match select(answer, timeout).await {
             Either::Left((answer, _)) => answer.unwrap_or(Err(RequestError::Stopped)),
@@ -238,12 +245,12 @@ mod tests {
         let clock = Arc::new(HastyClock::default());
         let gate = Gate { clock: clock.clone(), ..Gate::new(testing::handle(), &testing::host()) };
         let _other = gate.write_turns.wait(Turn::Long, 1, pending()).await.unwrap();
-        let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
         for (waited_ms, expected) in [(1_000, [4_000, 1_500]), (4_000, [2_500, 0])] {
-            *clock.now.lock() = Duration::from_millis(waited_ms);
+            let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
+            *clock.now.lock() += Duration::from_millis(waited_ms);
             clock.sleeps.lock().clear();
             let admitted = Admitted { caller: Default::default(), command: Command::Nothing };
-            let result = gate.propose_in_turn(Turn::Long, admitted, Some(&decode_turn), TraceId(0)).await;
+            let result = gate.propose_in_turn(Turn::Long, admitted, Some(decode_turn), TraceId(0)).await;
             assert_eq!(result.err(), Some(RequestError::TooManyRequests));
             assert_eq!(
                 *clock.sleeps.lock(),
@@ -251,6 +258,19 @@ mod tests {
                 "the times for the answer and the turn"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn a_write_without_an_answer_gives_up_its_turns() {
+        let gate = Gate { clock: Arc::new(HastyClock::default()), ..Gate::new(testing::handle(), &testing::host()) };
+        let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
+        let admitted = Admitted { caller: Default::default(), command: Command::Nothing };
+        let result = gate.propose_in_turn(Turn::Long, admitted, Some(decode_turn), TraceId(0)).await;
+        assert_eq!(result.err(), Some(RequestError::Timeout));
+        let free = || [&gate.write_turns.long, &gate.write_turns.decoding.turns].map(|turns| turns.available_permits());
+        assert_eq!(free(), [0, DECODED_TXNS_BYTES_MAX - 1], "the turns outlast the call");
+        tokio::task::yield_now().await;
+        assert_eq!(free(), [1, DECODED_TXNS_BYTES_MAX]);
     }
 
     #[tokio::test]
