@@ -249,7 +249,7 @@ mod tests {
             let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
             *clock.now.lock() += Duration::from_millis(waited_ms);
             clock.sleeps.lock().clear();
-            let admitted = Admitted { caller: Default::default(), command: Command::Nothing };
+            let admitted = Admitted { caller: Default::default(), command: Command::Txn(Default::default()) };
             let result = gate.propose_in_turn(Turn::Long, admitted, Some(decode_turn), TraceId(0)).await;
             assert_eq!(result.err(), Some(RequestError::TooManyRequests));
             assert_eq!(
@@ -264,7 +264,7 @@ mod tests {
     async fn a_write_without_an_answer_gives_up_its_turns() {
         let gate = Gate { clock: Arc::new(HastyClock::default()), ..Gate::new(testing::handle(), &testing::host()) };
         let decode_turn = gate.turn_to_decode(&Credentials::default(), 1).await.unwrap();
-        let admitted = Admitted { caller: Default::default(), command: Command::Nothing };
+        let admitted = Admitted { caller: Default::default(), command: Command::Txn(Default::default()) };
         let result = gate.propose_in_turn(Turn::Long, admitted, Some(decode_turn), TraceId(0)).await;
         assert_eq!(result.err(), Some(RequestError::Timeout));
         let free = || [&gate.write_turns.long, &gate.write_turns.decoding.turns].map(|turns| turns.available_permits());
