@@ -248,7 +248,7 @@ impl Gate {
         decode_turn: Option<DecodeTurn>,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
-        if let Some(turn) = self.turn_of(&admitted.command).await? {
+        if let Some(turn) = self.turn_of(&admitted.command, decode_turn.is_some()).await? {
             return Box::pin(self.propose_in_turn(turn, admitted, decode_turn, trace)).await;
         }
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await

@@ -61,7 +61,7 @@ impl Default for WriteTurns {
     }
 }
 
-/// The turn of a transaction, from before it is decoded until it is applied.
+/// The turn of a transaction, from before it is decoded until its turn as a write ends.
 pub struct DecodeTurn {
     _permit: OwnedSemaphorePermit,
     /// When it began to wait.
@@ -104,7 +104,7 @@ impl WriteTurns {
 }
 
 impl Gate {
-    /// Whether this member's own users, which may lag, require a log-in that the caller lacks.
+    /// Whether authentication is on and the caller is not logged in, as far as this member knows.
     pub fn is_anonymous(&self, who: &Credentials) -> bool {
         let auth = self.handle.auth();
         self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
@@ -120,8 +120,8 @@ impl Gate {
         Ok(DecodeTurn { _permit: permit, since })
     }
 
-    /// `None` for an ordinary write.
-    pub(super) async fn turn_of(&self, command: &Command) -> Result<Option<Turn>, RequestError> {
+    /// `None` for an ordinary write. One with a [`DecodeTurn`] is never ordinary, because others wait for it.
+    pub(super) async fn turn_of(&self, command: &Command, has_decode_turn: bool) -> Result<Option<Turn>, RequestError> {
         let work_max = self.handle.limits.parallel_write_work_max;
         let mut work = WRITE_WORK * command.operations();
         if work <= work_max && command.depends_on_data() {
@@ -132,7 +132,7 @@ impl Gate {
             return Ok(Some(Turn::Long));
         }
         let bytes = command.bytes();
-        Ok((bytes > SMALL_WRITE_BYTES_MAX).then_some(Turn::Large { bytes }))
+        Ok((has_decode_turn || bytes > SMALL_WRITE_BYTES_MAX).then_some(Turn::Large { bytes }))
     }
 
     pub(super) async fn propose_in_turn(
@@ -187,6 +187,7 @@ mod tests {
     use super::*;
     use crate::{
         host::{Clock, Sleep},
+        proto::etcdserverpb::PutRequest,
         testing,
     };
 
@@ -271,6 +272,14 @@ mod tests {
         assert_eq!(free(), [0, DECODED_TXNS_BYTES_MAX - 1], "the turns outlast the call");
         tokio::task::yield_now().await;
         assert_eq!(free(), [1, DECODED_TXNS_BYTES_MAX]);
+    }
+
+    #[tokio::test]
+    async fn a_small_write_takes_a_turn_if_it_has_one_for_decoding() {
+        let gate = Gate::new(testing::handle(), &testing::host());
+        let put = Command::Put(PutRequest { key: "a".into(), ..Default::default() }.into());
+        assert!(matches!(gate.turn_of(&put, false).await, Ok(None)));
+        assert!(matches!(gate.turn_of(&put, true).await, Ok(Some(Turn::Large { .. }))));
     }
 
     #[tokio::test]

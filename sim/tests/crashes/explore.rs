@@ -131,7 +131,8 @@ pub async fn fail_each_sync(script: &Script, room: Room) -> Result<u64, String> 
         let term = hard_state(found.hard_state.term.0 + 1, found.hard_state.commit.0);
         let appended = process.act(&Action::Append(vec![batch(Vec::new(), Some(term))])).await;
         // The batch is written first, and then a full segment finds no room for the next one.
-        if room != Room::ForEmptyFiles {
+        let is_full = appended.as_ref().is_err_and(|error| error.contains("no storage space"));
+        if room != Room::ForEmptyFiles || !is_full {
             appended.map_err(context)?;
         }
         // An image has only what is durable.
