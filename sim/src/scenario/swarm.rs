@@ -312,23 +312,24 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'foreign_directory'",
     "kind = 'misdirected_write'",
 ];
-/// A fault whose text contains one of these may find nothing to do in a whole run, such as a snapshot to damage.
-const MAY_MISS: [&str; 12] = [
-    "'repair'",
-    "'foreign_directory'",
-    "'one_io_error'",
-    "'disk_full'",
-    "'clock_jump'",
-    "'half_open'",
-    "'snapshot_corruption'",
-    "'bit_rot'",
-    "'latent_sector_errors'",
-    "'misdirected_write'",
-    "files = 'snapshots'",
-    "when = ",
+/// Kinds that need no more than a running node to take effect. Any other may find nothing to do in a whole run, such as a
+/// snapshot to damage or a member to remove.
+const SURE: [&str; 9] = [
+    "'power_loss'",
+    "'kill'",
+    "'partition'",
+    "'slow_fsync'",
+    "'io_error'",
+    "'clock_drift'",
+    "'reset_connections'",
+    "'disk_rollback'",
+    "'reprovision'",
 ];
-/// So may these with a single node, because they affect only the links between nodes.
-const NEED_PEERS: [&str; 2] = ["'latency'", "'loss'"];
+
+/// Whether the fault is of such a kind, and waits for no event.
+fn is_sure(fault: &str) -> bool {
+    SURE.iter().any(|kind| fault.contains(kind)) && !fault.contains("when = ")
+}
 
 /// Faults that harm no member, each with the most milliseconds that it may take. They come on top of the others.
 const TRIALS: [(&str, u64); 4] = [
@@ -410,8 +411,7 @@ fn faults(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<S
         }
     }
     // A run without any effect of a fault would prove nothing.
-    let may_miss = || MAY_MISS.iter().chain(NEED_PEERS.iter().filter(|_| nodes == 1));
-    if faults.iter().all(|fault| may_miss().any(|part| fault.contains(part))) {
+    if !faults.iter().any(|fault| is_sure(fault)) {
         faults.push(timed(draw, "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E]", "any", 2, 0));
     }
     let named = faults.into_iter().enumerate();
@@ -462,19 +462,11 @@ mod tests {
     }
 
     #[test]
-    fn a_single_node_has_a_fault_that_needs_no_other_node_and_cannot_miss() {
-        let may_miss = |line: &&str| {
-            ["'latency'", "'loss'", "'partition'"].iter().chain(&MAY_MISS).any(|kind| line.contains(kind))
-        };
-        let single: Vec<_> = (0..2_000)
-            .chain([20261228100695, 20261227101613])
-            .map(draw)
-            .filter(|text| text.contains("{ nodes = 1,"))
-            .collect();
+    fn a_single_node_gets_no_partition() {
+        let single: Vec<_> = (0..2_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
         assert!(single.len() > 100);
         for text in single {
-            let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
-            assert!(!faults.all(|line| may_miss(&line)), "{text}");
+            assert!(!text.contains("'partition'"), "{text}");
         }
     }
 
@@ -503,11 +495,18 @@ mod tests {
         }
     }
 
+    /// A storm draws its faults itself, and repeats one at least a hundred times.
     #[test]
     fn no_scenario_has_only_faults_that_may_miss() {
-        for text in (0..2_000).map(draw) {
-            let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
-            assert!(faults.any(|line| !MAY_MISS.iter().any(|part| line.contains(part))), "{text}");
+        for kind in ["one_io_error", "refused_removal", "latency", "loss", "pause"] {
+            assert!(!is_sure(&format!("kind = '{kind}', on = 'any'")), "{kind}");
+        }
+        assert!(!is_sure("kind = 'power_loss', on = 'any', when = 'recovered'"));
+        for seed in (0..2_000).chain([20261228100695, 20261227101613, 20261228811742]) {
+            for nodes in [1, 2, 3, 7] {
+                let faults = faults(&mut Seed(seed).child("faults", 0).draws(), nodes, seed % 2, Election(100));
+                assert!(faults.iter().any(|fault| is_sure(fault)), "{faults:#?}");
+            }
         }
     }
 
