@@ -123,3 +123,13 @@ fn a_leader_that_does_not_keep_to_its_retention_is_found() {
     let is_kept = |stamped: &&Stamped| stamped.sequence < first as u64 || matches!(stamped.event, Event::Phase(_));
     assert_violated("own_writes", config, &Vec::from_iter(history.iter().filter(is_kept).cloned()));
 }
+
+#[test]
+fn answers_of_another_cluster_are_found_unless_the_history_explains_them() {
+    let text = include_str!("../../scenarios/membership/added-with-flags-of-new-cluster-alone.toml");
+    let plan = Plan::new(Scenario::parse("the scenario", text).unwrap(), 1);
+    let mut run = runner::run(&plan, &|_| {});
+    assert!(run.checkers.iter().all(|(_, verdict)| matches!(verdict, Verdict::Holds { .. })), "{:#?}", run.checkers);
+    run.history.retain(|stamped| !matches!(stamped.event, Event::OwnCluster { .. }));
+    assert_violated("answers", &runner::checker_config(&plan.scenario), &run.history);
+}
