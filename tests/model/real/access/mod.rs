@@ -61,6 +61,9 @@ fn etcd_detcd_and_the_model_decide_alike() {
         }
     }
     println!("equal decisions: {decisions:#?}");
+    for expected in ["permitted", "permission denied"] {
+        assert!(decisions.keys().any(|decision| decision.contains(expected)), "no call ended with: {expected}");
+    }
 }
 
 impl Comparison {
