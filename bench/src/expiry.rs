@@ -15,7 +15,7 @@ use crate::{
 };
 
 const LEASES: u64 = 100_000;
-/// Other attacks use lower ids.
+/// Other attacks use ids below this one, and from 200,000 on.
 const FIRST_ID: i64 = 1_000;
 /// The leases that a client grants at a time. Their keys fit into one transaction.
 const BATCH: u64 = 100;
@@ -43,8 +43,8 @@ pub async fn prepare(endpoints: &[Endpoint]) -> Result<(), Failure> {
     grant_all(0, LEASES, end).await?;
     let left = end.saturating_sub(now() + BEFORE);
     if left.is_zero() {
-        let life = life.as_secs();
-        return Err(Failure::Run(format!("granting {LEASES} leases took more than {life} s; stop other programs")));
+        let limit = (life - BEFORE).as_secs();
+        return Err(Failure::Run(format!("granting {LEASES} leases took more than {limit} s; stop other programs")));
     }
     sleep(left).await;
     Ok(())

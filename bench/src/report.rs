@@ -140,7 +140,12 @@ pub fn table_line(cells: impl Iterator<Item = String>) -> String {
 /// The median ratio of two competitors' values, which are in the order of the rounds.
 fn ratio(first: &[f64], other: &[f64]) -> String {
     let ratios: Vec<_> = first.iter().zip(other).map(|(first, other)| first / other).collect();
-    if ratios.iter().all(|ratio| ratio.is_finite()) { format!("{:.2}", median(&ratios)) } else { "-".into() }
+    // Memory may shrink, and then a ratio says nothing.
+    if ratios.iter().all(|ratio| ratio.is_finite() && *ratio >= 0.0) {
+        format!("{:.2}", median(&ratios))
+    } else {
+        "-".into()
+    }
 }
 
 /// Formats a number with commas between thousands. What was not measured is not a number.
@@ -233,5 +238,11 @@ mod tests {
 
         </details>
         ");
+    }
+
+    #[test]
+    fn growth_has_no_ratio_to_shrinking() {
+        assert_eq!(ratio(&[881.0], &[-47.0]), "-");
+        assert_eq!(ratio(&[0.0], &[47.0]), "0.00");
     }
 }
