@@ -34,7 +34,7 @@ number! {
     Revision(i64);
     /// The id of a lease, chosen by the client or by the server. 0 means "no lease"; negative ids are valid.
     LeaseId(i64);
-    /// The id of a client's request in the replicated command. It is unique in the cluster, also across restarts.
+    /// The id of a request in the replicated command, or 0. It is partly random, so two are very unlikely to be equal.
     RequestId(u64);
     /// Identifies a request that waits for an answer from the replica. It is unique during one run of a node.
     Ticket(u64);
@@ -58,7 +58,8 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClusterId(pub u64);
 
-/// A rolling hash of what all applied entries did. Members with the same applied index have the same digest.
+/// A rolling hash of what applied entries did. Members have the same digest at the same index, if their digests began at
+/// the same index. After a start from a file of etcd it begins anew.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Digest(pub u64);
 

@@ -159,7 +159,7 @@ impl Gate {
         // A task of its own keeps the turn if the client leaves.
         let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
-        // A lost write must not keep the turn for longer than the next one may wait.
+        // If this write is lost, one that arrives from now on still gets a turn before it gives up.
         let end_of_turn = self.clock.sleep(time / 2);
         tasks::spawn(async move {
             let write = pin!(handle.propose_as(caller, command, trace));

@@ -38,7 +38,7 @@ pub struct Member {
     starts: u64,
     /// If a read waits: the entry that it must see.
     read_needs: Option<Index>,
-    /// The messages that it has received since it last waited for no fsync.
+    /// The messages that have changed its replica since it last waited for no fsync.
     pub backlog: u8,
     /// These follow from the image.
     pub leads_in: Option<Term>,

@@ -278,7 +278,7 @@ impl Command {
         }
     }
 
-    /// Whether it reads or changes keys or leases.
+    /// Whether it is a client's request about keys or leases, which the alarm CORRUPT refuses.
     pub fn uses_store(&self) -> bool {
         use Command::*;
         matches!(self, Put(_) | Range(_) | Delete(_) | Txn(_) | Compact { .. } | LeaseGrant { .. } | LeaseRevoke { .. })
