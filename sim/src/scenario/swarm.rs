@@ -312,7 +312,7 @@ const DESTRUCTIVE: [&str; 7] = [
     "kind = 'foreign_directory'",
     "kind = 'misdirected_write'",
 ];
-/// Kinds that need no more than a running node to take effect. Any other may find nothing to do in a whole run, such as a
+/// Kinds that take effect in nearly every run for which they are drawn. Others may find nothing to do in a whole run, such as a
 /// snapshot to damage or a member to remove.
 const SURE: [&str; 9] = [
     "'power_loss'",
@@ -495,7 +495,6 @@ mod tests {
         }
     }
 
-    /// A storm draws its faults itself, and repeats one at least a hundred times.
     #[test]
     fn no_scenario_has_only_faults_that_may_miss() {
         for kind in ["one_io_error", "refused_removal", "latency", "loss", "pause"] {
@@ -503,10 +502,16 @@ mod tests {
         }
         assert!(!is_sure("kind = 'power_loss', on = 'any', when = 'recovered'"));
         for seed in (0..2_000).chain([20261228100695, 20261227101613, 20261228811742]) {
-            for nodes in [1, 2, 3, 7] {
-                let faults = faults(&mut Seed(seed).child("faults", 0).draws(), nodes, seed % 2, Election(100));
-                assert!(faults.iter().any(|fault| is_sure(fault)), "{faults:#?}");
-            }
+            let text = draw(seed);
+            let drawn: toml::Table = text.parse().expect("valid TOML");
+            let run_ms = drawn["run_ms"].as_integer().expect("an integer") as u64;
+            // Only a storm repeats a fault so often. Its members have peers, and keep them busy with elections.
+            let is_of_storm = |fault: &str| {
+                ["'latency'", "'pause'"].iter().any(|kind| fault.contains(kind))
+                    && occurrences(&[fault.to_owned()], run_ms) >= 100
+            };
+            let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
+            assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault)), "{text}");
         }
     }
 
