@@ -159,14 +159,19 @@ def row(name: str, counts: Counter[str]) -> str:
     return f"| {name} | {counts['planted']} | {counts['without effect']} | {' | '.join(shares)} |\n"
 
 
+def part_of(file: str) -> str:
+    """`node/core/src/watch/history.rs` to `watch`."""
+    return file.partition("/src/")[2].partition("/")[0].removesuffix(".rs")
+
+
 def report(build: Build) -> int:
     without_effect = tomllib.loads(EXPLAINED.read_text(encoding="utf-8"))["without_effect"]
-    by_file: dict[str, Counter[str]] = {}
+    by_part: dict[str, Counter[str]] = {}
     missed = []
     is_explanation_wrong = False
     for bug in sorted(build.bugs, key=lambda bug: (bug.file, bug.line)):
         finder = build.finder(bug)
-        counts = by_file.setdefault(bug.file, Counter())
+        counts = by_part.setdefault(part_of(bug.file), Counter())
         counts["planted"] += 1
         if bug.id in without_effect and not finder:
             counts["without effect"] += 1
@@ -177,9 +182,9 @@ def report(build: Build) -> int:
             is_explanation_wrong = True
         elif finder not in SIMULATOR:
             missed.append(f"{describe(bug)}: {'only the tests find it' if finder else 'MISSED'}\n")
-    head = "| file | planted | without effect | found by the simulator | with the node's tests |\n|---|---:|---:|---:|---:|\n"
-    total = sum(by_file.values(), Counter[str]())
-    rows = [row(f"`{file.removeprefix('node/')}`", counts) for file, counts in by_file.items()]
+    head = "| part | planted | without effect | found by the simulator | with the node's tests |\n|---|---:|---:|---:|---:|\n"
+    total = sum(by_part.values(), Counter[str]())
+    rows = [row(f"`{part}`", counts) for part, counts in by_part.items()]
     (build.out / "table.md").write_text(head + "".join(rows) + row("**all**", total), encoding="utf-8")
     (build.out / "missed.txt").write_text("".join(missed), encoding="utf-8")
     print(head + row("all", total) + "\n" + "".join(line for line in missed if line.endswith("MISSED\n")), end="")
