@@ -1,4 +1,6 @@
 //! Generates Rust code from the `.proto` files, without `protoc`. `tidy/generated.rs` compares it with the committed code.
+mod probes;
+
 use std::{
     env,
     error::Error,
@@ -7,7 +9,9 @@ use std::{
 };
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let proto = Path::new(&env::var("CARGO_MANIFEST_DIR")?).join("../node/proto");
+    let tests = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?);
+    probes::set_cfgs(&tests);
+    let proto = tests.join("../node/proto");
     println!("cargo::rerun-if-changed={}", proto.display());
     let out = PathBuf::from(env::var("OUT_DIR")?);
     for folder in ["core", "node"] {

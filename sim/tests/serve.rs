@@ -192,11 +192,6 @@ fn wrong_options_are_usage_errors() {
     check(&["no-such-file.toml"], "no-such-file.toml");
 }
 
-/// Says that this machine cannot run a test. The message is shown although the test succeeds.
-fn skipped(reason: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {reason}"); // it may be closed
-}
-
 #[track_caller]
 fn succeeds(command: &mut Command) {
     let output = command.env("DETCD_SIM", PROGRAM).output().expect("it starts");
@@ -204,24 +199,16 @@ fn succeeds(command: &mut Command) {
     assert!(output.status.success(), "{command:?}\n{out}\n{error}");
 }
 
-fn is_installed(program: &str) -> bool {
-    Command::new(program).arg("--help").output().is_ok()
-}
-
 #[test]
+#[ignore = "needs Go 1.26 and its module proxy: run tests/all"]
 fn the_example_in_go_passes() {
-    if !is_installed("go") {
-        return skipped("the example in Go needs Go 1.26");
-    }
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/go");
     succeeds(Command::new("go").args(["test", "-count=1", "./..."]).current_dir(example));
 }
 
 #[test]
+#[ignore = "needs Python 3 and a package index: run tests/all"]
 fn the_example_in_python_passes() {
-    if !is_installed("python3") {
-        return skipped("the example in Python needs Python 3");
-    }
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python");
     let (environment, requirements) = (folder("python"), format!("{example}/requirements.txt"));
     let python = environment.join("bin/python");

@@ -10,7 +10,6 @@
 use serde_json::Value;
 use std::{
     env, fs,
-    io::{self, Write},
     os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -116,48 +115,26 @@ pub struct ReferenceEtcd {
 }
 
 impl ReferenceEtcd {
-    /// The releases, or `None` if one is missing: then the calling test skips what needs them. The first call reports
-    /// that on stderr.
+    /// A test that calls this has `#[cfg_attr(no_etcd, ignore = "...")]`.
     ///
     /// # Panics
-    /// If a release is missing and `CI` is `true`, because there every test must run.
-    pub fn find() -> Option<ReferenceEtcd> {
-        static FOUND: LazyLock<Result<ReferenceEtcd, String>> = LazyLock::new(|| {
-            let found = ReferenceEtcd::locate();
-            if let Err(missing) = &found {
-                // Not `eprintln!`, because the test harness hides what passing tests print with it.
-                let notice = format!("\nSKIPPED: tests that compare detcd with etcd. {missing}\n");
-                io::stderr().write_all(notice.as_bytes()).expect("stderr is open");
-            }
-            found
-        });
-        match &*FOUND {
-            Ok(found) => {
-                // The build may take minutes, in which an etcd that runs already would close idle connections.
-                detcd();
-                Some(found.clone())
-            }
-            Err(missing) => {
-                assert!(env::var("CI").as_deref() != Ok("true"), "{missing}");
-                None
-            }
-        }
-    }
-
-    fn locate() -> Result<ReferenceEtcd, String> {
+    /// If a release is missing.
+    pub fn find() -> ReferenceEtcd {
         let root = match env::var_os("DETCD_REFERENCE_ETCD") {
             Some(root) => PathBuf::from(root),
             None => Path::new(env!("CARGO_MANIFEST_DIR")).join("reference-etcd/bin"),
         };
         let needed = ["3.6/etcd", "3.6/etcdctl", "3.6/etcdutl", "3.6/load", "3.6/alerts", "3.5/etcd", "3.5/etcdctl"]
             .map(|name| root.join(name));
-        match needed.iter().find(|path| !path.is_file()) {
-            None => Ok(ReferenceEtcd { root }),
-            Some(missing) => Err(format!(
+        if let Some(missing) = needed.iter().find(|path| !path.is_file()) {
+            panic!(
                 "There is no {}: run tests/reference-etcd/build.sh, which needs Go and Python with pip.",
                 missing.display()
-            )),
+            );
         }
+        // The build may take minutes, in which an etcd that runs already would close idle connections.
+        detcd();
+        ReferenceEtcd { root }
     }
 
     pub fn etcd(&self) -> PathBuf {

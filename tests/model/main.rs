@@ -23,8 +23,9 @@ mod real {
     const REQUESTS_A_SEED: u64 = 10_000;
 
     #[test]
+    #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
     fn the_model_answers_as_etcd_does() {
-        let Some(reference) = ReferenceEtcd::find() else { return };
+        let reference = ReferenceEtcd::find();
         let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
         let first = number("DETCD_SEED", 1);
         for seed in first..first + number("DETCD_REQUESTS", REQUESTS).div_ceil(REQUESTS_A_SEED) {

@@ -69,7 +69,7 @@ fn cluster(members: usize, flags: &[(&str, &str)]) -> Cluster {
 
 /// The alerts are the same for etcd, but its members take longer to start and to elect.
 fn reference() -> Option<ReferenceEtcd> {
-    ReferenceEtcd::find().filter(|_| !etcd_is_under_test())
+    (!etcd_is_under_test()).then(ReferenceEtcd::find)
 }
 
 /// Sends so many puts in this time, and returns how many failed.
@@ -94,6 +94,7 @@ fn put_many(cluster: &Cluster, count: usize, within: Duration) -> usize {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn no_alert_fires_on_a_healthy_cluster() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[("metrics", "extensive")]);
@@ -107,6 +108,7 @@ fn no_alert_fires_on_a_healthy_cluster() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn alerts_of_a_lost_quorum() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[]);
@@ -136,6 +138,7 @@ fn alerts_of_a_lost_quorum() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn an_alert_of_many_leader_changes() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[]);
@@ -151,6 +154,7 @@ fn an_alert_of_many_leader_changes() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn alerts_of_a_full_store() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(1, &[("quota-backend-bytes", &QUOTA_BYTES.to_string())]);
@@ -175,6 +179,7 @@ fn alerts_of_a_full_store() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn alerts_of_a_slow_disk() {
     let Some(reference) = reference() else { return };
     let dir = files::temp_dir();
@@ -199,6 +204,7 @@ fn alerts_of_a_slow_disk() {
 
 /// A member that hardly runs answers late. The members measure this every four seconds.
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn an_alert_of_slow_communication() {
     let Some(reference) = reference() else { return };
     let mut cluster = cluster(3, &[("election-timeout", "5000")]);

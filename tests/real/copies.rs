@@ -54,8 +54,9 @@ fn restored(reference: &ReferenceEtcd, copy: &Path) -> Cluster {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn after_a_clean_stop_the_database_file_is_a_backup() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::start(1);
     put_keys(cluster.member(0).address.client, 200);
     let served = runtime().block_on(async {
@@ -73,8 +74,9 @@ fn after_a_clean_stop_the_database_file_is_a_backup() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_copy_of_a_running_members_database_is_refused() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }

@@ -117,8 +117,9 @@ fn version_is_printed_in_etcds_format() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn http_responses_equal_etcds() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let requests = [
         ("GET", "/health"),
         ("GET", "/health?serializable=true"),
@@ -243,8 +244,9 @@ fn large_requests_are_served_if_the_operator_allows_them() {
 
 /// etcdctl 3.6 sends the path as the authority of its requests, which is no host name.
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_reaches_it_by_a_unix_socket() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let directory = files::temp_dir();
     let socket = format!("unix://{}/etcd.sock", directory.path().display());
     let mut cluster = Cluster::prepare(&binaries::detcd(), &Addresses::reserve(1));
@@ -384,8 +386,9 @@ fn a_watch_that_needs_a_leader_ends_when_there_is_none() {
 
 /// Otherwise a restart would end the watches of kube-apiserver.
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&binaries::detcd(), &Addresses::reserve(3));
     cluster.member(0).launch();
     let endpoint = cluster.member(0).address.endpoint();

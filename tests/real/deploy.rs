@@ -1,12 +1,11 @@
 //! The files in `deploy/` start a member as they are. Only addresses and paths are replaced by those of the test.
-use super::skipped;
 use detcd_tests::harness::{
     Certificates,
     binaries::detcd,
     files,
     http::{self, Site},
     ports::free_port,
-    process::{self, Process},
+    process::Process,
 };
 use serde_json::Value;
 use std::{
@@ -176,6 +175,7 @@ fn the_configuration_file() {
 
 /// A container passes signals to its first process only, whose end they do not cause by themselves.
 #[test]
+#[cfg_attr(no_namespaces, ignore = "needs user namespaces")]
 fn the_first_process_of_a_container_stops_on_request() {
     let machine = Machine::new();
     let (client, peer) = (format!("http://{}", machine.client), format!("http://{}", machine.peer));
@@ -188,12 +188,6 @@ fn the_first_process_of_a_container_stops_on_request() {
     let mut command = Command::new("unshare");
     command.args(["--user", "--map-root-user", "--pid", "--fork", "--mount-proc", "--kill-child"]);
     command.args(["sh", "-c", &format!("exec {script}")]);
-    let mut probe = Command::new("unshare");
-    probe.args(["--user", "--map-root-user", "--pid", "--fork", "--mount-proc", "true"]);
-    let probe = process::run(probe, "", START_BOUND);
-    if probe.code != Some(0) {
-        return skipped(&format!("a container needs user namespaces: {}", probe.stderr));
-    }
     command.stderr(fs::File::create(machine.log()).expect("a file"));
     let mut container = Process::spawn(command).expect("unshare starts");
     machine.wait(machine.client, "/readyz");

@@ -107,8 +107,9 @@ fn entries(member: u64) -> Vec<Bytes> {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_and_detcd_make_the_same_of_entries_that_no_client_causes() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     // Both data directories have the same member, so the two run one after the other.
     let addresses = Addresses::reserve(1);
     let state_machine = formats::state_machine(&addresses, "3.6.0");

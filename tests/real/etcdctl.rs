@@ -15,21 +15,25 @@ use std::{env, fs, path::Path, sync::Arc, thread};
 const PARALLEL_SCRIPTS: usize = 3;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_35_one_member() {
     compare(Ctl::V35, Setup::plain(1), &[]);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_36_and_ours_one_member() {
     compare(Ctl::Ours, Setup::plain(1), &[]);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_35_three_members() {
     compare(Ctl::V35, Setup::plain(3), &[]);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_36_and_ours_three_members() {
     compare(Ctl::Ours, Setup::plain(3), &[]);
 }
@@ -63,7 +67,7 @@ impl Setup {
 
 /// Runs the scripts with these names, or all if `only` is empty, against both servers. [`Ctl::Ours`] includes [`Ctl::V36`].
 pub fn compare(ctl: Ctl, setup: Setup, only: &[&str]) {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let (mut commands, mut reports) = (0, Vec::new());
     for some in scripts(only).chunks(PARALLEL_SCRIPTS) {
         thread::scope(|scope| {

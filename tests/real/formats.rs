@@ -152,8 +152,9 @@ pub fn etcdutl(reference: &ReferenceEtcd, args: &[&str]) -> Output {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_restores_a_snapshot_that_detcd_wrote() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }
@@ -188,8 +189,9 @@ fn etcd_restores_a_snapshot_that_detcd_wrote() {
 
 /// `--bump-revision` adds a row with a form of its own; see [`detcd_core::mvcc`].
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }
@@ -239,8 +241,9 @@ fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
 
 /// `etcdutl defrag` rewrites the snapshot file of a stopped member, so the file no longer carries detcd's checksum.
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_defragmented_snapshot_is_not_taken_for_a_damaged_one() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }
@@ -262,8 +265,9 @@ fn a_defragmented_snapshot_is_not_taken_for_a_damaged_one() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_starts_on_a_data_directory_that_detcd_wrote() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }

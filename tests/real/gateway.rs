@@ -114,8 +114,9 @@ fn answers(cluster: &Cluster) -> Vec<String> {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn the_json_gateway_answers_as_etcds() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);
     let [expected, got] = [Kind::Etcd36, Kind::Detcd].map(|kind| {
         let cluster = Cluster::start_kind(kind, &reference, &addresses);

@@ -34,8 +34,9 @@ fn start(reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluster, words: &str) ->
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_lock_is_free_some_time_after_its_holder_has_crashed() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(3);
     for ctl in [Ctl::V35, Ctl::V36] {
         let holder = start(&reference, ctl, &cluster, "lock --ttl=2 door");
@@ -49,8 +50,9 @@ fn a_lock_is_free_some_time_after_its_holder_has_crashed() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_candidate_leads_once_the_leader_resigns() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(3);
     for ctl in [Ctl::V35, Ctl::V36] {
         let mut first = start(&reference, ctl, &cluster, "elect office first");
@@ -246,8 +248,9 @@ async fn created(clients: &Clients, key: &str) -> i64 {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn the_services_for_locks_and_elections_answer_as_etcds() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let answers = [Kind::Etcd36, Kind::Detcd].map(|kind| {
         let cluster = Cluster::start_kind(kind, &reference, &Addresses::reserve(1));
         runtime().block_on(async {

@@ -41,8 +41,9 @@ const EXCEPTIONS: &[(&str, &str)] = &[
 type Shape = (String, BTreeSet<String>);
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn every_metric_of_etcd_is_there_or_has_a_reason() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(3);
     let used = |kind| {
         let mut cluster = Cluster::prepare(&reference.server(kind), &addresses);

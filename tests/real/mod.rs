@@ -20,6 +20,7 @@ mod load;
 mod locks;
 mod metrics;
 mod mixed;
+mod needs;
 mod operator;
 mod questions;
 mod quota;
@@ -36,21 +37,12 @@ mod upgrade;
 
 use detcd_node::proto::etcdserverpb::{PutRequest, kv_client::KvClient};
 use detcd_tests::harness::grpc::{Channel, origin};
-use std::{
-    io::{self, Write},
-    net::SocketAddr,
-};
+use std::net::SocketAddr;
 use tokio::runtime::{Builder, Runtime};
 use tonic::Code;
 
 fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime")
-}
-
-/// Says that this machine cannot run a test. The message is shown although the test succeeds.
-fn skipped(reason: &str) {
-    // If standard error is closed, the message is lost.
-    let _ = writeln!(io::stderr(), "SKIPPED: {}", reason.trim());
 }
 
 /// Puts the keys k0, k1 and so on, one after the other. Repeats a put that was lost with a leader or a connection: the

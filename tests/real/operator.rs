@@ -49,17 +49,19 @@ const TOOL_BOUND: Duration = Duration::from_secs(30);
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_35_over_tls() {
     compare(Ctl::V35);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_36_over_tls() {
     compare(Ctl::V36);
 }
 
 fn compare(ctl: Ctl) {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let (certificates, initial) = (Certificates::make(), Addresses::reserve_tls(3));
     let new_member = Address::reserve("m3", true);
     let [etcd, detcd] = [Kind::Etcd36, Kind::Detcd].map(|kind| {

@@ -1,6 +1,5 @@
 //! Questions that people ask about etcd in public, with the answers that work for etcd. The scripts in `questions/` have the commands as
 //! people are told to type them. So each runs in a network of its own, on etcd's ports.
-use super::skipped;
 use detcd_tests::harness::{binaries::tools, files, process};
 use std::{
     fs,
@@ -36,10 +35,6 @@ fn sandbox(script: &str) -> Command {
 
 /// Runs a script, with the binary under test as `etcd`, `etcdctl` and `etcdutl`.
 fn ask(question: &str) {
-    let probe = process::run(sandbox("ip link set lo up"), "", ANSWER_BOUND);
-    if probe.code != Some(0) {
-        return skipped(&format!("the question {question} needs a network of its own: {}", probe.stderr));
-    }
     let home = files::temp_dir();
     let script = format!(". {}/begin.sh; . {0}/{question}.sh", dir().display());
     let mut command = sandbox(&script);
@@ -50,8 +45,9 @@ fn ask(question: &str) {
 }
 
 macro_rules! questions {
-    ($($test:ident: $script:literal,)*) => {
+    ($($test:ident: $script:literal $(unless $missing:ident)?,)*) => {
         $(#[test]
+        #[cfg_attr(any(no_network $(, $missing)?), ignore = "needs user namespaces and ip; some questions also curl or OpenSSL 3")]
         fn $test() {
             ask($script);
         })*
@@ -69,7 +65,7 @@ macro_rules! questions {
 questions! {
     how_do_i_list_all_keys: "all-keys",
     what_does_cluster_id_mismatch_mean: "cluster-id-mismatch",
-    how_do_i_use_curl: "curl",
+    how_do_i_use_curl: "curl" unless no_curl,
     how_do_i_put_a_key_with_a_ttl: "expiring-keys",
     why_does_the_database_grow: "growing-database",
     how_do_i_store_large_values: "large-request",
@@ -80,7 +76,7 @@ questions! {
     how_do_i_restore_a_whole_cluster_at_once: "restore-cluster",
     how_do_i_restore_three_members: "restore-three-members",
     what_if_the_database_space_is_exceeded: "space-exceeded",
-    the_usual_lines_of_cron_run: "usual-cron",
-    the_usual_lines_of_kubernetes_run: "usual-kubernetes",
+    the_usual_lines_of_cron_run: "usual-cron" unless no_openssl,
+    the_usual_lines_of_kubernetes_run: "usual-kubernetes" unless no_openssl,
     the_usual_lines_of_patroni_run: "usual-patroni",
 }

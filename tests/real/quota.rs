@@ -54,8 +54,9 @@ get small
 "#;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_full_store_accepts_writes_again_after_compaction_and_disarm() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);
     let [etcd, detcd] = [Kind::Etcd36, Kind::Detcd].map(|kind| {
         let mut cluster = Cluster::prepare(&reference.server(kind), &addresses);

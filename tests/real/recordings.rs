@@ -3,7 +3,7 @@ use super::{
     conf_changes,
     load::Load,
     operator::{make_leader, member_id},
-    runtime, skipped,
+    runtime,
 };
 use detcd_core::flight::Cause;
 use detcd_sim::{
@@ -55,10 +55,8 @@ fn assert_agreement(replay: &Replay) {
 
 /// With `DETCD_REWRITE=1` it writes the recordings that `sim/tests/replay.rs` replays.
 #[test]
+#[cfg_attr(not(debug_assertions), ignore = "only a daemon with debug assertions has the injected bug")]
 fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
-    if !cfg!(debug_assertions) {
-        return skipped("only a daemon with debug assertions has the injected bug");
-    }
     let inject = |number, member: &mut Member| {
         if number == 0 {
             member.add_env("DETCD_REPORT_TWICE_FROM", "60");

@@ -3,7 +3,7 @@ use super::{
     conf_changes,
     load::Load,
     operator::{make_leader, member_id},
-    runtime, skipped,
+    runtime,
 };
 use detcd_tests::harness::{
     Addresses, Cluster,
@@ -16,7 +16,6 @@ use detcd_tests::harness::{
 use regex::bytes::Regex;
 use std::{
     fs::{self, File},
-    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
     process::Command,
@@ -78,9 +77,13 @@ fn flip_in_file(path: &Path) {
 }
 
 /// Flips the bit in each copy of the value, because only the process knows which one is in its store.
-fn flip_in_memory(member: &mut Member) -> io::Result<()> {
+fn flip_in_memory(member: &mut Member) {
     let process = Path::new("/proc").join(member.process_id().to_string());
-    let memory = File::options().read(true).write(true).open(process.join("mem"))?;
+    let memory = File::options()
+        .read(true)
+        .write(true)
+        .open(process.join("mem"))
+        .expect("this process may change the memory of its child");
     member.pause();
     for line in fs::read_to_string(process.join("maps"))
         .expect("the process has maps")
@@ -96,14 +99,10 @@ fn flip_in_memory(member: &mut Member) -> io::Result<()> {
         }
     }
     member.resume();
-    Ok(())
-}
-
-fn flip_in_memory_or_skip(member: &mut Member) -> bool {
-    flip_in_memory(member).inspect_err(|error| skipped(&format!("cannot change a process's memory: {error}"))).is_ok()
 }
 
 #[test]
+#[cfg_attr(no_ptrace, ignore = "needs the right to change the memory of a child process (kernel.yama.ptrace_scope)")]
 fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     let Some(mut cluster) = start(&[("corrupt-check-time", "1s"), ("auto-repair", "true")]) else { return };
     let runtime = runtime();
@@ -114,9 +113,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
         runtime.block_on(make_leader(&cluster, 0));
         let id = id(&cluster.members[wrong]);
         let is_passed_check = |line: &&str| line.contains("same data");
-        if !flip_in_memory_or_skip(cluster.member(wrong)) {
-            return;
-        }
+        flip_in_memory(cluster.member(wrong));
         let checks_before = cluster.members[0].log_text().lines().filter(is_passed_check).count();
         let is_naming = |line: &str| line.contains("this member is corrupt") && line.contains(&id);
         wait::until("the member is named", || cluster.members[0].log_text().lines().any(is_naming));
@@ -134,18 +131,16 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     load.stop();
     assert!(load.final_errors().is_empty(), "no alarm has stopped the puts: {:?}", load.final_errors());
     // A member that differs again within an hour of its repair is not repaired, so the leader raises the alarm.
-    if flip_in_memory_or_skip(cluster.member(2)) {
-        wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));
-    }
+    flip_in_memory(cluster.member(2));
+    wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));
 }
 
 #[test]
+#[cfg_attr(no_ptrace, ignore = "needs the right to change the memory of a child process (kernel.yama.ptrace_scope)")]
 fn one_command_repairs_the_member_and_disarms_its_alarm() {
     let Some(mut cluster) = start(&[("corrupt-check-time", "1s")]) else { return };
     let (right, wrong) = (id(&cluster.members[1]), id(&cluster.members[0]));
-    if !flip_in_memory_or_skip(cluster.member(0)) {
-        return;
-    }
+    flip_in_memory(cluster.member(0));
     let member = &cluster.members[0];
     wait::until("the alarm is raised", || ctl(member, "alarm list").stdout.contains("CORRUPT"));
     let checked = ctl(member, "check data");
@@ -203,14 +198,13 @@ fn a_member_with_a_damaged_file_starts_only_with_auto_repair() {
 }
 
 #[test]
+#[cfg_attr(no_ptrace, ignore = "needs the right to change the memory of a child process (kernel.yama.ptrace_scope)")]
 fn a_repair_waits_until_a_quorum_confirms_the_data() {
     let Some(mut cluster) = start(&[("auto-repair", "true")]) else { return };
     cluster.member(2).stop();
     cluster.member(1).stop();
     flip_in_file(&snap_file(&cluster.members[2], "db"));
-    if !flip_in_memory_or_skip(cluster.member(0)) {
-        return;
-    }
+    flip_in_memory(cluster.member(0));
     cluster.member(2).launch();
     let attempts = |member: &Member| member.log_text().matches("cannot compare the data").count();
     wait::until("it has refused what only one member has", || attempts(&cluster.members[2]) >= 2);

@@ -14,18 +14,20 @@ const MEMBERS: usize = 3;
 const PAUSE: Duration = Duration::from_secs(2);
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn no_call_fails_while_members_are_restarted() {
     restart_under_load(100, None);
 }
 
 /// A restarted member knows no simple tokens, so the clients log in again.
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn no_call_of_a_user_fails_while_members_are_restarted() {
     restart_under_load(10, Some("root:secret"));
 }
 
 fn restart_under_load(clients: usize, user: Option<&str>) {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let rounds = rounds("DETCD_ROUNDS", 1);
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(MEMBERS));
     cluster.members.iter_mut().for_each(|member| member.set("bcrypt-cost", "4"));

@@ -1,6 +1,5 @@
 //! Runs the blocks of the runbook in `docs/operations.md`, and compares their output. `tests/runbook` has the machines, what goes wrong
 //! before each task, and what must hold after it.
-use super::skipped;
 use detcd_tests::harness::{
     ReferenceEtcd,
     binaries::{detcd, etcd_is_under_test, tools},
@@ -61,12 +60,15 @@ fn script(runbook: &Path, tasks: &[Task]) -> String {
 }
 
 #[test]
+#[cfg_attr(
+    any(no_etcd, no_namespaces, no_veth, no_openssl),
+    ignore = "needs etcd (run tests/reference-etcd/build.sh), user namespaces, ip with veth, and OpenSSL 3"
+)]
 fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
-    let Some(reference) = ReferenceEtcd::find().filter(|_| !etcd_is_under_test()) else { return };
-    let probe = process::run(sandbox("ip link add switch type bridge && ip link add cable type veth"), "", BOUND);
-    if probe.code != Some(0) {
-        return skipped(&format!("the runbook needs networks of its own: {}", probe.stderr));
+    if etcd_is_under_test() {
+        return;
     }
+    let reference = ReferenceEtcd::find();
     let (tasks, home) = (tasks(OPERATIONS).unwrap(), files::temp_dir());
     let runbook = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
     symlink(detcd(), home.path().join("detcd")).expect("a link");

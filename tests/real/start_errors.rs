@@ -283,8 +283,9 @@ fn a_corrupt_length_of_a_record() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn data_that_needs_features_which_detcd_lacks() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     if etcd_is_under_test() {
         return;
     }

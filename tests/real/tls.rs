@@ -24,18 +24,21 @@ const JOIN_TIME: Duration = Duration::from_secs(5);
 const BIG: usize = 1 << 20;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_35_prints_the_same_as_with_etcd() {
     compare(Ctl::V35, Setup { members: 3, tls: Some(Certificates::make()) }, SCRIPTS);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_36_and_ours_print_the_same_as_with_etcd() {
     compare(Ctl::Ours, Setup { members: 3, tls: Some(Certificates::make()) }, SCRIPTS);
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn large_values_are_replicated() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let cluster = Cluster::start_tls(3, &Certificates::make());
     let value: String = ('a'..='z').cycle().take(BIG).collect();
     let run = |member: usize, args: &[&str], stdin: &str| {
@@ -56,8 +59,9 @@ fn large_values_are_replicated() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn clients_without_a_valid_certificate_are_rejected_and_delay_no_others() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let certificates = Certificates::make();
     let mut cluster = Cluster::start_tls(1, &certificates);
     let (address, endpoint) = (cluster.member(0).address.clone(), cluster.member(0).address.endpoint());
@@ -114,8 +118,9 @@ fn send_without_tls(address: SocketAddr) -> String {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_member_with_a_certificate_of_another_authority_does_not_join() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let certificates = Certificates::make();
     let mut cluster = Cluster::prepare_tls(&detcd(), &Addresses::reserve_tls(3), &certificates);
     let set_identity = |cluster: &mut Cluster, Identity { cert, key }: &Identity| {

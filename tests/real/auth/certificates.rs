@@ -7,8 +7,9 @@ use detcd_tests::harness::{Addresses, Certificates, Cluster, Ctl, ReferenceEtcd,
 use serde_json::json;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_certificate_names_the_user_but_not_at_the_gateway() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare_tls(&detcd(), &Addresses::reserve_tls(3), &Certificates::make());
     set_all(&mut cluster, "bcrypt-cost", "4");
     cluster.members[..2].iter_mut().for_each(|member| member.set("client-cert-auth", "true"));

@@ -158,8 +158,9 @@ fn other_calls_overtake_a_flood_of_log_ins() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_member_that_was_down_when_authentication_was_enabled_sends_no_events_to_strangers() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = prepare(&detcd(), 3);
     cluster.start_all();
     cluster.member(2).stop();

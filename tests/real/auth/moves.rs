@@ -8,21 +8,23 @@ use serde_json::{Value, json};
 use std::{env, fs, path::Path};
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn users_move_from_etcd_35_and_back() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     move_and_return(&reference, &reference.etcd_35(), &reference.etcd_35());
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn users_move_from_etcd_36_and_back() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     move_and_return(&reference, &reference.etcd(), &reference.etcd());
 }
 
 #[test]
 #[ignore = "needs many versions of etcd: run tests/takeover"]
 fn users_move_from_a_release_and_back() {
-    let reference = ReferenceEtcd::find().expect("etcdctl is installed");
+    let reference = ReferenceEtcd::find();
     let from = env::var_os("DETCD_FROM").expect("DETCD_FROM is the path of the etcd to take over from");
     let to = env::var_os("DETCD_TO").expect("DETCD_TO is the path of the etcd that gets the directories back");
     move_and_return(&reference, Path::new(&from), Path::new(&to));
@@ -94,8 +96,9 @@ fn check(reference: &ReferenceEtcd, cluster: &Cluster, users: &[&str], expected:
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_backup_has_the_users_whichever_server_saves_and_restores_it() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     for (saver, restorer) in [(reference.etcd(), detcd()), (detcd(), reference.etcd())] {
         let mut cluster = prepare(&saver, 1);
         cluster.start_all();

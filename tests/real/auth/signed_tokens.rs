@@ -33,8 +33,9 @@ fn start(binary: &Path, options: &str) -> Cluster {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_and_detcd_accept_the_tokens_of_each_other() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let check = |method: &str, algorithm| {
         let dir = files::temp_dir();
         let options = format!("sign-method={method},{}", write_key(dir.path(), algorithm).join(","));

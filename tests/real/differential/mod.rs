@@ -48,8 +48,9 @@ const ROUND: usize = 500;
 const DIFFERENCES_MAX: usize = 20;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn random_requests_have_the_same_answers() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
     let (first, requests) = (number("DETCD_SEED", 1), number("DETCD_REQUESTS", REQUESTS as u64) / PAIRS);
     let reference = &reference;

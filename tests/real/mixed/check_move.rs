@@ -20,6 +20,7 @@ fn assert_says((code, text): (Option<i32>, String), expected_code: i32, parts: &
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
     let Some(etcd) = etcd() else { return };
     let mut cluster = Cluster::prepare(&etcd, &Addresses::reserve(3));
@@ -46,8 +47,9 @@ fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_35_must_be_upgraded_first() {
-    let Some(reference) = etcd().and(ReferenceEtcd::find()) else { return };
+    let Some(reference) = etcd().map(|_| ReferenceEtcd::find()) else { return };
     let mut cluster = Cluster::prepare(&reference.etcd_35(), &Addresses::reserve(1));
     cluster.start_all();
     assert_says(check(&cluster.members[0], &[]), 1, &["runs etcd 3.5.1; upgrade it to 3.6 first"]);

@@ -39,7 +39,7 @@ const LOG_TAIL_BYTES: usize = 3 << 20;
 const FOLLOWER_FORGOTTEN: Duration = Duration::from_millis(2_500);
 
 fn etcd() -> Option<PathBuf> {
-    let reference = ReferenceEtcd::find().filter(|_| !etcd_is_under_test())?;
+    let reference = (!etcd_is_under_test()).then(ReferenceEtcd::find)?;
     Some(env::var_os("DETCD_FROM").map_or_else(|| reference.etcd(), PathBuf::from))
 }
 
@@ -144,6 +144,7 @@ impl Drop for Move {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn members_move_to_detcd_and_back_on_their_directories() {
     let Some(etcd) = etcd() else { return };
     let mut moving = Move::begin(Cluster::prepare_tls(&etcd, &Addresses::reserve_tls(MEMBERS), &Certificates::make()));
@@ -158,6 +159,7 @@ fn members_move_to_detcd_and_back_on_their_directories() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_new_member_of_either_program_joins_the_other() {
     replace_members(1);
 }

@@ -45,15 +45,17 @@ fn archived_directories_are_taken_over() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn directories_of_etcd_35_are_taken_over_and_given_back() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let etcd = reference.etcd_35();
     in_parallel(one_run_of_each_history(), |(history, settings)| take_over(&etcd, &etcd, history, *settings));
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn directories_of_etcd_36_are_taken_over_and_given_back() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let etcd = reference.etcd();
     let mut runs = one_run_of_each_history();
     runs.push(WITHOUT_SNAP_FILES);

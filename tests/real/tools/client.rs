@@ -8,8 +8,9 @@ use detcd_tests::harness::{
 use std::{fs, process::Command};
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn tables_and_protobuf_have_the_bytes_of_etcds_client() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
     cluster.member(0).set("quota-backend-bytes", "100000");
     cluster.start_all();
@@ -63,8 +64,9 @@ fn shell(cluster: &Cluster, script: &str) -> process::Output {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_lock_excludes_our_client_and_etcds() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let cluster = Cluster::start(1);
     let dir = files::temp_dir();
     let script = format!(
@@ -189,8 +191,9 @@ fn bash_completes_commands_flags_and_their_values() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn every_flag_of_etcds_tools_is_known() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();
     let offered = |dir, tool: &str, words: &str, last: &str| -> Vec<String> {
         let mut command = command(dir, &format!("{tool} __completeNoDesc {words}"));

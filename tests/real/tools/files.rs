@@ -26,8 +26,9 @@ fn unpack(archive: &str, into: &Path) -> PathBuf {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn status_and_hash_are_those_of_etcds_tool() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();
     let dir = files::temp_dir();
     let of_34 = unpack("clusters/3.4.16-promoted.tar.xz", dir.path()).join("member/snap/db");
@@ -96,8 +97,9 @@ fn restored(server: &Path, snapshot: &Path, flags: &str, tool_dirs: &[PathBuf]) 
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_member_of_our_restore_serves_with_one_of_etcds() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let both = [tools(), reference.etcdutl().parent().expect("a directory").to_owned()];
     let dir = files::temp_dir();
     let of_34 = unpack("clusters/3.4.16-promoted.tar.xz", dir.path()).join("member/snap/db");
@@ -178,8 +180,9 @@ fn a_damaged_or_foreign_file_is_refused_and_nothing_is_written() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn defrag_and_migrate_keep_the_data_and_leave_a_running_member_alone() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let mut cluster = Cluster::prepare(&reference.etcd(), &Addresses::reserve(1));
     cluster.start_all();
     let ctl = format!("etcdctl --endpoints={}", cluster.endpoints());
@@ -223,8 +226,9 @@ fn an_etcd_that_waits_for_the_old_file_cannot_run_on_it() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn migrate_decides_as_etcds_tool() {
-    let Some(reference) = ReferenceEtcd::find() else { return };
+    let reference = ReferenceEtcd::find();
     let theirs = reference.etcdutl().parent().expect("a directory").to_owned();
     for (archive, target) in [
         ("clusters/3.4.16-promoted.tar.xz", "3.6"),

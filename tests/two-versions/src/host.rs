@@ -98,7 +98,7 @@ impl Listener for Adapter<Box<dyn present::Listener>> {
 
     fn accept_with_origin(&mut self) -> Answer<'_, (Io, Origin)> {
         Box::pin(async {
-            let (io, present::Origin { address, certificate_name }) = self.0.accept_with_origin().await?;
+            let (io, present::Origin { address, certificate_name, .. }) = self.0.accept_with_origin().await?;
             Ok((Box::new(io) as Io, Origin { address, certificate_name }))
         })
     }

@@ -18,6 +18,7 @@ const SECRET_LEASE: i64 = 1;
 const FREE_LEASE: i64 = 2;
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_nested_transaction_needs_the_rights_of_its_operations() {
     let compare = |key| Compare { keys: one(key), relation: Relation::Equal, field: Field::Version(1) };
     let nested = |key| {
@@ -31,25 +32,28 @@ fn a_nested_transaction_needs_the_rights_of_its_operations() {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn the_previous_version_needs_the_right_to_read() {
     let writes = |key, previous| at_each_depth([Request::Put(Put { previous, ..put(key) }), delete(key, previous)]);
     check(writes(INBOX, true), [writes(INBOX, false), writes(OWN, true)].concat());
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn attaching_a_lease_needs_the_right_to_write_its_keys() {
     let attach = |lease| at_each_depth([Request::Put(Put { lease, ..put(OWN) })]);
     check(attach(SECRET_LEASE), attach(FREE_LEASE));
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn the_right_to_one_key_does_not_permit_a_watch_of_all_later_keys() {
     let until = |end: &str| Call::Watch(Keys { start: OWN.into(), end: Some(end.into()) });
     check(vec![until(NO_END), until("z")], vec![Call::Watch(one(OWN)), until("own\0")]);
 }
 
 fn check(denied: Vec<Call>, permitted: Vec<Call>) {
-    let Some(mut comparison) = Comparison::start(false) else { return };
+    let mut comparison = Comparison::start(false);
     let grant = |key, reads| Auth::GrantPermission(USER.into(), Permission { keys: one(key), reads, writes: true });
     let data = [SECRET_LEASE, FREE_LEASE].map(|lease| Request::Grant(Grant { lease, ttl: 900 }));
     let data = data.into_iter().chain([Put { lease: SECRET_LEASE, ..put(SECRET) }, put(INBOX)].map(Request::Put));

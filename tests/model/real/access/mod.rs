@@ -43,12 +43,13 @@ struct Comparison {
 }
 
 #[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_detcd_and_the_model_decide_alike() {
     let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
     let first = number("DETCD_SEED", 1);
     let mut decisions = BTreeMap::<String, u64>::new();
     for seed in first..first + number("DETCD_REQUESTS", REQUESTS).div_ceil(REQUESTS_A_SEED) {
-        let Some(mut comparison) = Comparison::start(seed % 2 == 0) else { return };
+        let mut comparison = Comparison::start(seed % 2 == 0);
         let mut calls = Calls::new(Seed(seed));
         for _ in 0..REQUESTS_A_SEED {
             let (call, token) = calls.next(&comparison);
@@ -67,9 +68,8 @@ fn etcd_detcd_and_the_model_decide_alike() {
 }
 
 impl Comparison {
-    /// `None` without a reference etcd.
-    fn start(signs_tokens: bool) -> Option<Comparison> {
-        let reference = ReferenceEtcd::find()?;
+    fn start(signs_tokens: bool) -> Comparison {
+        let reference = ReferenceEtcd::find();
         let directory = tempfile::tempdir().expect("a directory");
         let key = directory.path().join("key");
         fs::write(&key, "a key that only this test knows.").expect("a file");
@@ -77,7 +77,7 @@ impl Comparison {
         let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
         let start = |kind| Server::start(&runtime, &reference, kind, if signs_tokens { &jwt } else { "simple" });
         let servers = [Kind::Etcd36, Kind::Detcd].map(start);
-        Some(Comparison { runtime, servers, model: Model::default(), signs_tokens, logins: BTreeMap::new(), calls: 0 })
+        Comparison { runtime, servers, model: Model::default(), signs_tokens, logins: BTreeMap::new(), calls: 0 }
     }
 
     /// That of the last call.

@@ -1,0 +1,55 @@
+//! Finds out at build time what this machine lacks, because only then can a test be marked as ignored.
+//!
+//! Each thing that is missing sets a `cfg`, for `#[cfg_attr(no_etcd, ignore = "...")]`. None is set if `CI` is `true`: there a test
+//! that cannot run fails.
+use std::{
+    env,
+    fs::File,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+/// The `cfg`, and a script that fails if it must be set.
+const SCRIPTS: [(&str, &str); 5] = [
+    ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),
+    ("no_network", "unshare --map-root-user --net --mount --pid --fork ip link set lo up"),
+    ("no_veth", "unshare --map-root-user --net sh -c 'ip link add switch type bridge && ip link add cable type veth'"),
+    ("no_curl", "curl --version"),
+    ("no_openssl", "openssl req -help 2>&1 | grep -e -CAkey"),
+];
+
+pub fn set_cfgs(tests: &Path) {
+    println!("cargo::rerun-if-env-changed=CI");
+    let is_ci = env::var("CI").as_deref() == Ok("true");
+    let set_unless = |cfg: &str, is_there: &dyn Fn() -> bool| {
+        println!("cargo::rustc-check-cfg=cfg({cfg})");
+        if !is_ci && !is_there() {
+            println!("cargo::rustc-cfg={cfg}");
+        }
+    };
+    set_unless("no_etcd", &|| has_etcd(tests));
+    set_unless("no_ptrace", &may_change_memory_of_child);
+    for (cfg, script) in SCRIPTS {
+        set_unless(cfg, &|| Command::new("sh").args(["-c", script]).output().is_ok_and(|ran| ran.status.success()));
+    }
+}
+
+/// CI does not call this, so the etcd that it builds beside the tests does not make cargo build them again.
+fn has_etcd(tests: &Path) -> bool {
+    println!("cargo::rerun-if-env-changed=DETCD_REFERENCE_ETCD");
+    // A directory that the user has named must have etcd.
+    if env::var_os("DETCD_REFERENCE_ETCD").is_some() {
+        return true;
+    }
+    // Not `bin` itself, because cargo runs this at every build while a watched path does not exist.
+    let installer = tests.join("reference-etcd");
+    println!("cargo::rerun-if-changed={}", installer.display());
+    ["3.5", "3.6"].iter().all(|release| installer.join("bin").join(release).is_dir())
+}
+
+fn may_change_memory_of_child() -> bool {
+    let Ok(mut child) = Command::new("cat").stdin(Stdio::piped()).spawn() else { return false };
+    let memory = File::options().read(true).write(true).open(format!("/proc/{}/mem", child.id()));
+    // Waiting closes its input, which ends it.
+    child.wait().is_ok() && memory.is_ok()
+}
