@@ -1,5 +1,6 @@
-# The simulator with its scenarios, for large sweeps:
-#   docker build --file deploy/Dockerfile --build-arg COMMIT="$(git describe --always --dirty=+ --exclude='*')" --tag detcd-sim .
+# The simulator with its scenarios, for large sweeps. The workflow of a release builds it. By hand:
+#   docker build --file deploy/Dockerfile --build-arg COMMIT="$(git describe --always --dirty=+ --exclude='*')" \
+#     --tag localhost/detcd-sim:0.2.0 .
 FROM rust:1.95-bookworm AS build
 WORKDIR /detcd
 COPY . .

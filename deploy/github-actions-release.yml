@@ -4,6 +4,10 @@ name: release
 on:
   push:
     tags: ["v*"]
+# With this, a step also fails if the first command of a pipe does.
+defaults:
+  run:
+    shell: bash
 jobs:
   build:
     strategy:
@@ -17,8 +21,18 @@ jobs:
       - run: rustup default 1.95
       - run: deploy/release
       - run: sudo tests/installations archive package image
-      - name: save the image
-        run: docker save "detcd:${GITHUB_REF_NAME#v}" | gzip >"target/releases/detcd-${GITHUB_REF_NAME#v}-image-$(uname -m).tar.gz"
+      - name: build the simulator's image
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          commit=$(git describe --always --dirty=+ --exclude='*')
+          docker build --file deploy/Dockerfile --build-arg COMMIT="$commit" --tag "localhost/detcd-sim:$version" .
+      # An archive has only the names that it was saved with.
+      - name: save the images
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          end=$version-image-$(uname -m).tar.gz
+          docker save "detcd:$version" detcd:latest "localhost/detcd/etcd:99.0.0-$version" | gzip >"target/releases/detcd-$end"
+          docker save "localhost/detcd-sim:$version" | gzip >"target/releases/detcd-sim-$end"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

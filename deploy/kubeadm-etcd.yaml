@@ -1,4 +1,6 @@
-# The static pod that kubeadm writes to /etc/kubernetes/manifests/etcd.yaml. Only the image differs.
+# The static pod that kubeadm writes to /etc/kubernetes/manifests/etcd.yaml with the settings of kubeadm-config.yaml. Only the image
+# differs from that of etcd. No registry has it, so import it on each node of the control plane first:
+#   gunzip --stdout detcd-VERSION-image-PROCESSOR.tar.gz | ctr --namespace k8s.io images import -
 apiVersion: v1
 kind: Pod
 metadata:
@@ -11,10 +13,14 @@ metadata:
     kubeadm.kubernetes.io/etcd.advertise-client-urls: https://10.0.0.10:2379
 spec:
   hostNetwork: true
+  priority: 2000001000
   priorityClassName: system-node-critical
+  securityContext:
+    seccompProfile: {type: RuntimeDefault}
   containers:
     - name: etcd
-      image: detcd:latest
+      image: localhost/detcd/etcd:99.0.0-0.2.0
+      imagePullPolicy: IfNotPresent
       command:
         - etcd
         - --advertise-client-urls=https://10.0.0.10:2379
@@ -36,16 +42,24 @@ spec:
         - --snapshot-count=10000
         - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
         - --watch-progress-notify-interval=5s
+      ports:
+        - {name: probe-port, containerPort: 2381, protocol: TCP}
       livenessProbe:
-        httpGet: {host: 127.0.0.1, path: /livez, port: 2381}
+        httpGet: {host: 127.0.0.1, path: /livez, port: probe-port, scheme: HTTP}
         initialDelaySeconds: 10
+        periodSeconds: 10
+        timeoutSeconds: 15
         failureThreshold: 8
       readinessProbe:
-        httpGet: {host: 127.0.0.1, path: /readyz, port: 2381}
+        httpGet: {host: 127.0.0.1, path: /readyz, port: probe-port, scheme: HTTP}
+        periodSeconds: 1
+        timeoutSeconds: 15
         failureThreshold: 3
       startupProbe:
-        httpGet: {host: 127.0.0.1, path: /readyz, port: 2381}
+        httpGet: {host: 127.0.0.1, path: /readyz, port: probe-port, scheme: HTTP}
         initialDelaySeconds: 10
+        periodSeconds: 10
+        timeoutSeconds: 15
         failureThreshold: 24
       resources:
         requests: {cpu: 100m, memory: 100Mi}
@@ -53,7 +67,7 @@ spec:
         - {name: etcd-data, mountPath: /var/lib/etcd}
         - {name: etcd-certs, mountPath: /etc/kubernetes/pki/etcd}
   volumes:
-    - name: etcd-data
-      hostPath: {path: /var/lib/etcd, type: DirectoryOrCreate}
     - name: etcd-certs
       hostPath: {path: /etc/kubernetes/pki/etcd, type: DirectoryOrCreate}
+    - name: etcd-data
+      hostPath: {path: /var/lib/etcd, type: DirectoryOrCreate}

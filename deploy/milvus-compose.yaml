@@ -1,8 +1,9 @@
-# The service etcd in the Compose file of Milvus. Only the image differs.
+# The service etcd in the Compose file of Milvus. Only the image differs. No registry has it, so load it first:
+#   docker load --input detcd-VERSION-image-PROCESSOR.tar.gz
 services:
   etcd:
     container_name: milvus-etcd
-    image: detcd:latest
+    image: detcd:0.2.0
     environment:
       - ETCD_AUTO_COMPACTION_MODE=revision
       - ETCD_AUTO_COMPACTION_RETENTION=1000

@@ -12,7 +12,8 @@ spec:
       restartPolicy: Never
       containers:
         - name: merge
-          image: detcd-sim
+          image: localhost/detcd-sim:0.2.0
+          imagePullPolicy: IfNotPresent
           args: [merge, /results]
           volumeMounts:
             - name: results

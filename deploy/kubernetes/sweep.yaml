@@ -1,6 +1,9 @@
 # A sweep in 20 shards that run at the same time, each on two cores, for eight hours:
 #   kubectl apply --filename deploy/kubernetes/sweep.yaml
 # A shard that is interrupted goes on where it was. When all are done, merge.yaml makes one report.
+#
+# No registry has the image. Import it on each node first, or push it to a registry of yours and name that here and in merge.yaml:
+#   gunzip --stdout detcd-sim-VERSION-image-PROCESSOR.tar.gz | ctr --namespace k8s.io images import -
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
@@ -24,7 +27,8 @@ spec:
       restartPolicy: OnFailure
       containers:
         - name: sweep
-          image: detcd-sim
+          image: localhost/detcd-sim:0.2.0
+          imagePullPolicy: IfNotPresent
           # Codes up to 2 tell what the runs have shown. Only others mean that the shard itself has failed.
           command:
             - sh

@@ -1,4 +1,6 @@
 //! The files in `deploy/` start a member as they are. Only addresses and paths are replaced by those of the test.
+mod images;
+
 use detcd_tests::harness::{
     Certificates,
     binaries::detcd,
@@ -112,7 +114,10 @@ fn the_manifest_of_kubeadm() {
     let _member = machine.spawn(&texts(&container["command"])[1..], &[]);
     for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
         let request = &container[probe]["httpGet"];
-        assert_eq!(request["port"].as_u64(), Some(machine.metrics.port().into()));
+        assert_eq!(request["port"], container["ports"][0]["name"]);
+        assert_eq!(container["ports"][0]["containerPort"], machine.metrics.port());
+        // With the kubelet's default of one second, it would kill a member that is only busy.
+        assert_eq!(container[probe]["timeoutSeconds"], 15);
         machine.wait(machine.metrics, request["path"].as_str().expect("a path"));
     }
     machine.wait(machine.secure(), "/health");
