@@ -63,15 +63,16 @@ fn the_saved_calls_of_a_run_that_holds_are_linearizable() {
     }
 }
 
-/// Runs `check-history` with this standard input, and returns its exit code.
+/// Runs `check-history` with this standard input, checks its exit code, and returns its output.
 #[track_caller]
-fn check_history(options: &[&str], history: &str, code: i32) {
+fn check_history(options: &[&str], history: &str, code: i32) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_detcd-sim"));
     let command = command.args(["check-history", "-"]).args(options).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().expect("the simulator starts");
     child.stdin.take().expect("it is a pipe").write_all(history.as_bytes()).expect("it is read");
     let output = child.wait_with_output().expect("the simulator ends");
     assert_eq!(output.status.code(), Some(code), "{history}\n{}", String::from_utf8_lossy(&output.stdout));
+    String::from_utf8(output.stdout).expect("the report is text")
 }
 
 #[test]
@@ -88,6 +89,35 @@ fn histories_are_checked_as_other_programs_write_them() {
     let json = "\u{feff}{\"client\":1,\"call\":1,\"op\":\"get\",\"key\":\"a\",\"time\":7}\n{\"return\":1,\"outcome\":\"ok\"}\n";
     check_history(&[], json, 0);
     check_history(&[], &json.replace("\"ok\"", "\"ok\",\"value\":\"b\""), 1);
+}
+
+#[test]
+fn a_stale_read_is_found_if_each_operation_is_one_line() {
+    let history = r#"{"client":"w","call":1,"return":2,"op":"put","key":"k","value":"new","outcome":"ok"}
+        {"client":"r","call":3,"return":4,"op":"get","key":"k","value":null,"outcome":"ok"}"#;
+    check_history(&[], &history.replace("\"w\"", "1").replace("\"r\"", "2"), 1);
+    assert!(check_history(&[], history, 1).contains("client r: get k -> nil (line 2)"));
+    let without_times = history.replace("\"return\"", "\"node\"");
+    check_history(&[], &without_times, 64);
+    check_history(&["--order", "lines"], &without_times, 1);
+}
+
+#[test]
+fn a_verdict_has_counts_and_is_undecided_without_an_answer() {
+    let write = "0 :invoke :write 1\n0 :ok :write 1\n";
+    for history in ["0 :invoke :read nil\n", write, ""] {
+        assert!(check_history(&[], history, 2).contains("UNDECIDED"));
+    }
+    let history = format!("{write}1 :invoke :read nil\n1 :ok :read 1\n");
+    assert!(check_history(&[], &history, 0).contains("2 operations of 2 clients on 1 key: 2 ok, 0 failed"));
+    let line: serde_json::Value = serde_json::from_str(&check_history(&["--json"], &history, 0)).expect("it is JSON");
+    let expected = serde_json::json!({
+        "file": "standard input", "format": "jepsen", "result": "linearizable", "why": null, "order": "lines", "notes": [],
+        "counts": {
+            "operations": 2, "clients": 2, "keys": 1, "ok": 2, "failed": 0, "unknown": 0, "without_end": 0, "observed": 1,
+        },
+    });
+    assert_eq!(line, expected);
 }
 
 #[test]

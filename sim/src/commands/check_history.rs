@@ -5,19 +5,29 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use serde_json::json;
+
 use super::common::usage_error;
-use crate::linearizability::{self, Budget, Verdict, read_all};
+use crate::linearizability::{self, Budget, Format, Judgement, Options, Order, Verdict, read_all};
 
 /// Check recorded histories for linearizability.
 ///
 /// It reads Jepsen's history.edn, history.txt and jepsen.log with reads, writes and compare-and-sets of registers,
-/// Porcupine's histories of a key-value store, and the file history.jsonl in a run under reports/runs. A file may be
-/// compressed with gzip.
+/// Porcupine's histories of a key-value store, and JSON lines, such as the file history.jsonl in a run under reports/runs.
+/// A file may be compressed with gzip.
 #[derive(clap::Args)]
-#[command(after_help = "Exit codes:\n  \
-    0  every history is linearizable\n  \
-    1  a history is not linearizable\n  \
-    2  undecided: a search reached its limit, and no other history has a violation")]
+#[command(
+    after_help = r#"JSON lines have a line for each call and for each end, in the order of time or each with a "time":
+  {"client":"a","call":1,"op":"put","key":"k","value":"v"}
+  {"return":1,"outcome":"ok"}
+Or they have a line for each operation, with the times of its call and return:
+  {"client":"b","call":10.5,"return":10.7,"op":"get","key":"k","value":"v","outcome":"ok"}
+
+Exit codes:
+  0  every history is linearizable
+  1  a history is not linearizable
+  2  undecided: a history has no answer to check, or a search reached its limit; and no other history has a violation"#
+)]
 pub struct Args {
     /// The files with the histories; - is standard input
     #[arg(required = true)]
@@ -30,9 +40,16 @@ pub struct Args {
     /// hundred megabytes [default: 1000000, and 20 for each operation]
     #[arg(long, value_name = "NUMBER")]
     limit: Option<u64>,
+    /// What tells which event came first. It is needed only where a file leaves that open
+    #[arg(long, value_enum)]
+    order: Option<Order>,
+    /// Print a line of JSON for each history
+    #[arg(long)]
+    json: bool,
 }
 
 pub fn main(args: &Args) -> u8 {
+    let options = Options { initial: args.initial.as_deref(), budget: args.limit.map(Budget), order: args.order };
     let mut codes = Vec::new();
     for path in &args.files {
         let is_input = path == Path::new("-");
@@ -45,27 +62,41 @@ pub fn main(args: &Args) -> u8 {
             Err(error) => return usage_error(format!("{name}: cannot read the file: {error}")),
         };
         let text = linearizability::decode(&name, bytes);
-        let initial = args.initial.as_deref();
-        let checked = text.and_then(|text| linearizability::check_text(&name, &text, initial, args.limit.map(Budget)));
-        let (format, verdict) = match checked {
+        let (format, judgement) = match text.and_then(|text| linearizability::check_file(&name, &text, options)) {
             Ok(checked) => checked,
             Err(error) => return usage_error(error),
         };
-        codes.push(match verdict {
-            Verdict::Linearizable => {
-                println!("{name}: linearizable ({format:?} format)");
-                0
-            }
-            Verdict::Violation(violation) => {
-                println!("{name}: NOT LINEARIZABLE ({format:?} format): {violation}");
-                1
-            }
-            Verdict::Undecided { why } => {
-                println!("{name}: UNDECIDED ({format:?} format): {why}");
-                2
-            }
+        let print = if args.json { print_json } else { print_text };
+        print(&name, format, &judgement);
+        codes.push(match judgement.verdict {
+            Verdict::Linearizable => 0,
+            Verdict::Violation(_) => 1,
+            Verdict::Undecided { .. } => 2,
         });
     }
     // A violation counts more than an undecided history.
     if codes.contains(&1) { 1 } else { codes.into_iter().max().unwrap_or(0) }
+}
+
+fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
+    let format = if format == Format::Empty { "empty".to_owned() } else { format!("{format:?} format") };
+    match verdict {
+        Verdict::Linearizable => println!("{name}: linearizable ({format})"),
+        Verdict::Violation(violation) => println!("{name}: NOT LINEARIZABLE ({format}): {violation}"),
+        Verdict::Undecided { why } => println!("{name}: UNDECIDED ({format}): {why}"),
+    }
+    println!("  {counts}, in the order of the {}", if *order == Order::Time { "times" } else { "lines" });
+    notes.iter().for_each(|note| println!("  note: {note}"));
+}
+
+fn print_json(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
+    let (result, why) = match verdict {
+        Verdict::Linearizable => ("linearizable", None),
+        Verdict::Violation(violation) => ("violation", Some(violation.to_string())),
+        Verdict::Undecided { why } => ("undecided", Some(why.clone())),
+    };
+    let line = json!({
+        "file": name, "format": format, "result": result, "why": why, "counts": counts, "order": order, "notes": notes,
+    });
+    println!("{line}");
 }

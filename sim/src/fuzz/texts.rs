@@ -5,7 +5,7 @@ use flate2::{Compression, write::GzEncoder};
 
 use super::{Reader, mutate, nested};
 use crate::{
-    linearizability::{self, Budget},
+    linearizability::{self, Budget, Options, Order},
     scenario::{self, Scenario, built_in},
 };
 
@@ -26,8 +26,12 @@ pub static HISTORY: Reader = Reader {
     samples: LazyLock::new(histories),
     damage: mutate::bytes,
     read: |input| {
-        let text = linearizability::decode("fuzz", input.to_vec());
-        text.and_then(|text| linearizability::check_text("fuzz", &text, None, Some(Budget(1_000)))).is_ok()
+        let Ok(text) = linearizability::decode("fuzz", input.to_vec()) else { return false };
+        let check = |order| {
+            let options = Options { initial: None, budget: Some(Budget(1_000)), order };
+            linearizability::check_file("fuzz", &text, options).is_ok()
+        };
+        [None, Some(Order::Lines), Some(Order::Time)].map(check).contains(&true)
     },
     excesses: || vec![nested("{:process 0, :value ", "[", "]", "}"), nested(r#"{"client":1,"value":"#, "[", "]", "}")],
 };
@@ -52,11 +56,29 @@ const JSON_LINES: &str = r#"{"client":3,"call":17,"op":"put","key":"a","value":"
 {"return":17,"outcome":"unknown"}
 {"return":18,"outcome":"ok","swapped":true}
 "#;
+const WHOLE_LINES: &str = r#"{"client":"ann","call":1.5,"return":3,"op":"put","key":"a","value":"b","outcome":"ok"}
+{"client":"bob","call":3,"return":4e0,"op":"get","key":"a","value":"b","outcome":"ok"}
+{"client":"ann","call":5,"return":null,"op":"cas","key":"a","from":"b","to":"c"}
+"#;
+const WITHOUT_TIMES: &str = r#"{"client":1,"call":1,"op":"append","key":"a","value":"b","outcome":"ok"}
+{"client":2,"call":2,"op":"get","key":"a","value":"c","outcome":"ok"}
+"#;
+const JOINED_LOGS: &str = r#"{"client":1,"call":"a","op":"put","key":"a","value":"b","time":"2026-01-31T12:00:03.25+01:00"}
+{"return":"a","outcome":"ok","time":"2026-01-31 11:00:04Z"}
+{"client":2,"call":"a","op":"get","key":"a","ts":"2026-01-31T11:00:01,5Z"}
+{"return":"a","outcome":"ok","ts":"2026-01-31T11:00:02Z"}
+"#;
+const TIMES_THAT_GO_BACK: &str = r#"{:type :invoke, :f :write, :value 1, :process :ann, :time 20}
+{:type :invoke, :f :read, :value nil, :process "bob", :time 10}
+{:type :ok, :f :write, :value 1, :process :ann, :time 40}
+{:type :ok, :f :read, :value 1, :process "bob", :time 30}
+"#;
 
 fn histories() -> Vec<Vec<u8>> {
     let utf16 = std::iter::once(0xfeff).chain(LOG.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(PORCUPINE.as_bytes()).expect("a Vec grows");
-    let plain = [EDN, LOG, PORCUPINE, JSON_LINES].map(|text| text.as_bytes().to_vec());
+    let plain = [EDN, LOG, PORCUPINE, JSON_LINES, WHOLE_LINES, WITHOUT_TIMES, JOINED_LOGS, TIMES_THAT_GO_BACK]
+        .map(|text| text.as_bytes().to_vec());
     plain.into_iter().chain([utf16, gzip.finish().expect("a Vec grows")]).collect()
 }

@@ -7,7 +7,8 @@ use std::{
 use super::{
     events::{Event, Phase},
     excerpt::{Excerpt, ParseError},
-    operation::Operation,
+    history::{Call, History, Outcome, Stamp},
+    time::Time,
 };
 
 /// How an operation ended for its client.
@@ -19,83 +20,99 @@ pub enum Ending<O> {
     Unknown,
 }
 
-/// Matches calls and returns by an id: the number of a call, or of a process, which has one open call at a time. After an
+/// An event in its file.
+pub struct Place<'a> {
+    pub excerpt: Excerpt<'a>,
+    pub time: Option<Time>,
+}
+
+/// Matches calls and returns by an id: that of a call, or of a process, which has one open call at a time. After an
 /// unknown outcome, the next call with the id of a process is that of a new process.
-///
-/// The position of an event in an [`Operation`] is its line number, or the next number if an event before it has that one.
 pub struct HistoryBuilder<O> {
-    operations: Vec<Operation<O>>,
-    open: BTreeMap<u64, usize>,
-    /// Ids that must not be used again.
-    used_ids: BTreeSet<u64>,
-    /// Operations that had no effect.
-    without_effect: BTreeSet<usize>,
+    history: History<O>,
+    clients: BTreeMap<String, usize>,
+    open: BTreeMap<String, usize>,
+    /// Ids that must not be used again: by this client, or by any.
+    used_ids: BTreeSet<(Option<usize>, String)>,
     last_position: u64,
 }
 
-impl<O> Default for HistoryBuilder<O> {
-    fn default() -> Self {
+impl<O> HistoryBuilder<O> {
+    pub fn new(has_whole_lines: bool) -> Self {
         HistoryBuilder {
-            operations: Vec::new(),
+            history: History { clients: Vec::new(), calls: Vec::new(), has_whole_lines },
+            clients: BTreeMap::new(),
             open: BTreeMap::new(),
             used_ids: BTreeSet::new(),
-            without_effect: BTreeSet::new(),
             last_position: 0,
         }
     }
-}
 
-impl<O> HistoryBuilder<O> {
     /// Adds a call.
-    pub fn call(&mut self, event: Excerpt, id: u64, client: u64, op: O) -> Result<(), ParseError> {
-        if self.used_ids.contains(&id) || self.open.insert(id, self.operations.len()).is_some() {
-            return Err(
-                event.expected(format!("no call with the id {id}, as it has an open call or must not be used again"))
-            );
+    pub fn call(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
+        if self.open.insert(id.to_owned(), self.history.calls.len()).is_some() {
+            return Err(place.excerpt.expected(format!("no call with the id {id} before its open call has ended")));
         }
-        let called_at = self.position(event);
-        self.operations.push(Operation { client, op, called_at, returned_at: None, guess: called_at });
+        let call = Call { client: self.client(client), op, called: self.stamp(place), end: None };
+        self.history.calls.push(call);
         Ok(())
     }
 
-    /// Adds a call with an id that no other call may have.
-    pub fn call_once(&mut self, event: Excerpt, id: u64, client: u64, op: O) -> Result<(), ParseError> {
-        self.call(event, id, client, op)?;
-        assert!(self.used_ids.insert(id));
-        Ok(())
+    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only with times,
+    /// because nothing else orders them.
+    pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
+        let scope = place.time.is_some().then(|| self.client(client));
+        if !self.used_ids.insert((scope, id.to_owned())) {
+            return Err(place.excerpt.expected(format!(
+                "no call with the id {id} again (give each call its own; in logs that were joined, give each line a `time`)"
+            )));
+        }
+        self.call(place, id, client, op)
     }
 
     /// Ends the open call with this id. `ending` gets the called operation.
     pub fn end(
         &mut self,
-        event: Excerpt,
-        id: u64,
+        place: Place,
+        id: &str,
         ending: impl FnOnce(&O) -> Result<Ending<O>, ParseError>,
     ) -> Result<(), ParseError> {
-        let open = self.open.remove(&id);
-        let slot = open.ok_or_else(|| event.expected(format!("an open call with the id {id}")))?;
-        let returned_at = self.position(event);
-        let operation = &mut self.operations[slot];
-        match ending(&operation.op)? {
+        let open = self.open.remove(id);
+        let slot = open.ok_or_else(|| place.excerpt.expected(format!("an open call with the id {id} before this")))?;
+        let stamp = self.stamp(place);
+        let call = &mut self.history.calls[slot];
+        let outcome = match ending(&call.op)? {
             Ending::Answered(op) => {
-                operation.op = op;
-                operation.returned_at = Some(returned_at);
+                call.op = op;
+                Outcome::Ok
             }
-            Ending::NoEffect => assert!(self.without_effect.insert(slot)),
-            Ending::Unknown => {}
-        }
+            Ending::NoEffect => Outcome::Failed,
+            Ending::Unknown => Outcome::Unknown,
+        };
+        call.end = Some((outcome, stamp));
         Ok(())
     }
 
-    fn position(&mut self, event: Excerpt) -> u64 {
-        self.last_position = event.line.max(self.last_position + 1);
-        self.last_position
+    /// Leaves the open call with this id without an end.
+    pub fn abandon(&mut self, id: &str) {
+        self.open.remove(id);
     }
 
-    pub fn finish(self) -> Vec<Operation<O>> {
-        let numbered = self.operations.into_iter().enumerate();
-        let with_effect = numbered.filter(|(slot, _)| !self.without_effect.contains(slot));
-        with_effect.map(|(_, operation)| operation).collect()
+    fn client(&mut self, name: &str) -> usize {
+        *self.clients.entry(name.to_owned()).or_insert_with(|| {
+            // A control character could change what the terminal shows.
+            self.history.clients.push(name.replace(char::is_control, " "));
+            self.history.clients.len() - 1
+        })
+    }
+
+    fn stamp(&mut self, Place { excerpt, time }: Place) -> Stamp {
+        self.last_position = excerpt.line.max(self.last_position + 1);
+        Stamp { line: excerpt.line, position: self.last_position, time }
+    }
+
+    pub fn finish(self) -> History<O> {
+        self.history
     }
 }
 
@@ -105,10 +122,10 @@ pub fn history_of<O: PartialEq + Display>(
     events: &[Event],
     operation: impl Fn(&Event) -> Result<O, ParseError>,
     without_answer: fn(&O) -> O,
-) -> Result<Vec<Operation<O>>, ParseError> {
-    let mut history = HistoryBuilder::default();
+) -> Result<History<O>, ParseError> {
+    let mut history = HistoryBuilder::new(false);
     for event in events {
-        let Event { excerpt, process, phase, .. } = *event;
+        let Event { excerpt, ref process, phase, .. } = *event;
         let answered = |called: &O| {
             let answered = operation(event)?;
             if without_answer(&answered) == *called {
@@ -117,12 +134,13 @@ pub fn history_of<O: PartialEq + Display>(
                 Err(excerpt.expected(format!("a return of `{called}`")))
             }
         };
+        let place = Place { excerpt, time: event.time.map(Time::of_text) };
         match phase {
-            Phase::Invoke => history.call(excerpt, process, process, operation(event)?)?,
-            Phase::Ok => history.end(excerpt, process, answered)?,
-            Phase::Fail => history.end(excerpt, process, |_| Ok(Ending::NoEffect))?,
-            Phase::Info if history.open.contains_key(&process) => {
-                history.end(excerpt, process, |_| Ok(Ending::Unknown))?;
+            Phase::Invoke => history.call(place, process, process, operation(event)?)?,
+            Phase::Ok => history.end(place, process, answered)?,
+            Phase::Fail => history.end(place, process, |_| Ok(Ending::NoEffect))?,
+            Phase::Info if history.open.contains_key(process) => {
+                history.end(place, process, |_| Ok(Ending::Unknown))?
             }
             Phase::Info => {}
         }

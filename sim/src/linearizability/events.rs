@@ -15,11 +15,18 @@
 //! INFO  jepsen.util - 3  :invoke  :cas  [1 2]
 //! ```
 //!
-//! A process that is a keyword, such as `:nemesis`, is no client. Its events are left out.
+//! A process is a number, a text or a keyword. `:nemesis` is no client, and neither is another keyword unless it calls a function of
+//! a store. Their events are left out.
 use super::{
     edn::{self, Forms},
     excerpt::{Excerpt, ParseError},
 };
+
+const FUNCTIONS: [&str; 7] = ["read", "write", "cas", "get", "put", "append", "delete"];
+
+/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found nothing.
+pub const OTHER_NAMES_OF_VALUE: [&str; 12] =
+    ["result", "res", "output", "out", "response", "val", "values", "v", "data", "read", "got", "ret"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
@@ -46,22 +53,31 @@ impl Phase {
 pub struct Event<'a> {
     /// The whole record or line.
     pub excerpt: Excerpt<'a>,
-    pub process: u64,
+    pub process: String,
     pub phase: Phase,
     pub function: &'a str,
     /// Only Porcupine's files have this field.
     pub key: Option<Excerpt<'a>>,
     pub value: Option<Excerpt<'a>>,
+    /// In a line, more follows the value.
+    pub has_more: bool,
+    /// `None` also if an `:index` confirms the order of the records.
+    pub time: Option<&'a str>,
 }
 
-/// The number of a client; `None` if the process is no client.
-fn client(event: Excerpt, process: &str) -> Result<Option<u64>, ParseError> {
+/// The name of a client; `None` if the process is no client.
+fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
     if process.starts_with(':') {
-        return Ok(None);
+        let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.contains(&name));
+        return Ok((uses_store && edn::name(process) != Some("nemesis")).then(|| process.to_owned()));
+    }
+    if process.starts_with('"') {
+        return Ok((process != "\"nemesis\"").then(|| process.to_owned()));
     }
     let number = edn::integer(process).and_then(|number| u64::try_from(number).ok());
-    number.map(Some).ok_or_else(|| {
-        event.expected(format!("a process, which is a keyword or a number from 0 to 2^64 - 1, instead of `{process}`"))
+    number.map(|number| Some(number.to_string())).ok_or_else(|| {
+        let kinds = "a keyword, a text in quotation marks or a number from 0 to 2^64 - 1";
+        event.expected(format!("a process, which is {kinds}, instead of `{process}`"))
     })
 }
 
@@ -96,13 +112,29 @@ fn of_record(record: Excerpt) -> Result<(Option<Event>, Option<i128>), ParseErro
     };
     let required = |name| field(name).ok_or_else(|| record.expected(format!("a field `:{name}`")));
     let index = field("index").and_then(|index| edn::integer(index.text));
-    let Some(process) = client(record, required("process")?.text)? else {
+    let called = field("f").map_or("", |function| function.text);
+    let Some(process) = client(record, required("process")?.text, called)? else {
         return Ok((None, index));
     };
     let phase = phase(record, required("type")?.text)?;
     let function = function(record, required("f")?.text)?;
-    let (key, value) = (field("key"), field("value"));
-    Ok((Some(Event { excerpt: record, process, phase, function, key, value }), index))
+    for name in ["process", "type", "f", "key", "value"] {
+        if fields.iter().filter(|[key, _]| key.text.strip_prefix(':') == Some(name)).nth(1).is_some() {
+            return Err(record.expected(format!("the field `:{name}` only once, and a record for each event")));
+        }
+    }
+    let value = field("value");
+    let is_filled = |name: &str| field(name).is_some_and(|form| form.text != "nil");
+    if phase == Phase::Ok
+        && value.is_none()
+        && let Some(name) = OTHER_NAMES_OF_VALUE.into_iter().find(|name| is_filled(name))
+    {
+        return Err(record.expected(format!("the answer in the field `:value` instead of `:{name}`")));
+    }
+    let time = field("time").filter(|time| index.is_none() && time.text != "nil");
+    let time = time.map(|time| time.text.trim_start_matches("#inst").trim().trim_matches('"').trim_end_matches('N'));
+    let key = field("key");
+    Ok((Some(Event { excerpt: record, process, phase, function, key, value, has_more: false, time }), index))
 }
 
 fn phase(event: Excerpt, keyword: &str) -> Result<Phase, ParseError> {
@@ -156,13 +188,16 @@ fn event_start(line: &str) -> Option<usize> {
 fn of_line<'a>(line: Excerpt<'a>, event: Excerpt<'a>) -> Result<Option<Event<'a>>, ParseError> {
     let mut words = event.text.split_whitespace();
     let mut word = || words.next().expect("an event begins with three words");
-    let Some(process) = client(line, word())? else { return Ok(None) };
-    let (phase, function) = (phase(line, word())?, function(line, word())?);
+    let [process, phase_word, function_word] = [word(), word(), word()];
+    let Some(process) = client(line, process, function_word)? else { return Ok(None) };
+    let phase = phase(line, phase_word)?;
+    let function = function(line, function_word)?;
     // The value of a failed operation, and an error after the value, may be any text.
     let has_value = matches!(phase, Phase::Invoke | Phase::Ok);
     let value = if has_value { Forms::new(event).nth(3).transpose()? } else { None };
     if phase == Phase::Ok && value.is_none() {
         return Err(line.expected("a value after the function, or nil"));
     }
-    Ok(Some(Event { excerpt: line, process, phase, function, key: None, value }))
+    let has_more = has_value && Forms::new(event).nth(4).is_some();
+    Ok(Some(Event { excerpt: line, process, phase, function, key: None, value, has_more, time: None }))
 }

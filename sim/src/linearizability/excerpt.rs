@@ -37,9 +37,13 @@ impl<'a> Excerpt<'a> {
         ParseError { file: self.file.to_owned(), line: self.line, expected: expected.into(), found }
     }
 
-    /// The lines that are not blank, without the blanks around them.
+    pub fn line_at(self, number: u64) -> Excerpt<'a> {
+        self.lines().find(|line| line.line == number).unwrap_or(Excerpt { line: number, text: "", ..self })
+    }
+
+    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte order mark.
     pub fn lines(self) -> impl Iterator<Item = Excerpt<'a>> {
-        let numbered = (self.line..).zip(self.text.lines().map(str::trim));
+        let numbered = (self.line..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
         let filled = numbered.filter(|(_, text)| !text.is_empty());
         filled.map(move |(line, text)| Excerpt { line, text, ..self })
     }

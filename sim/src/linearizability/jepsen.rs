@@ -6,15 +6,15 @@
 //!
 //! The calls tell which pairs there are. `:fail` says that an operation had no effect, but not why. So a `:cas` that
 //! fails says nothing about the value.
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     builder::history_of,
     edn,
     events::{Event, Phase},
     excerpt::{Excerpt, ParseError},
+    history::History,
     models::{Answer, RegisterAction, RegisterOp, Value},
-    operation::Operation,
 };
 
 /// The pairs around each value of a history.
@@ -107,7 +107,30 @@ pub fn value_of(form: Excerpt) -> Result<Value, ParseError> {
     Ok(Some(edn::canonical(form)?).filter(|value| value != "nil").map(Arc::from))
 }
 
-pub fn history(events: &[Event]) -> Result<(Pairs, Vec<Operation<RegisterOp>>), ParseError> {
+/// A key that is not in a pair would be dropped or taken for a value, and all keys would be one register.
+fn refuse_other_keys(events: &[Event]) -> Result<(), ParseError> {
+    const ADVICE: &str =
+        "for a register for each key, write every value as `[key value]`, and `[key nil]` in the call of a read";
+    let mut called_with = BTreeMap::new();
+    for event in events {
+        if event.key.is_some_and(|key| key.text != "nil") && matches!(event.phase, Phase::Invoke | Phase::Ok) {
+            return Err(event.excerpt.expected(format!("no `:key`, as the first event has none ({ADVICE})")));
+        }
+        let Some(value) = event.value.filter(|_| event.function == "read") else { continue };
+        if event.phase == Phase::Invoke {
+            called_with.insert(&event.process, value.text);
+        } else if let Some(called) = called_with.remove(&event.process).filter(|called| *called != "nil") {
+            let is_in_pair = edn::pair(value).is_some_and(|[first, _]| first.text == called);
+            if event.phase == Phase::Ok && (is_in_pair || event.has_more && value.text == called) {
+                return Err(event.excerpt.expected(format!("only the value that was read ({ADVICE})")));
+            }
+        }
+    }
+    Ok(())
+}
+
+pub fn history(events: &[Event]) -> Result<(Pairs, History<RegisterOp>), ParseError> {
+    refuse_other_keys(events)?;
     let pairs = Pairs::of(events);
     let history = history_of(events, |event| pairs.operation(event), RegisterOp::without_answer)?;
     Ok((pairs, history))

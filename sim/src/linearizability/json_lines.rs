@@ -1,4 +1,4 @@
-//! Reads the simulator's own history format: a JSON object on each line for each event. At first, no key exists.
+//! Reads histories with a JSON object on each line. At first, no key exists. The simulator writes a line for each event:
 //!
 //! ```text
 //! {"client":3,"call":17,"op":"put","key":"a","value":"b"}
@@ -6,8 +6,8 @@
 //! ```
 //!
 //! A call has these fields. Others do not matter, and a field that is missing counts as null.
-//! - `client`: a number for reports. A client may have several open calls.
-//! - `call`: the number of the call. No other call in the file has it.
+//! - `client`: a number or a name, for reports. A client may have several open calls.
+//! - `call`: the number or the name of the call. No other call in the file has it.
 //! - `op`: `get`, `put`, `append`, `cas` or `delete`.
 //! - `key`: a text.
 //! - `value`: a text. Only for `put` and `append`.
@@ -18,33 +18,101 @@
 //! - `outcome`: `ok`, `fail` if it certainly had no effect, or `unknown`.
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
+//!
+//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of both. Then `call`
+//! and `return` are times.
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde_json::{Map, Value};
 
 use super::{
-    builder::{Ending, HistoryBuilder},
+    builder::{Ending, HistoryBuilder, Place},
+    events::OTHER_NAMES_OF_VALUE,
     excerpt::{Excerpt, ParseError},
+    history::History,
     models::{KvAction, KvOp},
-    operation::Operation,
+    time::Time,
 };
 
 /// All fields that have a meaning.
 const NAMES: [&str; 10] = ["client", "call", "op", "key", "value", "from", "to", "return", "outcome", "swapped"];
 
-pub fn parse_json_lines(text: Excerpt) -> Result<Vec<Operation<KvOp>>, ParseError> {
-    let mut history = HistoryBuilder::default();
+/// The names of an event's time, in any case.
+const NAMES_OF_TIME: [&str; 9] =
+    ["time", "timestamp", "@timestamp", "ts", "t", "time_s", "time_ms", "time_us", "time_ns"];
+/// If a `cas` had one of these in the place of `from` or `to`, it would seem to create or to delete its key.
+const OTHER_NAMES_OF_FROM: [&str; 7] = ["old", "old_value", "expect", "expected", "prev", "previous", "compare"];
+const OTHER_NAMES_OF_TO: [&str; 4] = ["value", "new", "new_value", "set"];
+
+pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+    let mut has_whole_lines = false;
     for line in text.lines() {
-        let Ok(Value::Object(fields)) = serde_json::from_str(line.text) else {
-            return Err(line.expected("a JSON object on each line (`jq -c '.[]'` makes such lines from an array)"));
-        };
-        let fields = Fields { line, fields };
-        fields.check_names()?;
-        // Tables that became JSON have null in the columns that a row does not use.
-        if fields.fields.get("call").is_some_and(|call| !call.is_null()) {
-            let (client, call) = (fields.number("client")?, fields.number("call")?);
-            let op = KvOp { key: fields.text("key")?, action: fields.action()? };
-            history.call_once(line, call, client, op)?;
+        let fields = Fields::of(line)?;
+        if fields.has("return") && !fields.has("call") {
+            return of_events(text);
+        }
+        has_whole_lines |= fields.tells_end();
+    }
+    if has_whole_lines { of_whole_lines(text) } else { of_events(text) }
+}
+
+fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+    let mut history = HistoryBuilder::new(false);
+    // Open calls that have more than a call needs. That does not matter if their end has it, too.
+    let mut with_end = BTreeMap::new();
+    let mut with_answer = BTreeSet::new();
+    for line in text.lines() {
+        let fields = Fields::of(line)?;
+        let place = Place { excerpt: line, time: fields.time() };
+        if fields.has("call") {
+            let client = fields.name("client")?;
+            let id = fields.name("call")?;
+            let op = fields.operation()?;
+            if fields.tells_end() {
+                with_end.insert(id.clone(), line);
+            }
+            let has_value = fields.get("value").is_some_and(|value| value != "");
+            if has_value && matches!(op.action, KvAction::Get { .. }) {
+                with_answer.insert(id.clone());
+            }
+            history.call_once(place, &id, &client, op)?;
+        } else if fields.has("op") && !fields.has("return") {
+            return Err(
+                line.expected("the field `call` with the number of the call, or `return` with that of an open call")
+            );
         } else {
-            history.end(line, fields.number("return")?, |called| fields.ending(called))?;
+            let id = fields.name("return")?;
+            with_end.remove(&id);
+            let is_ok = fields.get("outcome").is_some_and(|outcome| outcome == "ok");
+            if with_answer.remove(&id) && is_ok && !fields.fields.contains_key("value") {
+                return Err(line.expected("the answer in the field `value` of this line, and not in that of its call"));
+            }
+            history.end(place, &id, |called| fields.ending(called))?;
+        }
+    }
+    match with_end.into_values().min_by_key(|line| line.line) {
+        Some(line) => Err(line.expected(
+            "a line with the `return` of this call, as other calls have (write all operations in one line, or all in two)",
+        )),
+        None => Ok(history.finish()),
+    }
+}
+
+fn of_whole_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
+    const ID: &str = "";
+    let mut history = HistoryBuilder::new(true);
+    for line in text.lines() {
+        let fields = Fields::of(line)?;
+        let [called, returned] = ["call", "return"].map(|name| fields.get(name));
+        let place = |time: Option<&Value>| Place { excerpt: line, time: time.map(Time::of_json) };
+        history.call(place(called), ID, &fields.name("client")?, fields.operation()?)?;
+        if returned.is_some() || fields.has("outcome") {
+            // A text after a number is more likely what the call returned than when.
+            let time =
+                returned.filter(|returned| called.is_some_and(|called| called.is_string() == returned.is_string()));
+            history.end(place(time), ID, |called| fields.ending(called))?;
+        } else {
+            history.abandon(ID);
         }
     }
     Ok(history.finish())
@@ -55,7 +123,46 @@ struct Fields<'a> {
     fields: Map<String, Value>,
 }
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
+    fn of(line: Excerpt<'a>) -> Result<Self, ParseError> {
+        let Ok(Value::Object(fields)) = serde_json::from_str(line.text) else {
+            return Err(line.expected("a JSON object on each line (`jq -c '.[]'` makes such lines from an array)"));
+        };
+        let fields = Fields { line, fields };
+        fields.check_names()?;
+        Ok(fields)
+    }
+
+    /// Tables that became JSON have null in the columns that a row does not use.
+    fn get(&self, name: &str) -> Option<&Value> {
+        self.fields.get(name).filter(|value| !value.is_null())
+    }
+
+    fn has(&self, name: &str) -> bool {
+        self.get(name).is_some()
+    }
+
+    /// Whether the line says that its operation has ended. An unknown outcome is as good as none.
+    fn tells_end(&self) -> bool {
+        self.has("return") || self.get("outcome").is_some_and(|outcome| outcome != "unknown" && outcome != "")
+    }
+
+    fn time(&self) -> Option<Time> {
+        let named = |meant: &&str| {
+            self.fields.iter().find(|(name, value)| name.eq_ignore_ascii_case(meant) && !value.is_null())
+        };
+        NAMES_OF_TIME.iter().find_map(named).map(|(_, value)| Time::of_json(value))
+    }
+
+    /// The name that the line has in the place of the field `meant`.
+    fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
+        others.iter().copied().find(|other| !self.fields.contains_key(meant) && self.has(other))
+    }
+
+    fn operation(&self) -> Result<KvOp, ParseError> {
+        Ok(KvOp { key: self.text("key")?, action: self.action()? })
+    }
+
     /// `Value` is no further field, but a wrong `value`, which would count as missing.
     fn check_names(&self) -> Result<(), ParseError> {
         for name in self.fields.keys() {
@@ -76,8 +183,12 @@ impl Fields<'_> {
                 Err(self.line.expected("the field `from` or `to`"))
             }
             "cas" => {
-                let (from, to) = (self.text_or_null("from")?, self.text_or_null("to")?);
-                Ok(KvAction::Cas { from, to, swapped: None })
+                for (meant, others) in [("from", &OTHER_NAMES_OF_FROM[..]), ("to", &OTHER_NAMES_OF_TO)] {
+                    if let Some(other) = self.in_place_of(meant, others) {
+                        return Err(self.line.expected(format!("the field `{meant}` instead of `{other}`")));
+                    }
+                }
+                Ok(KvAction::Cas { from: self.text_or_null("from")?, to: self.text_or_null("to")?, swapped: None })
             }
             "delete" => Ok(KvAction::Delete),
             _ => Err(self.line.expected("the op get, put, append, cas or delete")),
@@ -89,7 +200,14 @@ impl Fields<'_> {
             "ok" => {
                 let mut answered = called.clone();
                 match &mut answered.action {
-                    KvAction::Get { result } => *result = Some(self.text_or_null("value")?),
+                    KvAction::Get { result } => {
+                        if let Some(other) = self.in_place_of("value", &OTHER_NAMES_OF_VALUE) {
+                            return Err(self.line.expected(format!(
+                                "the answer in the field `value` instead of `{other}` (null if there is no key)"
+                            )));
+                        }
+                        *result = Some(self.text_or_null("value")?);
+                    }
                     KvAction::Cas { swapped, .. } => *swapped = Some(self.boolean("swapped")?),
                     KvAction::Put { .. } | KvAction::Append { .. } | KvAction::Delete => {}
                 }
@@ -101,13 +219,19 @@ impl Fields<'_> {
         }
     }
 
-    fn number(&self, name: &str) -> Result<u64, ParseError> {
-        let value = self.fields.get(name);
-        // The same tables have `17.0` for 17.
+    /// The name or the number of a client or a call.
+    fn name(&self, name: &str) -> Result<String, ParseError> {
+        let value = self.get(name);
+        if let Some(Value::String(text)) = value {
+            return Ok(text.replace(char::is_control, " "));
+        }
+        // Tables that became JSON have `17.0` for 17.
         let whole =
             |number: f64| ((0.0..2f64.powi(53)).contains(&number) && number.fract() == 0.0).then_some(number as u64);
         let number = value.and_then(|value| value.as_u64().or_else(|| whole(value.as_f64()?)));
-        number.ok_or_else(|| self.line.expected(format!("a whole number below 2^64 in the field `{name}`")))
+        number
+            .map(|number| number.to_string())
+            .ok_or_else(|| self.line.expected(format!("a name or a whole number below 2^64 in the field `{name}`")))
     }
 
     fn boolean(&self, name: &str) -> Result<bool, ParseError> {
@@ -131,9 +255,10 @@ impl Fields<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::linearizability::tests::described;
 
-    fn parse(text: &str) -> Result<Vec<Operation<KvOp>>, ParseError> {
-        parse_json_lines(Excerpt { file: "h", line: 1, text })
+    fn parse(text: &str) -> Result<Vec<String>, ParseError> {
+        parse_json_lines(Excerpt { file: "h", line: 1, text }).map(|history| described(&history))
     }
 
     #[test]
@@ -169,10 +294,10 @@ client 6: get a -> unknown (event 10, no return)
 {"client":1,"call":2,"op":"cas","key":"a","to":"b"}
 {"return":2,"outcome":"fail","value":"late"}"#;
         let parsed = parse(text).unwrap();
-        assert_eq!(parsed[0].to_string(), "client 1: get a -> nil (events 1 to 2)");
+        assert_eq!(parsed[0], "client 1: get a -> nil (events 1 to 2)");
         assert_eq!(parsed.len(), 1, "the compare-and-set had no effect");
         let cas = parse(text.rsplit_once('\n').unwrap().0).unwrap().pop().unwrap();
-        assert_eq!(cas.to_string(), r#"client 1: cas a nil to "b" -> unknown (event 3, no return)"#);
+        assert_eq!(cas, r#"client 1: cas a nil to "b" -> unknown (event 3, no return)"#);
     }
 
     #[test]
@@ -185,9 +310,9 @@ client 6: get a -> unknown (event 10, no return)
         let get = r#"{"client":1,"call":1,"op":"get","key":"a"}"#;
         let end = r#"{"return":1,"outcome":"ok","value":null}"#;
         check(&["{"], "1: expected a JSON object");
-        check(&[r#"{"client":1}"#], "1: expected a whole number below 2^64 in the field `return`");
-        check(&[&get.replace(":1", ":1.5")], "1: expected a whole number below 2^64 in the field `client`");
-        check(&[&get.replace(":1", ":-1")], "1: expected a whole number below 2^64 in the field `client`");
+        check(&[r#"{"client":1}"#], "1: expected a name or a whole number below 2^64 in the field `return`");
+        check(&[&get.replace(":1", ":1.5")], "1: expected a name or a whole number below 2^64 in the field `client`");
+        check(&[&get.replace(":1", ":-1")], "1: expected a name or a whole number below 2^64 in the field `client`");
         check(&[&get.replace("get", "put")], "1: expected a text in the field `value`");
         check(&[&get.replace("get", "cas")], "1: expected the field `from` or `to`");
         check(&[&get.replace("get", "got")], "1: expected the op get, put");

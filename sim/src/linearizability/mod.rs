@@ -18,6 +18,8 @@
 //! - `search.rs` is the search; `event_list.rs` and `cache.rs` are its data structures; `verdict.rs` is its result.
 //! - `text.rs` decodes files, and `formats.rs` recognises their format. `events.rs` reads the events of Jepsen and
 //!   Porcupine, with the notation of `edn.rs`. `jepsen.rs`, `porcupine.rs` and `json_lines.rs` make operations of them.
+//! - `builder.rs` puts them into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines or times
+//!   order it, and `judge.rs` gives it a verdict with counts.
 mod builder;
 mod cache;
 mod edn;
@@ -25,20 +27,28 @@ mod event_list;
 mod events;
 mod excerpt;
 mod formats;
+mod history;
 mod jepsen;
 mod json_lines;
+mod judge;
 mod models;
 mod operation;
+mod order;
 mod porcupine;
 mod search;
 #[cfg(test)]
 mod tests;
 mod text;
+mod time;
 mod verdict;
 
+#[cfg(test)]
+pub use self::formats::check_text;
 pub use self::{
     excerpt::ParseError,
-    formats::{Format, check_text},
+    formats::{Format, check_file},
+    history::{Counts, Order},
+    judge::{Judgement, Options},
     models::{Answer, Kv, KvAction, KvOp, RegisterAction, RegisterOp, Registers, Value},
     operation::{Model, Operation},
     search::{Budget, check_history},

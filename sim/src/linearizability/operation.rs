@@ -23,6 +23,16 @@ pub trait Model {
 
     /// The right answer to `op` in `state`, for a report.
     fn expected(&self, state: &Self::State, op: &Self::Op) -> String;
+
+    /// An operation with its client and its events, for a report.
+    fn describe(&self, operation: &Operation<Self::Op>) -> String {
+        operation.to_string()
+    }
+
+    /// The return at this position, for a report.
+    fn name_of_event(&self, position: u64) -> String {
+        format!("event {position}")
+    }
 }
 
 /// One operation of one client.

@@ -11,11 +11,11 @@ use super::{
     edn,
     events::{Event, Phase},
     excerpt::{Excerpt, ParseError},
+    history::History,
     models::{KvAction, KvOp},
-    operation::Operation,
 };
 
-pub fn history(events: &[Event]) -> Result<Vec<Operation<KvOp>>, ParseError> {
+pub fn history(events: &[Event]) -> Result<History<KvOp>, ParseError> {
     history_of(events, operation, KvOp::without_answer)
 }
 

@@ -57,8 +57,9 @@ pub fn check_history<M: Model>(model: &M, history: &[Operation<M::Op>], budget: 
             Outcome::Exhausted { at } => {
                 let partition = partition.map_or_else(String::new, |partition| format!(" of key {partition}"));
                 let budget = budget.0;
+                let event = model.name_of_event(at);
                 exhausted.get_or_insert_with(|| {
-                    format!("the search{partition} reached its limit of {budget} configurations at event {at}")
+                    format!("the search{partition} reached its limit of {budget} configurations at {event}")
                 });
             }
         }
@@ -382,7 +383,7 @@ impl<'a, M: Model> Search<'a, M> {
                     expected.push(text);
                 }
             }
-            Stuck { op: operation.to_string(), expected, more_expected }
+            Stuck { op: self.model.describe(operation), expected, more_expected }
         };
         let fits = |state| self.model.step(state, &self.part.returned[culprit].op).is_some();
         assert!(!states.iter().any(fits), "the search gets past a return whose answer is right");
@@ -397,7 +398,7 @@ impl<'a, M: Model> Search<'a, M> {
                 stuck.push(describe(op, std::slice::from_ref(&last), false));
             }
         }
-        let order = order.iter().map(|&op_ref| self.part.at(op_ref).to_string()).collect();
-        Violation { partition: None, at, stuck, order }
+        let order = order.iter().map(|&op_ref| self.model.describe(self.part.at(op_ref))).collect();
+        Violation { partition: None, at, event: self.model.name_of_event(at), stuck, order }
     }
 }

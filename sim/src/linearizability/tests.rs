@@ -16,6 +16,7 @@ use proptest::{
 use super::{excerpt::Excerpt, models::RegisterState, *};
 
 mod files;
+mod forms;
 
 fn fixture(path: &str) -> String {
     let histories = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/histories"));
@@ -26,6 +27,12 @@ fn fixture(path: &str) -> String {
 fn events(text: &str) -> Vec<events::Event<'_>> {
     let text = Excerpt { file: "h", line: 1, text };
     if edn::begins_with_map(text.text) { events::of_records(text) } else { events::of_lines(text) }.unwrap()
+}
+
+/// The operations that may have had an effect, as a report shows them.
+pub fn described<O: Clone + fmt::Display>(history: &history::History<O>) -> Vec<String> {
+    let operations = history.timeline(Order::Lines).operations;
+    operations.iter().map(|operation| history.describe(operation, Order::Lines)).collect()
 }
 
 fn name(verdict: &Verdict) -> &'static str {
@@ -69,7 +76,7 @@ fn key_value_histories_have_the_known_verdicts() {
 /// A correct history with ten clients, without the keys to which a client wrote the same value twice. So no key of it
 /// has the same value twice.
 fn correct() -> Vec<Operation<KvOp>> {
-    let mut history = porcupine::history(&events(&fixture("kv/c10-ok.txt"))).unwrap();
+    let mut history = porcupine::history(&events(&fixture("kv/c10-ok.txt"))).unwrap().timeline(Order::Lines).operations;
     let (mut written, mut repeated) = (BTreeSet::new(), BTreeSet::new());
     for KvOp { key, action } in history.iter().map(|operation| operation.op.clone()) {
         if let KvAction::Put { value } | KvAction::Append { value } = action
@@ -155,7 +162,8 @@ fn lost_writes_are_violations() {
 
 #[test]
 fn a_value_that_no_client_wrote_is_a_violation_of_its_read() {
-    let correct = jepsen::history(&events(&fixture("jepsen-etcd/etcd_002.log"))).unwrap().1;
+    let correct =
+        jepsen::history(&events(&fixture("jepsen-etcd/etcd_002.log"))).unwrap().1.timeline(Order::Lines).operations;
     let mut reads = 0;
     for slot in 0..correct.len() {
         if matches!(correct[slot].op.action, RegisterAction::Read { .. }) {

@@ -35,7 +35,13 @@ fn read_up_to(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
 }
 
 /// `file` is the file's name in errors.
-pub fn decode(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
+pub fn decode(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
+    let text = characters(file, bytes)?;
+    // If a carriage return alone ends the lines, all but the first event of a history.txt would be taken for its error.
+    Ok(if text.contains('\r') && !text.trim_end().contains('\n') { text.replace('\r', "\n") } else { text })
+}
+
+fn characters(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
     let start = Excerpt { file, line: 1, text: "" };
     if bytes.starts_with(b"\x1f\x8b") {
         let unpacked = read_all(MultiGzDecoder::new(&bytes[..]));

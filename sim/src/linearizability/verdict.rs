@@ -5,10 +5,20 @@ use std::fmt;
 pub enum Verdict {
     Linearizable,
     Violation(Violation),
-    /// The search exceeded its budget.
+    /// The search exceeded its budget, or a file has nothing to decide.
     Undecided {
         why: String,
     },
+}
+
+impl Verdict {
+    pub fn name(&self) -> &'static str {
+        match self {
+            Verdict::Linearizable => "linearizable",
+            Verdict::Violation(_) => "not linearizable",
+            Verdict::Undecided { .. } => "undecided",
+        }
+    }
 }
 
 /// Shows that a history has no linearization. The history before event `at` has one.
@@ -18,6 +28,8 @@ pub struct Violation {
     pub partition: Option<String>,
     /// The first return that no linearization explains.
     pub at: u64,
+    /// That return as the reader knows it, such as "event 7" or "line 3".
+    pub event: String,
     /// The operation that returned at `at`, then the other operations that do not fit after `order`. Never empty.
     pub stuck: Vec<Stuck>,
     /// The longest linearization of operations that were called before `at`.
@@ -48,7 +60,7 @@ const ORDER_SHOWN: usize = 5;
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let partition = self.partition.as_ref().map_or_else(String::new, |partition| format!(" on key {partition}"));
-        writeln!(f, "no order of the operations{partition} explains event {}", self.at)?;
+        writeln!(f, "no order of the operations{partition} explains {}", self.event)?;
         for stuck in &self.stuck {
             writeln!(f, "  wrong answer: {stuck}")?;
         }

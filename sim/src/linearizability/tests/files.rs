@@ -9,7 +9,7 @@ use crate::seed::{ChaCha8Rng, Rng, SeedableRng};
 /// One line for each operation.
 fn operations(text: &str) -> String {
     let (_, history) = jepsen::history(&events(text)).unwrap();
-    history.iter().map(|operation| format!("{operation}\n")).collect()
+    described(&history).iter().map(|operation| format!("{operation}\n")).collect()
 }
 
 #[test]
@@ -123,7 +123,7 @@ fn a_failed_compare_and_set_says_nothing_about_the_value() {
     assert_eq!(verdict(&format!("{history}0 :ok :read 2\n"), None), "violation");
     let calls = r#"{"client":0,"call":1,"op":"cas","key":"a","from":null,"to":"b"}"#;
     // JSON lines can say that the value differed.
-    assert_eq!(verdict(&format!("{calls}\n{{\"return\":1,\"outcome\":\"fail\"}}"), None), "linearizable");
+    assert_eq!(verdict(&format!("{calls}\n{{\"return\":1,\"outcome\":\"fail\"}}"), None), "undecided");
     assert_eq!(verdict(&format!("{calls}\n{{\"return\":1,\"outcome\":\"ok\",\"swapped\":false}}"), None), "violation");
 }
 
@@ -164,7 +164,7 @@ fn porcupine_phases_end_operations() {
 client 0: append 7 "a \"b\" }" (events 2 to 4)
 client 1: get 7 -> "" (events 3 to 5)
 client 1: put 7 "c" (event 6, no return)"#;
-    assert_eq!(shown(&porcupine::history(&events(text)).unwrap()), history);
+    assert_eq!(described(&porcupine::history(&events(text)).unwrap()).join("\n"), history.trim_start());
 }
 
 #[test]
@@ -198,11 +198,8 @@ fn errors_have_file_line_and_expectation() {
         let error = check_text("h.log", text, None, None).unwrap_err().to_string();
         assert!(error.starts_with(&format!("h.log:{message}")), "{error}");
     }
-    check("", "1: expected a history");
     check("\nhello", "2: expected a history");
-    check("[]", "1: expected a history");
     check("INFO  jepsen.core - hello", "1: expected a history");
-    check("[{:process :nemesis, :type :info, :f :start}]", "1: expected an operation of a client");
     check("[{\"client\":1}]", "1: expected a JSON object on each line");
     check("{:process 0, :type :ok}", "1: expected a field `:f`");
     check("{:process 0, :type}", "1: expected a value after each key");
@@ -222,10 +219,10 @@ fn errors_have_file_line_and_expectation() {
 
     let (call, lost) = ("0 :invoke :write 4", "0 :ok :write 4");
     let lines = |lines: &[&str], message| check(&lines.join("\n"), message);
-    lines(&["x :invoke :read nil"], "1: expected a process, which is a keyword or a number");
+    lines(&["x :invoke :read nil"], "1: expected a process, which is a keyword, a text in quotation marks or a number");
     lines(
         &["18446744073709551616 :invoke :read nil"],
-        "1: expected a process, which is a keyword or a number from 0 to 2^64 - 1, instead of `18446744073709551616`",
+        "1: expected a process, which is a keyword, a text in quotation marks or a number from 0 to 2^64 - 1, instead of `18446744073709551616`",
     );
     lines(&["0 :invoke :cas 4 5"], "1: expected a pair");
     lines(&["0 :invoke :add 4"], "1: expected the function :read, :write or :cas");
