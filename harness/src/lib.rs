@@ -25,17 +25,20 @@
 //!
 //! ```ignore
 //! world.start("a", |network| async move {
-//!     let client = Client::from_channel(Channel::Tonic(network.channel()), None).await.unwrap();
+//!     let client = Client::from_channel(Channel::Custom(network.default_channel().into()), None).await.unwrap();
 //!     my_service::run(client).await;
 //! });
 //! ```
+//!
+//! [`Network::default_channel`] behaves as the client does in production without options. If your service sets pings or timeouts, give
+//! the same to [`Network::channel_with`].
 //!
 //! `examples/rust` in the repository of detcd has this test and those of five other services, each with a bug that real services had.
 //!
 //! The test runs with 20 seeds. Each seed decides everything that is left to chance: how long messages take, in which order tasks
 //! run, and when the faults of [`Test::scenario`] come. If a run fails, the test leaves out the faults of the scenario that the failure
 //! does not need. Then it names the seed, what went wrong first and what led to it, the page of the run, and the command that repeats
-//! it.
+//! it. It tries that command first, and says so if the run is then another one.
 //!
 //! # Checks
 //!
@@ -50,6 +53,8 @@
 //!
 //! [`World::fail`] ends the run for any other reason, from any task, and [`World::note`] leaves an event that explains it.
 //!
+//! A check that runs with no seed fails the test. See [`Test::must_run`] and [`Test::need_not_run`].
+//!
 //! # Faults
 //!
 //! | when | how |
@@ -60,30 +65,28 @@
 //!
 //! # What a program must keep to
 //!
-//! - It gets its channel from [`Network`]. Real sockets would leave the simulation, and panic.
-//! - It takes time from tokio or `std`. Both are simulated. Timers are up to five milliseconds late, as on a busy machine.
-//! - It has one thread. Others are outside of the simulation: neither time nor faults affect them, and what they do differs from run to
-//!   run. So it does without `std::thread`, `spawn_blocking` and `tokio::fs`, which uses it. `std::thread::sleep` stops the whole
-//!   simulation, and no simulated time passes.
-//! - A panic fails the test, also in a task that the program has spawned, and even if the program catches it. Only destructors that run
-//!   because the program ends may panic: a process that is killed runs none.
-//! - Nothing depends on the order in which its tasks are dropped when it ends, because no seed decides that.
-//! - `tokio::select!` needs `biased;`. Otherwise tokio draws numbers that no seed decides, and a failure may not repeat. Crates that
-//!   use `rand` 0.8 or older do the same.
+//! It gets its channel from [`Network`], and opens no socket. It starts no thread and does not call `spawn_blocking`. Its
+//! `tokio::select!` has `biased;`. The manual, `docs/detcd-test.md` in the repository of detcd, has all rules and their reasons.
+mod again;
 mod calls;
 mod checks;
+mod environment;
 mod happenings;
 mod network;
+mod report;
 mod runtime;
 mod shrink;
 mod store;
+mod tally;
 mod test;
+mod threads;
 mod world;
 
 pub use self::{
     checks::{Applied, Exclusive, Fenced, Holds, Inside},
-    network::Network,
-    test::{Failure, Test, run},
+    network::{BalancedChannel, ClientSettings, Network},
+    report::Failure,
+    test::{Test, run},
     world::{Machine, World},
 };
 /// Tokio's, so that a test needs no dependency for it.

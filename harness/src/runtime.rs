@@ -22,6 +22,8 @@ use tokio::{
     time::advance,
 };
 
+use crate::threads;
+
 /// The granularity of tokio's timers.
 const TICK: Duration = Duration::from_millis(1);
 /// The runtime looks at its timers so often. They are late by as much, as on a busy machine.
@@ -121,8 +123,9 @@ pub async fn on_tokio<T>(program: impl Future<Output = T>) -> T {
             idle.main.wake();
         }
     };
-    let runtime = Builder::new_current_thread().enable_time().start_paused(true).on_thread_park(on_idle).build();
-    let runtime = runtime.expect("a runtime without input and output needs nothing of the system");
+    let mut builder = Builder::new_current_thread();
+    builder.enable_time().start_paused(true).on_thread_park(on_idle).thread_name_fn(threads::name_for_blocking_work);
+    let runtime = builder.build().expect("a runtime without input and output needs nothing of the system");
     let mut running = Running { program: Some(Box::pin(program)), runtime: Some(runtime), border: border.clone() };
     let time = SimTime::current();
     let (started, mut ticks) = (time.now(), 0_u32);
@@ -182,6 +185,16 @@ type Stream = Mutex<Option<Io>>;
 /// A connection of the simulated network, which is outside of the runtime.
 pub struct Connection(Arc<Stream>);
 
+/// Tells whether a connection has ended, and does not keep it open.
+#[derive(Default)]
+pub struct WeakConnection(Weak<Stream>);
+
+impl WeakConnection {
+    pub fn has_ended(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
 impl Connection {
     /// It ends with the program that runs.
     pub fn new(stream: Io) -> Connection {
@@ -194,6 +207,10 @@ impl Connection {
             }
         });
         Connection(stream)
+    }
+
+    pub fn downgrade(&self) -> WeakConnection {
+        WeakConnection(Arc::downgrade(&self.0))
     }
 
     fn poll<T>(

@@ -1,22 +1,18 @@
 //! Runs a test with many seeds, and reports the first one that fails.
 use std::{
     collections::BTreeSet,
-    env,
-    fmt::{self, Write},
-    fs,
+    fmt::Write as _,
     future::{Future, poll_fn},
+    io::{self, Write as _},
     ops::RangeInclusive,
     panic::panic_any,
-    path::{Path, PathBuf},
     pin::pin,
     sync::Arc,
     task::Context,
-    thread,
     time::Duration,
 };
 
 use detcd_sim::{
-    report::{self, Summary},
     repro::idle_faults,
     runner::{Plan, Program},
     scenario::Scenario,
@@ -28,22 +24,20 @@ use detcd_sim::{
 use tokio::runtime::Handle;
 
 use crate::{
+    again::Call,
+    environment,
+    report::{self, Failure},
     runtime::on_tokio,
-    shrink::{Shrunk, Tried, leave_out_faults},
+    shrink::{Tried, leave_out_faults},
+    tally::{Expected, Tally},
+    threads,
     world::World,
 };
-
-/// Names the only seed to run.
-const SEED: &str = "DETCD_SEED";
-/// Names the first and the last seed to run.
-const SEEDS: &str = "DETCD_SEEDS";
-/// Names a file that repeats a run.
-const REPRO: &str = "DETCD_REPRO";
 
 /// Runs a test with three members and 20 seeds. See [`Test`] for other numbers, and for faults that come by themselves.
 ///
 /// # Panics
-/// If a run fails.
+/// As [`Test::run`].
 pub fn run<F>(program: impl Fn(World) -> F + Send + Sync + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -58,26 +52,20 @@ pub struct Test {
     seeds: RangeInclusive<u64>,
     scenario: String,
     time_limit: Duration,
-}
-
-/// The first run that failed. Its text is the whole report.
-#[derive(Debug, Clone)]
-pub struct Failure {
-    pub seed: u64,
-    /// What went wrong first.
-    pub why: String,
-    report: String,
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.report)
-    }
+    checks: Expected,
+    allows_threads: bool,
 }
 
 impl Default for Test {
     fn default() -> Test {
-        Test { members: 3, seeds: 1..=20, scenario: String::new(), time_limit: Duration::from_secs(600) }
+        Test {
+            members: 3,
+            seeds: 1..=20,
+            scenario: String::new(),
+            time_limit: Duration::from_secs(600),
+            checks: Expected::default(),
+            allows_threads: false,
+        }
     }
 }
 
@@ -114,11 +102,31 @@ impl Test {
         Test { scenario: toml.to_owned(), ..self }
     }
 
+    /// A check with this name must run with at least one seed. Every check that the test makes must do so anyway. Name those that the
+    /// service makes on its way, such as [`World::holds`] and [`World::in_time`], because a service that ends early never makes them.
+    pub fn must_run(mut self, check: &str) -> Test {
+        self.checks.must_run.insert(check.to_owned());
+        self
+    }
+
+    /// The test may pass although the check with this name never runs.
+    pub fn need_not_run(mut self, check: &str) -> Test {
+        self.checks.need_not_run.insert(check.to_owned());
+        self
+    }
+
+    /// Programs may start threads and call `spawn_blocking`. Simulated time does not wait for that work, no fault affects it, and it
+    /// differs from run to run. So this is only for work on which no check depends, such as the writing of a log.
+    pub fn allow_threads(self) -> Test {
+        Test { allows_threads: true, ..self }
+    }
+
     /// Runs the test with one seed after the other. With `DETCD_SEED=7` in the environment it runs with this seed only, and with
     /// `DETCD_SEEDS=1..200` with these. `DETCD_REPRO` names the file of a run that failed, and repeats it.
     ///
     /// # Panics
-    /// If a run fails, if the scenario has mistakes, or if none of its faults comes.
+    /// If a run fails, if the scenario has mistakes, or if the test proves nothing: a check runs with no seed, or no fault of the
+    /// scenario comes. If the environment picks a single run, the latter is only a warning.
     pub fn run<F>(self, program: impl Fn(World) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + 'static,
@@ -131,38 +139,62 @@ impl Test {
     /// As [`Test::run`], but returns the first failure. So a test can show that a service without its mending fails.
     ///
     /// # Panics
-    /// If the scenario has mistakes, or if none of its faults comes.
+    /// If the scenario has mistakes, or if the test proves nothing.
     pub fn failure<F>(self, program: impl Fn(World) -> F + Send + Sync + 'static) -> Option<Failure>
     where
         F: Future<Output = ()> + 'static,
     {
-        // A test that is a program of its own runs in `main`.
-        let name = thread::current().name().filter(|name| *name != "main").map(str::to_owned);
-        let program = Arc::new(program);
-        let time_limit = self.time_limit;
-        let program: Program = Arc::new(move |inside| {
-            let world = World::new(inside);
-            world.end_at(time_limit);
-            let program = program.clone();
-            Box::pin(on_tokio(async move { until_failure(world.clone(), program(world)).await }))
-        });
-        let repro = env::var_os(REPRO).map(|file| read_repro(Path::new(&file)));
+        let call = Call::next();
+        let tally = Tally::default();
+        let program = self.program(program, tally.clone());
+        let repro = environment::repro_file().map(|file| environment::read_repro(&file));
+        let is_repro = repro.is_some();
         let (scenario, seeds) =
-            repro.unwrap_or_else(|| (self.parse(), seeds_of_environment().unwrap_or(self.seeds.clone())));
-        // One run alone may well end before its first fault.
-        let mut unseen = (seeds.start() < seeds.end()).then(UnseenFaults::default);
-        for seed in seeds {
+            repro.unwrap_or_else(|| (self.parse(), environment::seeds().unwrap_or(self.seeds.clone())));
+        let mut unseen = Some(UnseenFaults::default());
+        let mut first = None;
+        for seed in seeds.clone() {
             let plan = Plan { program: Some(program.clone()), ..Plan::new(scenario.clone(), seed) };
             let tried = Tried::new(plan);
+            call.hand_over(&tried.run);
             if !symptoms(&tried.run).is_empty() {
-                return Some(describe(name.as_deref(), leave_out_faults(tried)));
+                return Some(report::failure(call, leave_out_faults(tried)));
             }
             unseen = unseen.and_then(|unseen| unseen.after(&tried));
+            first.get_or_insert(tried);
         }
-        if let Some(problem) = unseen.and_then(|unseen| unseen.problem()) {
-            panic!("{problem}");
+        let problems = [idle_checks(&tally.idle(&self.checks), &seeds), unseen.and_then(UnseenFaults::problem)];
+        let problem = problems.into_iter().flatten().reduce(|checks, faults| format!("{checks}\n{faults}"))?;
+        // One run that was picked from the test's own may well lack a check or a fault that the others have.
+        if is_repro || (seeds.start() == seeds.end() && seeds != self.seeds) {
+            let name = environment::test_name().unwrap_or("the test".to_owned());
+            // `eprintln!` is not shown for a test that passes.
+            let _ = writeln!(io::stderr(), "warning: {name} passes, but this run alone proves little: {problem}");
+            return None;
         }
-        None
+        panic!("{problem}\n{}", report::last_steps(&first.expect("a test has seeds"), &problem));
+    }
+
+    fn program<F>(&self, program: impl Fn(World) -> F + Send + Sync + 'static, tally: Tally) -> Program
+    where
+        F: Future<Output = ()> + 'static,
+    {
+        let program = Arc::new(program);
+        let Test { time_limit, allows_threads, .. } = *self;
+        Arc::new(move |inside| {
+            if !allows_threads {
+                threads::refuse();
+            }
+            let world = World::new(inside, tally.clone());
+            world.end_at(time_limit);
+            let program = program.clone();
+            let tally = tally.clone();
+            Box::pin(on_tokio(async move {
+                tally.begin_run();
+                until_failure(world.clone(), program(world)).await;
+                tally.end_run();
+            }))
+        })
     }
 
     fn parse(&self) -> Scenario {
@@ -177,30 +209,20 @@ impl Test {
     }
 }
 
-/// The scenario that repeats a run, and its seed.
-fn read_repro(file: &Path) -> (Scenario, RangeInclusive<u64>) {
-    let name = file.display();
-    let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{REPRO}={name}: cannot read the file: {error}"));
-    let scenario = Scenario::parse(&name.to_string(), &text).unwrap_or_else(|error| panic!("{REPRO}: {error}"));
-    let Some(found) = &scenario.found else { panic!("{REPRO}={name}: the file names no seed, so it repeats no run") };
-    let seed = found.seed;
-    (scenario, seed..=seed)
-}
-
-/// The seeds that the environment asks for.
-fn seeds_of_environment() -> Option<RangeInclusive<u64>> {
-    if let Ok(text) = env::var(SEED) {
-        let seed = text.parse().unwrap_or_else(|_| panic!("{SEED}={text}: expected the number of a seed, such as 7"));
-        return Some(seed..=seed);
+/// What is wrong, if any check never ran.
+fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
+    if idle.is_empty() {
+        return None;
     }
-    let text = env::var(SEEDS).ok()?;
-    let seeds = parse_seeds(&text);
-    Some(seeds.unwrap_or_else(|| panic!("{SEEDS}={text}: expected the first and the last seed, such as 1..200")))
-}
-
-fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
-    let (first, last) = text.split_once("..")?;
-    Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
+    let seeds = match (seeds.start(), seeds.end()) {
+        (first, last) if first == last => format!("seed {first}"),
+        (first, last) => format!("seeds {first} to {last}"),
+    };
+    Some(format!(
+        "these checks never ran with {seeds}, so they could not fail:\n  {}\nSee whether the service ends early, as on its first \
+         error, or whether the test must run longer. If a check may stay idle, name it in `Test::need_not_run`.",
+        idle.join("\n  ")
+    ))
 }
 
 /// The faults that a scenario plans, as long as no run has had one.
@@ -261,60 +283,13 @@ async fn until_failure(world: World, program: impl Future<Output = ()>) {
     .await;
 }
 
-/// What went wrong first, what led to it, and how to see and repeat it.
-fn describe(name: Option<&str>, Shrunk { smallest: Tried { plan, run, wall }, left_out }: Shrunk) -> Failure {
-    let mut summary = Summary::new(name.unwrap_or("test"), &plan, &run, wall);
-    let runs = runs();
-    let repeat = match left_out {
-        0 => format!("{SEED}={}", plan.seed),
-        _ => format!("{REPRO}={}", runs.join(report::folder(&summary)).join("repro.toml").display()),
-    };
-    summary.command = Some(format!("{repeat} cargo test{}", selection(name)));
-    let report = report::print(&summary, &plan, &run);
-    let mut text = format!("seed {} fails", plan.seed);
-    if left_out > 0 {
-        write!(text, ", also without {left_out} faults that the scenario planned")
-            .expect("writing to a String cannot fail");
-    }
-    write!(text, "\n\n{report}").expect("writing to a String cannot fail");
-    match report::save(&runs, &summary, &report, &plan, &run) {
-        Ok(folder) => write!(text, "\npage      {}", folder.join("page.html").display()),
-        Err(error) => write!(text, "\npage      not written: {error}"),
-    }
-    .expect("writing to a String cannot fail");
-    Failure { seed: plan.seed, why: summary.why.into_iter().next().unwrap_or_default(), report: text }
-}
-
-/// The arguments of `cargo test` that select this test and no other. Its thread has the test's full path for a name.
-fn selection(name: Option<&str>) -> String {
-    name.map(|name| format!(" {name} -- --exact")).unwrap_or_default()
-}
-
-/// `target/detcd-test`, as far as that can be told.
-fn runs() -> PathBuf {
-    let target = env::current_exe().ok().and_then(|test| Some(test.ancestors().nth(3)?.to_owned()));
-    target.unwrap_or_else(|| Path::new("target").to_owned()).join("detcd-test")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_range_without_seeds_is_a_mistake() {
-        assert_eq!(parse_seeds("1..200"), Some(1..=200));
-        assert!(["200..1", "7", "a..b"].into_iter().all(|text| parse_seeds(text).is_none()));
-    }
-
-    #[test]
     #[should_panic = "Test::seeds(2..=1): expected the first and the last seed"]
     fn a_test_has_seeds() {
         Test::default().seeds(RangeInclusive::new(2, 1));
-    }
-
-    #[test]
-    fn a_repeated_test_runs_alone() {
-        assert_eq!(selection(thread::current().name()), " test::tests::a_repeated_test_runs_alone -- --exact");
-        assert_eq!(selection(None), "");
     }
 }

@@ -30,6 +30,7 @@ use crate::{
     calls::Calls,
     network::Network,
     runtime::{in_order, on_tokio},
+    tally::{Check, Kind, Tally},
 };
 
 /// The machine on which the test itself runs.
@@ -51,6 +52,7 @@ struct Parts {
     draws: AtomicU64,
     members: Vec<(Runs, Faults)>,
     network: Network,
+    tally: Tally,
     failure: Mutex<Option<String>>,
     /// The test itself, which ends the run after a failure.
     waits_for_failure: AtomicWaker,
@@ -59,7 +61,7 @@ struct Parts {
 }
 
 impl World {
-    pub(crate) fn new(inside: Inside) -> World {
+    pub(crate) fn new(inside: Inside, tally: Tally) -> World {
         let member = |number| (Runs::Member { number, pause: Arc::default() }, Faults::default());
         let members = inside.cluster.numbers().map(member).collect();
         inside.cluster.numbers().for_each(|number| inside.cluster.allow_exit(number, REMOVED));
@@ -72,6 +74,7 @@ impl World {
             programs,
             draws,
             members,
+            tally,
             failure: Mutex::default(),
             waits_for_failure: AtomicWaker::new(),
             runtime: OnceLock::new(),
@@ -149,6 +152,12 @@ impl World {
         self.note("check", &why);
         self.0.failure.lock().get_or_insert_with(|| why.to_string());
         self.0.waits_for_failure.wake();
+    }
+
+    /// Announces a check. The test does not pass unless the check runs.
+    #[track_caller]
+    pub(crate) fn check(&self, kind: Kind, name: impl Display) -> Check {
+        self.0.tally.add(kind, name.to_string())
     }
 
     /// The test runs on this runtime.

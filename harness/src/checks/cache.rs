@@ -3,12 +3,18 @@ use std::{collections::BTreeMap, fmt::Display, future::pending, time::Duration};
 
 use tokio::time::sleep;
 
-use crate::{store::Store, world::World};
+use crate::{
+    store::Store,
+    tally::{Check, Kind},
+    world::World,
+};
 
 /// A cache has so long to follow the last change.
 const FOLLOWS: Duration = Duration::from_secs(10);
 /// The time between two looks at the store.
 const LOOK: Duration = Duration::from_millis(100);
+/// The revision of a store before its first write.
+const UNWRITTEN: i64 = 1;
 /// How many differences are reported.
 const SHOWN: usize = 5;
 
@@ -19,12 +25,27 @@ impl World {
     /// seconds after the store's last change.
     ///
     /// `cache` returns what the cache has, such as a clone of its map. All keys have the prefix `""`.
-    pub async fn equals_store<C, K, V>(&self, name: impl Display, prefix: &str, cache: impl Fn() -> C)
+    #[track_caller]
+    pub fn equals_store<C, K, V>(
+        &self,
+        name: impl Display,
+        prefix: &str,
+        cache: impl Fn() -> C,
+    ) -> impl Future<Output = ()>
     where
         C: IntoIterator<Item = (K, V)>,
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
+        let content = move || {
+            let pairs = cache().into_iter();
+            pairs.map(|(key, value)| (key.as_ref().to_vec(), value.as_ref().to_vec())).collect()
+        };
+        self.compare(self.check(Kind::EqualsStore, name), prefix, content)
+    }
+
+    async fn compare(&self, check: Check, prefix: &str, cache: impl Fn() -> Content) {
+        let name = &check.name;
         let store = Store::of(self);
         let (first, end) = (if prefix.is_empty() { b"\0" } else { prefix.as_bytes() }, end_of(prefix.as_bytes()));
         let (mut last, mut since) = (None, self.now());
@@ -32,9 +53,12 @@ impl World {
             let answer = store.range(first, &end).await;
             let revision = answer.header.expect("every answer has a header").revision;
             let stored: Content = answer.kvs.into_iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect();
-            let cached = cache().into_iter().map(|(key, value)| (key.as_ref().to_vec(), value.as_ref().to_vec()));
-            let cached = cached.collect::<Content>();
+            let cached = cache();
             if cached == stored {
+                // Even the cache of a service that never started equals a store that was never written to.
+                if revision > UNWRITTEN {
+                    check.mark_run();
+                }
                 return self.note(name, format_args!("equals the store at revision {revision}"));
             }
             if last.as_ref() != Some(&stored) {

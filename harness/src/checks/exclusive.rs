@@ -3,13 +3,16 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-use crate::world::World;
+use crate::{
+    tally::{Check, Kind},
+    world::World,
+};
 
 /// Something that only one program may do at a time, such as to lead. Clones share their state.
 #[derive(Clone)]
 pub struct Exclusive {
     world: World,
-    name: Arc<str>,
+    check: Check,
     state: Arc<Mutex<State>>,
 }
 
@@ -32,20 +35,22 @@ impl World {
     ///
     /// A paused program is still inside. No lock keeps another program out then, so with pauses check the writes instead:
     /// [`World::fenced`].
+    #[track_caller]
     pub fn exclusive(&self, name: impl Display) -> Exclusive {
-        Exclusive { world: self.clone(), name: name.to_string().into(), state: Arc::default() }
+        Exclusive { world: self.clone(), check: self.check(Kind::Exclusive, name), state: Arc::default() }
     }
 }
 
 impl Exclusive {
     /// Fails the run if another program is inside.
     pub fn enter(&self, who: impl Display) -> Inside {
+        self.check.mark_run();
         let who = who.to_string();
         let now = self.world.now();
-        self.world.note(&who, format_args!("enters {}", self.name));
+        self.world.note(&who, format_args!("enters {}", self.check.name));
         let mut state = self.state.lock();
         if let Some((other, since)) = state.inside.values().next() {
-            let name = &self.name;
+            let name = &self.check.name;
             let why = format!("{name}: {who} enters while {other} is inside, which entered at {since:.3?}");
             self.world.fail(why);
         }
@@ -55,18 +60,19 @@ impl Exclusive {
         Inside { thing: self.clone(), number }
     }
 
-    /// How many times a program has entered.
+    /// How many times a program has entered. A test that asks judges the number itself, so it may also be 0.
     pub fn entered(&self) -> usize {
+        self.check.mark_read();
         self.state.lock().entered
     }
 }
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        let Exclusive { world, name, state } = &self.thing;
+        let Exclusive { world, check, state } = &self.thing;
         let left = state.lock().inside.remove(&self.number);
         if let Some((who, _)) = left {
-            world.note(who, format_args!("leaves {name}"));
+            world.note(who, format_args!("leaves {}", check.name));
         }
     }
 }

@@ -10,7 +10,11 @@ use std::{
 
 use tokio::time::sleep;
 
-use crate::{store::Store, world::World};
+use crate::{
+    store::Store,
+    tally::{Check, Kind},
+    world::World,
+};
 
 /// The time between two looks at the store.
 const LOOK: Duration = Duration::from_millis(100);
@@ -24,11 +28,13 @@ impl World {
     /// the store says otherwise.
     ///
     /// A program that is paused cannot notice that its lease has run out. So do not pause it for longer than the lease lasts.
+    #[track_caller]
     pub fn holds(&self, who: impl Display, key: impl AsRef<[u8]>, lease: i64) -> Holds {
-        let (who, key) = (who.to_string(), key.as_ref().to_vec());
-        self.note(&who, format_args!("has {} with lease {lease:x}", key.escape_ascii()));
+        let check = self.check(Kind::Holds, who);
+        let key = key.as_ref().to_vec();
+        self.note(&check.name, format_args!("has {} with lease {lease:x}", key.escape_ascii()));
         let has_ended = Arc::new(AtomicBool::new(false));
-        self.spawn(look(self.clone(), who, key, lease, has_ended.clone()));
+        self.spawn(look(self.clone(), check, key, lease, has_ended.clone()));
         Holds(has_ended)
     }
 }
@@ -39,15 +45,17 @@ impl Drop for Holds {
     }
 }
 
-async fn look(world: World, who: String, key: Vec<u8>, lease: i64, has_ended: Arc<AtomicBool>) {
+async fn look(world: World, check: Check, key: Vec<u8>, lease: i64, has_ended: Arc<AtomicBool>) {
     let store = Store::of(&world);
+    let who = &check.name;
     let name = key.escape_ascii();
     while !has_ended.load(Relaxed) {
         let answer = store.range(&key, b"").await;
         // The claim was there before the question, and only counts if it is still there.
         if has_ended.load(Relaxed) {
-            return world.note(&who, format_args!("gives {name} up"));
+            return world.note(who, format_args!("gives {name} up"));
         }
+        check.mark_run();
         let owner = answer.kvs.first().map(|kv| kv.lease);
         let why = match owner {
             Some(owner) if owner == lease => {

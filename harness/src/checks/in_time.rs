@@ -7,19 +7,27 @@ use std::{
 
 use tokio::time::timeout;
 
-use crate::world::World;
+use crate::{tally::Kind, world::World};
 
 impl World {
     /// Awaits `call` and returns its result, even an error. After `limit` it fails the run, and never returns.
     ///
     /// Time goes on while a program is paused. So do not pause one that makes such a call.
-    pub async fn in_time<T>(&self, what: impl Display, limit: Duration, call: impl Future<Output = T>) -> T {
-        match timeout(limit, call).await {
-            Ok(result) => result,
-            Err(_) => {
-                self.fail(format_args!("{what} has not ended after {limit:?}"));
-                pending().await
-            }
+    #[track_caller]
+    pub fn in_time<T>(
+        &self,
+        what: impl Display,
+        limit: Duration,
+        call: impl Future<Output = T>,
+    ) -> impl Future<Output = T> {
+        let check = self.check(Kind::InTime, what);
+        async move {
+            let Ok(result) = timeout(limit, call).await else {
+                self.fail(format_args!("{} has not ended after {limit:?}", check.name));
+                return pending().await;
+            };
+            check.mark_run();
+            result
         }
     }
 }

@@ -1,0 +1,180 @@
+//! A channel as `etcd_client::Client::connect` makes it: a connection to each member, and tower's balancer above them.
+//!
+//! Tonic's own balanced channel takes no connector, so it always opens real sockets. This one is built from the same parts.
+use std::{
+    io, mem,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+
+use detcd_sim::{
+    executor,
+    seed::{ChaCha8Rng, Rng, Seed},
+};
+use futures::{
+    FutureExt, TryFutureExt,
+    future::{self, BoxFuture},
+};
+use http::{Request, Response};
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+use tonic::{
+    body::Body,
+    transport::{Channel, Endpoint, Error},
+};
+use tower::{
+    BoxError, Service,
+    balance::p2c::Balance,
+    buffer::{Buffer, future::ResponseFuture},
+    discover::ServiceList,
+    load::Load,
+    util::{BoxCloneService, BoxCloneSyncService, BoxService, rng},
+};
+
+use super::{Network, closing::Closing};
+use crate::runtime::WeakConnection;
+
+/// So many calls may wait for a connection, as in tonic.
+const CALLS_WAITING_MAX: usize = 1024;
+
+type Answer = BoxFuture<'static, Result<Response<Body>, BoxError>>;
+
+/// A channel that behaves as that of `etcd_client::Client::connect`. Clones share their connections.
+///
+/// Each call goes to a random member. A member is left out while the client connects to it. If that attempt fails, one call gets
+/// the error. A member that has fallen silent keeps its connection and its share of the calls, unless the client pings. No call is
+/// repeated.
+///
+/// `etcd-client` takes it as `Channel::Custom(channel.into())`. Clients that tonic generates take it as it is.
+#[derive(Clone)]
+pub struct BalancedChannel(Buffer<Request<Body>, Answer>);
+
+impl BalancedChannel {
+    pub(super) fn new(network: &Network, members: &[usize], endpoint: &Endpoint) -> BalancedChannel {
+        let member = |number: &usize| Member {
+            network: network.clone(),
+            number: *number,
+            endpoint: endpoint.clone(),
+            connection: Arc::default(),
+            state: State::Idle,
+        };
+        let members = ServiceList::new(members.iter().map(member).collect::<Vec<_>>());
+        let balance = Balance::from_rng(members, Choices(Seed(executor::random()).rng()));
+        BalancedChannel(Buffer::new(BoxService::new(balance), CALLS_WAITING_MAX))
+    }
+}
+
+impl Service<Request<Body>> for BalancedChannel {
+    type Response = Response<Body>;
+    type Error = BoxError;
+    type Future = ResponseFuture<Answer>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.0.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        self.0.call(request)
+    }
+}
+
+/// What `Channel::Custom` has in newer versions of `etcd-client`.
+impl From<BalancedChannel> for BoxCloneSyncService<Request<Body>, Response<Body>, BoxError> {
+    fn from(channel: BalancedChannel) -> Self {
+        BoxCloneSyncService::new(channel)
+    }
+}
+
+/// What `Channel::Custom` has in older versions of `etcd-client`.
+impl From<BalancedChannel> for BoxCloneService<Request<Body>, Response<Body>, BoxError> {
+    fn from(channel: BalancedChannel) -> Self {
+        BoxCloneService::new(channel)
+    }
+}
+
+/// The balancer's random numbers, which the seed decides.
+struct Choices(ChaCha8Rng);
+
+impl rng::Rng for Choices {
+    fn next_u64(&mut self) -> u64 {
+        self.0.next_u64()
+    }
+}
+
+/// One member, as the balancer sees it. Tonic's channel alone would not do, because it is also ready while it connects.
+struct Member {
+    network: Network,
+    number: usize,
+    endpoint: Endpoint,
+    /// The latest one.
+    connection: Arc<Mutex<WeakConnection>>,
+    state: State,
+}
+
+enum State {
+    Idle,
+    /// In a task of its own, because a kernel goes on connecting while the client makes no call.
+    Connecting(JoinHandle<Result<Channel, Error>>),
+    Connected(Channel),
+    /// The next call gets this error.
+    Failed(BoxError),
+}
+
+impl Member {
+    fn connect(&self) -> JoinHandle<Result<Channel, Error>> {
+        let network = self.network.clone();
+        let number = self.number;
+        let latest = self.connection.clone();
+        let connector = tower::service_fn(move |_: http::Uri| {
+            let network = network.clone();
+            let latest = latest.clone();
+            async move {
+                let connection = network.open(number).await?;
+                *latest.lock() = connection.downgrade();
+                io::Result::Ok(network.observe(Closing::new(connection, &network, number), number))
+            }
+        });
+        let endpoint = self.endpoint.clone();
+        tokio::spawn(async move { endpoint.connect_with_connector(connector).await })
+    }
+}
+
+impl Service<Request<Body>> for Member {
+    type Response = Response<Body>;
+    type Error = BoxError;
+    type Future = Answer;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        loop {
+            self.state = match &mut self.state {
+                State::Idle => State::Connecting(self.connect()),
+                State::Connecting(task) => match ready!(task.poll_unpin(cx))? {
+                    Ok(channel) => State::Connected(channel),
+                    Err(error) => State::Failed(error.into()),
+                },
+                State::Connected(_) if self.connection.lock().has_ended() => State::Idle,
+                State::Connected(channel) => return channel.poll_ready(cx).map_err(BoxError::from),
+                State::Failed(_) => return Poll::Ready(Ok(())),
+            };
+        }
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Answer {
+        if let State::Connected(channel) = &mut self.state {
+            return channel.call(request).err_into().boxed();
+        }
+        let State::Failed(error) = mem::replace(&mut self.state, State::Idle) else {
+            unreachable!("the balancer calls only a member that is ready");
+        };
+        future::err(error).boxed()
+    }
+}
+
+/// As in tonic, all members count as equally busy.
+impl Load for Member {
+    type Metric = usize;
+
+    fn load(&self) -> usize {
+        0
+    }
+}
