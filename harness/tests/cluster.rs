@@ -444,3 +444,11 @@ fn the_first_example_of_the_documentation_is_one_of_the_tests_in_examples() {
     assert!(include_str!("../../examples/rust/tests/services.rs").contains(&example), "expected:\n{example}");
     assert!((1..=15).contains(&example.lines().count()));
 }
+
+#[test]
+fn the_test_of_the_manual_is_one_of_the_examples() {
+    let lines = include_str!("../../examples/rust/tests/report.rs").split_inclusive('\n');
+    let example: String = lines.filter(|line| !line.starts_with("#[should_panic")).collect();
+    let block = format!("```rust\n{example}```\n");
+    assert!(include_str!("../../docs/detcd-test.md").contains(&block), "expected:\n{block}");
+}

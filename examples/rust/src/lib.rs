@@ -8,6 +8,13 @@ pub mod registry;
 pub mod routes;
 pub mod settings;
 
+use std::time::Duration;
+
+/// The services that watch connect with `ConnectOptions::with_keep_alive(PING, PING)`. Without pings a watch waits for a dead member.
+pub const PING: Duration = Duration::from_secs(1);
+/// They also set `with_connect_timeout(CONNECT)`. Otherwise Linux waits longer and longer between its attempts to connect.
+pub const CONNECT: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Form {
     /// With the bug.

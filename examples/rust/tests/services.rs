@@ -1,16 +1,26 @@
 //! Each service twice: a seed shows the bug of the old form, and the mended form holds.
 use std::{env, future::pending, time::Duration};
 
-use detcd_test::{Exclusive, Failure, Fenced, Machine, Network, Test, World};
+use detcd_test::{ClientSettings, Exclusive, Failure, Fenced, Machine, Network, Test, World};
 use etcd_client::{Channel, Client, GetOptions};
 use services::{
+    CONNECT,
     Form::{self, Mended, Old},
-    leader, ledger, lock, registry, routes, settings,
+    PING, leader, ledger, lock, registry, routes, settings,
 };
 use tokio::time::sleep;
 
+/// In place of `Client::connect(members, None)`.
 async fn connect(network: Network) -> Client {
-    Client::from_channel(Channel::Tonic(network.channel()), None).await.expect("it needs no password")
+    let channel = Channel::Custom(network.default_channel().into());
+    Client::from_channel(channel, None).await.expect("it needs no password")
+}
+
+/// In place of `Client::connect` with the same two options.
+async fn connect_with_pings(network: Network) -> Client {
+    let settings = ClientSettings::new().with_keep_alive(PING, PING).with_connect_timeout(CONNECT);
+    let channel = network.channel_with(settings);
+    Client::from_channel(Channel::Custom(channel.into()), None).await.expect("it needs no password")
 }
 
 /// Fewer seeds than usual, so that all examples take seconds.
@@ -118,7 +128,8 @@ async fn server(world: World, network: Network, form: Form) {
 }
 
 fn stays_registered(form: Form) -> Option<Failure> {
-    test().failure(move |world| async move {
+    // The server makes this check itself, and only once it is registered.
+    test().must_run("server").failure(move |world| async move {
         let own = world.clone();
         world.start("server", move |network| server(own.clone(), network, form));
         for member in [1, 2, 3].map(|number| world.member(number)) {
@@ -195,7 +206,7 @@ fn settings_are_complete(form: Form) -> Option<Failure> {
         let own = copy.clone();
         let program = world.start("program", move |network| {
             let own = own.clone();
-            async move { settings::follow(connect(network).await, own, form).await }
+            async move { settings::follow(connect_with_pings(network).await, own, form).await }
         });
         change(&world, "settings/", &program, false).await;
         world.equals_store("program", "settings/", || copy.lock().unwrap().clone()).await;
@@ -214,7 +225,7 @@ fn routes_are_complete(form: Form) -> Option<Failure> {
         let own = copy.clone();
         let gateway = world.start("gateway", move |network| {
             let own = own.clone();
-            async move { routes::follow(connect(network).await, own, form).await }
+            async move { routes::follow(connect_with_pings(network).await, own, form).await }
         });
         change(&world, "routes/", &gateway, true).await;
         world.equals_store("gateway", "routes/", || copy.lock().unwrap().clone()).await;
@@ -225,4 +236,39 @@ fn routes_are_complete(form: Form) -> Option<Failure> {
 fn routes_that_were_deleted_before_a_compaction_are_gone() {
     fails(routes_are_complete(Old), 1, "differs from the store");
     holds(routes_are_complete(Mended));
+}
+
+/// Here the bug is in the options with which the program connects.
+fn settings_outlive_their_member(form: Form) -> Option<Failure> {
+    test().failure(move |world| async move {
+        let copy = settings::Settings::default();
+        let own = copy.clone();
+        world.start("program", move |network| {
+            let own = own.clone();
+            async move {
+                let client = match form {
+                    Old => connect(network).await,
+                    Mended => connect_with_pings(network).await,
+                };
+                settings::follow(client, own, Mended).await
+            }
+        });
+        for number in [1, 2, 3] {
+            sleep(Duration::from_secs(5)).await;
+            world.member(number).power_off();
+            // The test's own channel finds a member that runs.
+            let mut client = Client::from_channel(Channel::Tonic(world.network().channel()), None).await.unwrap();
+            while client.put("settings/off", number.to_string(), None).await.is_err() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            world.equals_store("program", "settings/", || copy.lock().unwrap().clone()).await;
+            world.member(number).restart();
+        }
+    })
+}
+
+#[test]
+fn a_watch_needs_pings_to_notice_that_its_member_has_lost_power() {
+    fails(settings_outlive_their_member(Old), 1, "differs from the store");
+    holds(settings_outlive_their_member(Mended));
 }
