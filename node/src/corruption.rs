@@ -3,9 +3,12 @@
 //! The first check keeps a member with wrong data from serving clients. The other two are done by the leader, and raise the alarm
 //! CORRUPT, with which all members reject requests to the store. With `--auto-repair` the member is repaired instead. Only hashes are
 //! compared, and only if they are over the same revisions.
+//!
+//! A majority may be wrong: a leader passes its data on in snapshots, and members may have been set up anew. So a check orders a repair only
+//! among members whose data is confirmed (`storage/directory_id.rs`).
 pub mod comparison;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
@@ -27,6 +30,7 @@ use crate::{
     inbox::Handle,
     peers::{PeerHash, ask_for_hash, repair},
     repair_order::OrderedBy,
+    storage::directory_id::DirectoryId,
 };
 
 const STARTED_CHECK: Duration = Duration::from_millis(100);
@@ -34,17 +38,20 @@ const STARTED_CHECK: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: usize = 3;
 /// Time for the other members to apply such a compaction.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
+/// The pause between two attempts at a confirmation doubles up to this time, because each makes all members read all their data.
+const CONFIRMATION_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
 pub struct Checker {
     host: Host,
     handle: Handle,
+    directory: Arc<DirectoryId>,
     auto_repair: bool,
 }
 
 impl Checker {
-    pub fn new(host: Host, handle: Handle, auto_repair: bool) -> Checker {
-        Checker { host, handle, auto_repair }
+    pub fn new(host: Host, handle: Handle, directory: Arc<DirectoryId>, auto_repair: bool) -> Checker {
+        Checker { host, handle, directory, auto_repair }
     }
 
     /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until everything is applied
@@ -107,6 +114,34 @@ impl Checker {
         }
     }
 
+    /// Whenever this member's data is not confirmed, compares it until all members have the same.
+    pub async fn keep_confirmed(self) {
+        loop {
+            self.directory.unconfirmed().await;
+            let mut pause = Duration::from_millis(self.handle.limits.directory_conflict_ms);
+            while !self.directory.is_confirmed() {
+                self.host.clock.sleep(pause).await;
+                // Until then the member has no quorum, and asks nobody.
+                if self.handle.has_caught_up() {
+                    self.try_to_confirm().await;
+                    pause = CONFIRMATION_PAUSE_MAX.min(2 * pause);
+                }
+            }
+            tracing::info!(target: "corruption", "this member's data is confirmed by all members");
+        }
+    }
+
+    async fn try_to_confirm(&self) {
+        let applied = self.handle.status().applied;
+        let Ok(comparison) = self.compare().await else { return };
+        let membership = self.handle.membership();
+        if membership.members().filter(|member| member.is_started()).all(|member| comparison.is_same(member.id))
+            && let Err(error) = self.directory.confirm(applied).await
+        {
+            tracing::warn!(target: "corruption", %error, "cannot note that this member's data is confirmed; trying again");
+        }
+    }
+
     pub async fn compare_for(&self, _: &Root) -> Result<Comparison, RequestError> {
         self.compare().await
     }
@@ -137,7 +172,8 @@ impl Checker {
     }
 
     fn judge(&self, hash: HistoryHash, answers: &Answers, is_ahead: impl Fn(PeerHash) -> bool) -> Comparison {
-        let own = PeerHash { hash, present: hash.revision, run: Some(self.host.seed) };
+        let is_confirmed = self.directory.is_confirmed();
+        let own = PeerHash { hash, present: hash.revision, run: Some(self.host.seed), is_confirmed };
         Comparison::new(&self.handle.membership(), (self.handle.member, own), answers, is_ahead)
     }
 
@@ -189,7 +225,7 @@ impl Checker {
         let (listed, compared) =
             membership.get(member).zip(comparison.members.get(&member)).ok_or("it is no member")?;
         if !compared.has_answered {
-            return Err("it does not answer; if it refuses to start, start it with --auto-repair".to_owned());
+            return Err("it does not answer; if it refuses to start, its error says what to do".to_owned());
         }
         let run = compared.run.ok_or("it runs etcd; remove it and add it again")?;
         if !listed.is_learner && membership.voters().count() < 3 {
@@ -201,9 +237,14 @@ impl Checker {
         if !comparison.with(Standing::Same).any(|other| other != member && comparison.members[&other].run.is_some()) {
             return Err("only a member of detcd can give it the data; remove it and add it again".to_owned());
         }
+        if by == OrderedBy::Check && !comparison.convicts(&membership, member) {
+            let reason = "it may have the only right data, because its data or that of the others is not confirmed; \
+                          compare both with what your application knows";
+            return Err(reason.to_owned());
+        }
         tracing::warn!(target: "repair", %member, ?by, "ordering the repair of this member");
         if member == self.handle.member {
-            return Ok(self.handle.repair.give(by, self.host.clock.now())?);
+            return Ok(repair::obey(&self.host, &self.handle, &self.directory, by).await?);
         }
         let order = repair::Order { by, run };
         let sent = repair::send(&self.host, self.handle.cluster, &listed.peer_urls, order, self.timeout()).await;

@@ -21,7 +21,8 @@ pub enum ExitReason {
 
 /// What to do with a member whose data cannot be used. The data of other members may turn out to be worse.
 const REPLACE: &str = "remove this member from the cluster and add it anew with a new --data-dir, but keep this one until the \
-                       cluster is healthy, because it may be the last copy; if this is the only member, restore a snapshot";
+                       cluster is healthy, because it may be the last copy; if the others have no quorum, follow \"The quorum \
+                       is lost\" in the runbook; if this is the only member, restore a snapshot";
 
 const REPAIR: &str = "--auto-repair fetches the data from the other members; or ";
 
@@ -73,7 +74,8 @@ pub enum Failure {
     NotInCluster { name: String, urls: Vec<String> },
     #[error(
         "member {member} has run before, says {url}, but its data is gone: it may have forgotten votes and acknowledged \
-         writes; put its data directory back, or remove the member and add it again (etcdctl member remove, member add)"
+         writes; put its data directory back, or remove the member and add it again (etcdctl member remove, member add); if the \
+         others have no quorum, follow \"The quorum is lost\" in the runbook"
     )]
     AlreadyBootstrapped { member: MemberId, url: String },
     #[error(
@@ -83,13 +85,13 @@ pub enum Failure {
     )]
     OtherCluster { url: String, theirs: ClusterId, own: ClusterId },
     #[error(
-        "the data of member {member} is not that of its cluster: peer {peer} ({url}) says that {reason}; stop the members that were \
-         left over from an older cluster, or if this is one, {REPLACE}"
+        "the data of member {member} is not that of its cluster: peer {peer} ({url}) says that {reason}; {advice} {REPLACE}"
     )]
-    ForeignData { member: MemberId, peer: MemberId, url: String, reason: String },
+    ForeignData { member: MemberId, peer: MemberId, url: String, reason: String, advice: &'static str },
     #[error(
-        "the data of member {member} differs from that of member {peer} at revision {revision}; HashKV of a third member (etcdctl \
-         endpoint hashkv) shows which one is wrong; if it is this one, {REPAIR}{REPLACE}"
+        "the data of member {member} differs from that of member {peer} at revision {revision}; compare both with what your application \
+         knows, because the majority may be wrong; if this one is wrong, create the empty file member/repair in its --data-dir, and its next \
+         start fetches the data from the other members; or {REPLACE}"
     )]
     DifferentData { member: MemberId, peer: MemberId, revision: Revision },
     #[error(

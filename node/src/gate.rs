@@ -7,6 +7,7 @@
 //! | request | decided by |
 //! |---|---|
 //! | a read | the users and roles of the state that is read |
+//! | the keys of a lease | the cluster's present ones, in the state that has these keys |
 //! | a revocation | the cluster's present ones; then those at its place in the log |
 //! | another write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
 //! | what only root may change | the cluster's present ones; `admit` has the exceptions for a member that has never seen a user |
@@ -35,7 +36,12 @@ use detcd_core::{
     types::{MemberId, TraceId},
 };
 
-pub use self::{credentials::Credentials, leases::AdmittedCall, long_writes::DecodeTurn, watches::Watches};
+pub use self::{
+    credentials::Credentials,
+    leases::{AdmittedCall, ListedLease},
+    long_writes::DecodeTurn,
+    watches::Watches,
+};
 use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
 use crate::{
     host::{Clock, Host, Threads},
@@ -174,6 +180,11 @@ impl Gate {
             Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
             _ => Action::Inspect,
         };
+        self.read_across_elections(read).await
+    }
+
+    /// A linearizable read of what the action names. Nothing is decided yet.
+    async fn read_across_elections(&self, read: Action<'_>) -> Result<View, RequestError> {
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
         loop {
             match self.handle.read_for(read).await {

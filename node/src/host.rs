@@ -139,6 +139,8 @@ pub struct Origin {
     pub address: Option<SocketAddr>,
     /// The common name in its verified certificate, unless that is empty.
     pub certificate_name: Option<String>,
+    /// Whether the host had little room for further connections when it accepted this one.
+    pub is_crowded: bool,
 }
 
 /// Threads beside the one that runs the node.

@@ -69,36 +69,71 @@ pub async fn serve(pages: Pages, mut listener: Box<dyn Listener>) {
     .await;
 }
 
+#[derive(Debug, Clone, Copy)]
+enum Page {
+    Health,
+    /// Each of the checks also has a path of its own, below that of the page.
+    Checks(&'static [Check]),
+    Version,
+    Variables,
+    Metrics,
+}
+
+/// `SECURITY.md` says what each hands out.
+const PAGES: [(&str, Page); 6] = [
+    ("/health", Page::Health),
+    ("/livez", Page::Checks(ALIVE)),
+    ("/readyz", Page::Checks(READY)),
+    ("/version", Page::Version),
+    ("/debug/vars", Page::Variables),
+    ("/metrics", Page::Metrics),
+];
+
+pub fn paths() -> impl Iterator<Item = &'static str> {
+    PAGES.into_iter().map(|(path, _)| path)
+}
+
+pub fn has(path: &str) -> bool {
+    find(path).is_some()
+}
+
+fn find(path: &str) -> Option<Page> {
+    PAGES.into_iter().find_map(|(known, page)| match (page, path.strip_prefix(known)?) {
+        (page, "") => Some(page),
+        (Page::Checks(all), rest) => {
+            let at = all.iter().position(|check| Some(check.name()) == rest.strip_prefix('/'))?;
+            Some(Page::Checks(&all[at..=at]))
+        }
+        _ => None,
+    })
+}
+
 pub async fn respond<B>(pages: &Pages, request: &Request<B>) -> Response<Body> {
     let Pages { handle, metrics, host } = pages;
     let path = request.uri().path();
-    let probe = path.trim_start_matches('/').split('/').next().unwrap_or_default();
-    if ["health", "livez", "readyz", "version"].contains(&probe) && request.method() != Method::GET {
-        let mut response = text(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n".into());
-        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-        return response;
-    }
     let query = request.uri().query().unwrap_or_default();
-    match path {
-        "/health" => {
+    match find(path) {
+        None => text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n".into()),
+        Some(Page::Health | Page::Checks(_) | Page::Version) if request.method() != Method::GET => {
+            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n".into());
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+            response
+        }
+        Some(Page::Health) => {
             let response = health(handle, query).await;
             let is_healthy = response.status() == StatusCode::OK;
             let counter = if is_healthy { &metrics.healthy_answers } else { &metrics.unhealthy_answers };
             counter.fetch_add(1, Relaxed);
-            return response;
+            response
         }
-        "/version" => return text(StatusCode::OK, "application/json", version_json(handle)),
-        "/debug/vars" => return text(StatusCode::OK, "application/json; charset=utf-8", variables(pages)),
-        "/metrics" => {
+        Some(Page::Checks(checks)) => run_checks(pages, checks, path, query).await,
+        Some(Page::Version) => text(StatusCode::OK, "application/json", version_json(handle)),
+        Some(Page::Variables) => text(StatusCode::OK, "application/json; charset=utf-8", variables(pages)),
+        Some(Page::Metrics) => {
             let metrics =
                 metrics.render(handle.member, handle.cluster_version().as_deref(), host.probe.process_stats());
-            return text(StatusCode::OK, "text/plain; version=0.0.4", metrics);
+            text(StatusCode::OK, "text/plain; version=0.0.4", metrics)
         }
-        _ => {}
-    }
-    match checks(path) {
-        Some(checks) => run_checks(pages, checks, path, query).await,
-        None => text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n".into()),
     }
 }
 
@@ -111,21 +146,9 @@ enum Check {
     NonLearner,
 }
 
-/// The checks of `/livez`, and those of `/readyz`. As in etcd, each also has a path of its own.
+/// The checks of `/livez`, and those of `/readyz`.
 const ALIVE: &[Check] = &[Check::SerializableRead];
 const READY: &[Check] = &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
-
-fn checks(path: &str) -> Option<&'static [Check]> {
-    let (all, rest) = match path.strip_prefix("/livez") {
-        Some(rest) => (ALIVE, rest),
-        None => (READY, path.strip_prefix("/readyz")?),
-    };
-    if rest.is_empty() {
-        return Some(all);
-    }
-    let at = all.iter().position(|check| Some(check.name()) == rest.strip_prefix('/'))?;
-    Some(&all[at..=at])
-}
 
 impl Check {
     fn name(self) -> &'static str {

@@ -4,6 +4,7 @@ use std::{collections::VecDeque, io, ops::Deref, sync::Arc, task::Context};
 use detcd_core::{
     consensus::Message,
     error::RequestError,
+    lease::Lease,
     mvcc::HistoryHash,
     replica::{Answer, AppliedLongCommand, PreviewedLongCommand, Snapshot},
     state_machine::{
@@ -111,20 +112,24 @@ pub enum DriverInput {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseCall {
     KeepAlive,
-    /// Asks how long it has left, and perhaps which keys are attached to it.
-    TimeToLive {
-        keys: bool,
-    },
+    /// Asks how long it has left.
+    TimeToLive,
 }
 
 /// A lease on the leader.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseState {
     /// In seconds.
     pub granted_ttl: i64,
     /// The whole seconds that are left.
     pub ttl_left: i64,
-    pub keys: LeaseKeys,
+}
+
+impl LeaseState {
+    /// For an answer with the keys of another state, in which the lease had this time to live. In between, its id may have been granted anew.
+    pub fn of_grant(self, granted_ttl: i64) -> LeaseState {
+        LeaseState { granted_ttl, ttl_left: self.ttl_left.min(granted_ttl) }
+    }
 }
 
 #[derive(Default)]
@@ -209,33 +214,22 @@ impl Handle {
     }
 
     /// Asks this member, which must be the leader.
-    pub async fn call_lease(
-        &self,
-        threads: &dyn Threads,
-        id: LeaseId,
-        call: LeaseCall,
-    ) -> Result<LeaseState, RequestError> {
+    pub async fn call_lease(&self, id: LeaseId, call: LeaseCall) -> Result<LeaseState, RequestError> {
         let (reply, answer) = oneshot::channel();
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
         }
         self.push(DriverInput::Lease { id, renews: call == LeaseCall::KeepAlive, reply });
-        let (granted_ttl, ttl_left) = match answer.await.map_err(|_| RequestError::Stopped)?.result? {
-            Response::LeaseTime { ttl, left_ms } => (ttl, (left_ms / 1_000) as i64),
+        match answer.await.map_err(|_| RequestError::Stopped)?.result? {
+            Response::LeaseTime { ttl, left_ms } => {
+                Ok(LeaseState { granted_ttl: ttl, ttl_left: (left_ms / 1_000) as i64 })
+            }
             other => unreachable!("a request about a lease returns its time, not {other:?}"),
-        };
-        let keys = if call == (LeaseCall::TimeToLive { keys: true }) {
-            self.keys_of(threads, id).await?
-        } else {
-            LeaseKeys::default()
-        };
-        Ok(LeaseState { granted_ttl, ttl_left, keys })
+        }
     }
 
-    async fn keys_of(&self, threads: &dyn Threads, id: LeaseId) -> Result<LeaseKeys, RequestError> {
-        let view = self.view().await?;
-        let keys = view.leases.get(id).ok_or(RequestError::LeaseNotFound)?.keys.clone();
-        drop(view);
+    /// Lists them on another thread.
+    pub async fn keys_of(&self, threads: &dyn Threads, Lease { keys, .. }: Lease) -> Result<LeaseKeys, RequestError> {
         let are_few = keys.len() <= self.limits.inline_range_keys_max;
         let list = move || keys.iter().map(|key| &**key).collect();
         // Even a few keys may be long.

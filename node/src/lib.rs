@@ -25,6 +25,7 @@ mod metrics;
 pub mod move_check;
 mod offered_view;
 mod overview;
+pub mod paths;
 mod peers;
 mod poll_again;
 pub mod proto;

@@ -21,7 +21,7 @@ use crate::{
     repair_order::RepairOrder,
     storage::{
         Storage,
-        directory_id::DirectoryId,
+        directory_id::{Beginning, DirectoryId},
         repair::{self, Patient},
         snapshots::Download,
     },
@@ -66,7 +66,8 @@ pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
 
 async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Result<(), Failure> {
     tracing::warn!(target: "repair", "repairing this member: asking its peers for their data");
-    let (source, download) = match fetch(config, host, patient).await? {
+    let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, Beginning::FromEtcd).await?;
+    let (source, download) = match fetch(config, host, patient, &directory).await {
         Ok(found) => found,
         Err(reasons) => {
             tracing::error!(target: "repair", reasons, "the repair has failed, because it has no data that a quorum confirms; nothing was changed");
@@ -76,23 +77,25 @@ async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Re
     let state = &download.snapshot.0;
     let (index, term, revision) = (state.applied(), state.applied_term(), state.store.revision());
     host.probe.note(NodeEvent::Repairing { index, term });
+    let copied = directory.take_copy(index).await;
+    copied.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     let kept = patient.install(&download).await?;
     background::discard(download.snapshot);
     tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
     Ok(())
 }
 
-/// A peer's snapshot, and the peer. The inner error has the reasons of the last round.
+/// A peer's snapshot, and the peer. The error has the reasons of the last round.
 async fn fetch(
     config: &Config,
     host: &Host,
     patient: &Patient,
-) -> Result<Result<(MemberId, Download), String>, Failure> {
-    let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, None).await?;
+    directory: &DirectoryId,
+) -> Result<(MemberId, Download), String> {
     let mut urls = patient.peer_urls();
     urls.extend(config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()));
     urls.retain(|url| !config.advertise_peer_urls.contains(url));
-    let asker = copy::Asker { host, config, ids: patient.metadata(), directory: &directory };
+    let asker = copy::Asker { host, config, ids: patient.metadata(), directory };
     let deadline = host.clock.now() + Duration::from_millis(config.limits.join_timeout_ms);
     loop {
         let mut reasons = Vec::new();
@@ -100,7 +103,7 @@ async fn fetch(
             let fetched = asker.fetch(url, patient.log_start().max(Index(1)), patient.snapshots()).await;
             match fetched {
                 Ok((source, download)) if is_trusted(&asker, source, &download.snapshot).await => {
-                    return Ok(Ok((source, download)));
+                    return Ok((source, download));
                 }
                 Ok((_, download)) => {
                     download.discard(patient.snapshots()).await;
@@ -110,10 +113,10 @@ async fn fetch(
             }
         }
         if urls.is_empty() {
-            return Ok(Err("this member knows no other one".to_owned()));
+            return Err("this member knows no other one".to_owned());
         }
         if host.clock.now() >= deadline {
-            return Ok(Err(reasons.join("; ")));
+            return Err(reasons.join("; "));
         }
         host.clock.sleep(RETRY).await;
     }
@@ -127,7 +130,7 @@ async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapsh
     let within = Duration::from_millis(config.limits.request_timeout_ms);
     let others = membership.members().filter(|member| ![source, ids.member].contains(&member.id));
     let answers = ask_others(host, ids.cluster, others, hash, within).await;
-    let own = PeerHash { hash, present: hash.revision, run: None };
+    let own = PeerHash { hash, present: hash.revision, run: None, is_confirmed: false };
     let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
     let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));
     comparison.is_same(source) && (all_agree || comparison.can_spare(membership, ids.member))

@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 use crate::{
     api::{self, Api, Served},
     cluster_version, compactor,
-    config::{CLUSTER_VERSION, ClusterState, Config},
+    config::{CLUSTER_VERSION, ClusterState, Config, CorruptionChecks},
     corruption::Checker,
     driver::{Driver, Step},
     error::{ExitReason, Failure},
@@ -32,7 +32,7 @@ use crate::{
     storage::checkpoint::Checkpoints,
     storage::{
         self, Storage,
-        directory_id::{DirectoryId, Identities},
+        directory_id::{Beginning, DirectoryId, Identities},
     },
     tasks,
     tokens::Issuer,
@@ -115,10 +115,9 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let opening = open(config, &measured, has_data);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
     let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
-    // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
-    let is_first_start = recovered.hard_state.term == Term(1);
-    let first_revision = is_first_start.then(|| recovered.snapshot.0.store.revision().0);
-    let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, first_revision).await?;
+    let directory =
+        DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, beginning(metadata, &recovered)).await?;
+    let directory = Arc::new(directory);
     let remembered = directory.remember(&identities, |_| false).await;
     remembered.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     log_identity(config, metadata);
@@ -132,14 +131,15 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     }
     storage.time_syncs(host.clock.clone(), metrics.clone());
     let (urls, snapshots) = (&config.advertise_peer_urls, storage.snapshots().clone());
-    let context = peers::Context::new(host.clone(), handle.clone(), urls, directory, snapshots, metrics.clone());
+    let context =
+        peers::Context::new(host.clone(), handle.clone(), urls, directory.clone(), snapshots, metrics.clone());
     let driver_peers = Peers::new(context.clone(), config.heartbeat_ms);
     context.add_remotes(remotes.into_iter().map(|member| (member.id, member.peer_urls)));
     for listener in peers {
         tasks::spawn(peers::serve(context.clone(), listener));
     }
     let leader_lost = Arc::<Notify>::default();
-    let api = Api::new(config, host, &handle, metrics.clone(), leader_lost.clone());
+    let api = Api::new(config, host, &handle, directory, metrics.clone(), leader_lost.clone());
     for listener in observers {
         tasks::spawn(http::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
     }
@@ -154,6 +154,19 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     tasks::spawn(check_member(config.clone(), host.clone(), handle.clone()));
     let driver = Driver::new(wrap(replica), storage, checkpoints, host.clone(), handle.clone(), driver_peers, metrics);
     Ok(Started { driver, handle, shutdown })
+}
+
+/// What a directory without an identity is.
+fn beginning(metadata: Metadata, recovered: &Recovered) -> Beginning {
+    let state = &recovered.snapshot.0;
+    // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
+    if recovered.hard_state.term == Term(1) {
+        Beginning::WithCluster(state.store.revision().0)
+    } else if state.membership.get(metadata.member).is_some_and(Member::has_run) {
+        Beginning::FromEtcd
+    } else {
+        Beginning::Joined
+    }
 }
 
 fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica) -> Overview {
@@ -190,10 +203,14 @@ fn look_after_the_store(config: &Config, host: &Host, handle: &Handle, checker: 
     if let Some(retention) = config.retention {
         tasks::spawn(compactor::run(host.clone(), handle.clone(), retention));
     }
-    if let Some(interval) = config.corruption_checks.interval {
+    let CorruptionChecks { at_start, interval, compactions_interval } = config.corruption_checks;
+    if config.auto_repair || at_start || interval.is_some() || compactions_interval.is_some() {
+        tasks::spawn(checker.clone().keep_confirmed());
+    }
+    if let Some(interval) = interval {
         tasks::spawn(checker.clone().run(interval));
     }
-    if let Some(interval) = config.corruption_checks.compactions_interval {
+    if let Some(interval) = compactions_interval {
         tasks::spawn(checker.run_for_compactions(interval));
     }
     tasks::spawn(cluster_version::keep_up_to_date(host.clone(), handle.clone()));

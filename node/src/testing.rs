@@ -24,6 +24,7 @@ use detcd_core::{
     },
     types::{ClusterId, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
+use futures::FutureExt;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::Notify;
@@ -35,6 +36,7 @@ use crate::{
     },
     inbox::Handle,
     overview::Overview,
+    storage::directory_id::{Beginning, DirectoryId},
     tasks,
     tokens::Issuer,
     turns::Turns,
@@ -265,6 +267,11 @@ impl Probe for Notes {
     fn note(&self, event: NodeEvent) {
         self.0.lock().push(event);
     }
+}
+
+pub fn directory() -> Arc<DirectoryId> {
+    let opened = DirectoryId::open(Arc::<Memory>::default(), Path::new("/data"), 1, Beginning::Joined).now_or_never();
+    Arc::new(opened.expect("files in memory never wait").expect("there is room"))
 }
 
 /// A handle without a driver: inputs stay in the inbox.

@@ -458,6 +458,11 @@ pub enum Event {
         to: Host,
         until: Nanos,
     },
+    /// After a fault, a connection between two members carries nothing until `until`, unless one of them replaces it.
+    Silent {
+        nodes: [NodeNumber; 2],
+        until: Nanos,
+    },
     Phase(Phase),
     /// Something was tried beside the clients' calls. It is right if `got` fits one of the patterns in `expected`.
     Trial {
@@ -512,6 +517,7 @@ impl Event {
             Event::Fault { on: false, .. } => "fault_ends",
             Event::Healthy { .. } => "healthy",
             Event::Delayed { .. } => "delayed",
+            Event::Silent { .. } => "silent",
             Event::Phase(_) => "phase",
             Event::Trial { .. } => "trial",
             Event::Copied { .. } => "copied",

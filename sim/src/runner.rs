@@ -411,6 +411,7 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         failed_calls_max: scenario.bounds.failed_calls,
         request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
         peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
+        peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
         retention: scenario.cluster.upkeep.retention,

@@ -1,6 +1,6 @@
 //! `--flight-recorder`: what real members write, and its replay.
 use super::{
-    conf_changes,
+    auth, conf_changes,
     load::Load,
     operator::{make_leader, member_id},
     runtime,
@@ -111,6 +111,26 @@ fn a_recording_without_values_begins_where_its_memory_ends() {
     let replay = replay(&files, Some(Duration::ZERO)).unwrap();
     assert!(replay.members.iter().all(|member| member.end == End::Whole), "{}", replay.report());
     assert!(replay.members[0].header.inputs_before > 0);
+    assert_agreement(&replay);
+}
+
+#[test]
+fn a_recording_with_values_has_no_token() {
+    let Some(cluster) = start(|_, member| member.set("bcrypt-cost", "4")) else { return };
+    let site = cluster.members[1].site();
+    runtime().block_on(conf_changes::put(&site, "key", b"a plain value".to_vec())).expect("a put");
+    auth::enable(&site);
+    let token = auth::log_in(&site, "root", "secret").expect("a token");
+    let (secret, _) = token.split_once('.').expect("a simple token");
+    cluster.catch_up();
+    cluster.members.iter().for_each(request);
+    let files: Vec<_> = cluster.members.iter().map(recording).collect();
+    for (_, bytes) in &files {
+        let has = |text: &str| bytes.windows(text.len()).any(|part| part == text.as_bytes());
+        assert!(has("a plain value") && !has(secret));
+    }
+    let replay = replay(&files, None).unwrap();
+    assert!(replay.members.iter().all(|member| member.end == End::Whole), "{}", replay.report());
     assert_agreement(&replay);
 }
 

@@ -58,6 +58,11 @@ fn id(member: &Member) -> String {
     format!("{:x}", runtime().block_on(member_id(member)))
 }
 
+fn wait_until_confirmed(member: &Member) {
+    let ask = || http::send(member.address.peer, "GET /members/hashkv", &[], "{}");
+    wait::until("its data is confirmed", || ask().is_ok_and(|answer| answer.body.contains(r#""is_confirmed":true"#)));
+}
+
 fn snap_file(member: &Member, name: &str) -> PathBuf {
     member.data_dir.join("member/snap").join(name)
 }
@@ -111,6 +116,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     // A follower, and then the leader, which must find that it is the one that differs.
     for wrong in [2, 0] {
         runtime.block_on(make_leader(&cluster, 0));
+        cluster.members.iter().for_each(wait_until_confirmed);
         let id = id(&cluster.members[wrong]);
         let is_passed_check = |line: &&str| line.contains("same data");
         flip_in_memory(cluster.member(wrong));
@@ -130,6 +136,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     }
     load.stop();
     assert!(load.final_errors().is_empty(), "no alarm has stopped the puts: {:?}", load.final_errors());
+    cluster.members.iter().for_each(wait_until_confirmed);
     // A member that differs again within an hour of its repair is not repaired, so the leader raises the alarm.
     flip_in_memory(cluster.member(2));
     wait::until("the alarm is raised", || ctl(&cluster.members[1], "alarm list").stdout.contains("CORRUPT"));

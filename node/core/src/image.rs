@@ -1,6 +1,6 @@
 //! Images: the state of a replica and its inputs as bytes, for [flight recordings](crate::flight).
 //!
-//! A replica that is loaded from its image gives the same outputs as the original. Equal states have equal images.
+//! A replica that is loaded from its image gives the same outputs as the original, apart from the secrets of tokens. Equal states have equal images.
 //!
 //! An image has no names and no types: numbers are varints, a struct is its fields in order, a list begins with its length. So each
 //! change of a field needs a new [`FORMAT`](crate::flight::FORMAT). No file that a member needs is an image.
@@ -68,21 +68,19 @@ impl<'a> Writer<'a> {
 
     /// The value of a key.
     pub fn value(&mut self, value: &[u8]) {
-        self.masked(value, Mask::value);
+        self.masked(value, |mask, value| mask.into_iter().for_each(|mask| mask.value(value)));
     }
 
     /// The data of a normal entry.
     pub fn command(&mut self, data: &[u8]) {
-        self.masked(data, Mask::command);
+        self.masked(data, mask::command);
     }
 
-    fn masked(&mut self, bytes: &[u8], hide: impl FnOnce(&Mask, &mut [u8])) {
+    fn masked(&mut self, bytes: &[u8], hide: impl FnOnce(Option<&Mask>, &mut [u8])) {
         self.number(bytes.len() as u64);
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
-        if let Some(mask) = self.mask {
-            hide(mask, &mut self.bytes[start..]);
-        }
+        hide(self.mask, &mut self.bytes[start..]);
         if let Some(sink) = self.sink.as_mut().filter(|_| self.bytes.len() >= SPILL_BYTES) {
             sink(self.bytes);
             self.bytes.clear();

@@ -351,8 +351,9 @@ pub const SIMPLE_TOKENS_MAX: usize = 1 << 18;
 /// File descriptors that a member keeps for its own files (etcd's value). Connections of clients may use the rest, or
 /// half of all descriptors if that is more.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 150;
-/// Connections that peers may have with a member. Further ones wait until another is closed.
-pub const PEER_CONNECTIONS_MAX: u64 = 256;
+/// Connections that peers may have with a member, or an eighth of its file descriptors if that is less. A follower that runs etcd needs one
+/// for each renewal that it forwards. Further ones wait until another is closed. Beyond the half, each is closed after its first answer.
+pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;
 /// Time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
 pub const PEER_READ_TIMEOUT_MS: u64 = 5_000;
 /// Peers that a member dials before its log lists them as members. Further ones are ignored. A new member may send its

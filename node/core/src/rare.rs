@@ -1,7 +1,7 @@
 //! Rare branches: those that only a limit, a crash or an unlucky order of events leads to.
 //!
 //! A branch reports itself with [`reached`]. A sweep of simulated runs names the branches that none of them has reached,
-//! because nothing is proved about them.
+//! because nothing is proved about them. The daemon logs those at which a peer has met a limit.
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! rare {
@@ -58,6 +58,18 @@ rare! {
     CheckpointPostponed,
     /// A range is read beside the event loop.
     RangeReadAside,
+    /// A read index request was dropped, because too many wait for the leader's first commit.
+    ReadIndexDropped,
+    /// A message of a peer was dropped, because it or one of its entries is too large, or of a kind that etcd never writes.
+    PeerMessageRefused,
+    /// A message to a peer was dropped, because too many bytes wait for that peer.
+    PeerQueueFull,
+    /// The stream to a peer was closed, because the peer took nothing.
+    PeerStreamStuck,
+    /// A peer's request about a lease was refused, because too many requests wait.
+    PeerRequestRefused,
+    /// A peer that the log does not list is not dialled, because there are too many of them.
+    RemoteIgnored,
 }
 
 /// How often this process has reached each branch.

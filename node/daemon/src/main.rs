@@ -10,6 +10,7 @@ mod flags;
 mod flight;
 mod host;
 mod jwt_key;
+mod limit_log;
 mod log;
 mod memory;
 mod memory_limits;
@@ -105,6 +106,7 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReas
         tracing::warn!(%error, "cannot raise the limit on open files");
         FILES_MAX_FALLBACK
     });
+    tokio::spawn(limit_log::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
     // From here on no signal is lost, also not for the first process of a container.
     let signal = stop_signal();

@@ -124,7 +124,7 @@ impl Listener for PlainListener {
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            let origin = Origin { address: Some(from), certificate_name: None };
+            let origin = Origin { address: Some(from), ..Origin::default() };
             Ok((Box::new(Movable::new(stream, self.moves)?) as Io, origin))
         })
     }

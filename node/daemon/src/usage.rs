@@ -171,7 +171,7 @@ pub const FLAGS: &[Flag] = &[
     switch("flight-recorder", "false", "keep the last minutes of inputs, and write them at a fault and on SIGUSR1"),
     value("flight-recorder-dir", "", "directory for recordings; by default recordings in the data directory"),
     value("flight-recorder-bytes", "134217728", "memory for the recorded inputs"),
-    switch("flight-recorder-values", "true", "false leaves values, passwords and tokens out of recordings"),
+    switch("flight-recorder-values", "true", "false leaves values and hashes of passwords out of recordings"),
     value("logger", "zap", "accepted for compatibility with etcd"),
     value("log-level", "info", "debug, info, warn, error, panic or fatal"),
     value("log-outputs", "default", "stderr, stdout or files, separated by commas; the default is stderr"),

@@ -22,7 +22,7 @@ use self::answers::Answers;
 use super::{Api, json};
 
 /// The path of each method behind `/v3/`, and the method.
-const ROUTES: &[(&str, &str)] = &[
+pub const ROUTES: &[(&str, &str)] = &[
     ("kv/range", "etcdserverpb.KV/Range"),
     ("kv/put", "etcdserverpb.KV/Put"),
     ("kv/deleterange", "etcdserverpb.KV/DeleteRange"),

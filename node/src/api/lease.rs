@@ -34,7 +34,7 @@ use super::{
 };
 use crate::{
     background,
-    gate::{AdmittedCall, Credentials},
+    gate::{AdmittedCall, Credentials, ListedLease},
     host::BoxFuture,
     inbox::{LeaseCall, LeaseState},
     lease_keys::LeaseKeys,
@@ -128,14 +128,32 @@ impl Api {
 
     async fn lease_time_to_live(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (who, _, LeaseTimeToLiveRequest { id, keys }) = self.receive(request).await?;
-        let found = self.call_lease(&who, LeaseId(id), LeaseCall::TimeToLive { keys }).await;
-        let LeaseState { granted_ttl, ttl_left: ttl, keys } = match found {
-            Err(RequestError::LeaseNotFound) => LeaseState { granted_ttl: 0, ttl_left: -1, keys: LeaseKeys::default() },
-            found => found.map_err(status)?,
-        };
-        let header = Some(self.present_header());
-        let response = LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys: Vec::new() };
+        let (header, LeaseState { granted_ttl, ttl_left: ttl }, keys) =
+            match self.time_to_live(&who, LeaseId(id), keys).await {
+                Err(RequestError::LeaseNotFound) => {
+                    (self.present_header(), LeaseState { granted_ttl: 0, ttl_left: -1 }, LeaseKeys::default())
+                }
+                found => found.map_err(status)?,
+            };
+        let response = LeaseTimeToLiveResponse { header: Some(header), id, ttl, granted_ttl, keys: Vec::new() };
         self.send(Answer::encoded(response.encode_to_vec()).followed_by(keys.encoded())).await
+    }
+
+    /// Only the time that is left comes from the leader. The keys are of the state whose rights permit them.
+    async fn time_to_live(
+        &self,
+        who: &Credentials,
+        id: LeaseId,
+        with_keys: bool,
+    ) -> Result<(ResponseHeader, LeaseState, LeaseKeys), RequestError> {
+        let listed = if with_keys { Some(self.gate.list_lease(who, id).await?) } else { None };
+        let state = self.call_lease(who, id, LeaseCall::TimeToLive).await?;
+        Ok(match listed {
+            Some(ListedLease { revision, granted_ttl, keys }) => {
+                (self.header_at(revision), state.of_grant(granted_ttl), keys)
+            }
+            None => (self.present_header(), state, LeaseKeys::default()),
+        })
     }
 
     /// The leases that this member knows of.

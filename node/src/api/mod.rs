@@ -11,7 +11,7 @@ mod contenders;
 mod decode_txn;
 mod deferred;
 mod election;
-mod gateway;
+pub(crate) mod gateway;
 mod health;
 pub mod json;
 mod kv;
@@ -62,6 +62,7 @@ use crate::{
     peers::LeaseClient,
     proto::etcdserverpb::ResponseHeader,
     shutdown::ShutdownSignal,
+    storage::directory_id::DirectoryId,
     thread_limit::ThreadLimit,
     turns::Turns,
 };
@@ -116,11 +117,18 @@ pub struct Api {
 }
 
 impl Api {
-    pub fn new(config: &Config, host: &Host, handle: &Handle, metrics: Arc<Metrics>, leader_lost: Arc<Notify>) -> Api {
+    pub fn new(
+        config: &Config,
+        host: &Host,
+        handle: &Handle,
+        directory: Arc<DirectoryId>,
+        metrics: Arc<Metrics>,
+        leader_lost: Arc<Notify>,
+    ) -> Api {
         Api {
             gate: Gate::new(handle.clone(), host),
             overview: handle.overview.clone(),
-            checker: Checker::new(host.clone(), handle.clone(), config.auto_repair),
+            checker: Checker::new(host.clone(), handle.clone(), directory, config.auto_repair),
             pages: Arc::new(Pages::new(handle.clone(), metrics.clone(), host.clone())),
             passwords: Passwords::new(config.long_reads.div_ceil(2)),
             certificate_name: None,

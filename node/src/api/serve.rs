@@ -5,7 +5,7 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::limits::{CONNECTION_WINDOW_BYTES, REQUEST_HEAD_TIMEOUT_MS};
 use futures::future::{Either, select};
-use http::{Request, Response, header::CONTENT_TYPE};
+use http::{Request, Response, Version, header::CONTENT_TYPE};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 use tokio::io::join;
@@ -92,8 +92,7 @@ async fn serve_connection(
 
 /// Answers a request of a client.
 async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
-    let kind = request.headers().get(CONTENT_TYPE);
-    if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+    if !is_grpc(&request) {
         // Boxed, because it is rare and every request has room for this future.
         return Ok(Box::pin(web::respond(api, served, request)).await);
     }
@@ -103,4 +102,10 @@ async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> R
     let late_data = api.late_data.clone();
     let request = request.map(|body| Body::new(late_data::Request::new(body, late_data)));
     Ok(call::answer(api, request).await)
+}
+
+/// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web.rs`.
+fn is_grpc(request: &Request<Incoming>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE);
+    request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }

@@ -44,6 +44,8 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) 
         return plain::text(StatusCode::BAD_REQUEST, plain::PLAIN, text.to_owned());
     }
     let origin = match request.headers().get(ORIGIN) {
+        // With TLS a browser speaks HTTP/2. It would call gRPC for a web site if it were allowed any other path.
+        _ if !is_for_gateway && !plain::has(request.uri().path()) => None,
         _ if is_listed(&api.web.origins, "*") => Some(HeaderValue::from_static("*")),
         Some(origin) if origin.to_str().is_ok_and(|origin| is_listed(&api.web.origins, origin)) => Some(origin.clone()),
         _ => None,

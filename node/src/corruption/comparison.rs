@@ -25,6 +25,8 @@ pub struct Compared {
     /// See [`PeerHash::run`].
     pub run: Option<u64>,
     pub has_answered: bool,
+    /// See [`PeerHash::is_confirmed`].
+    pub is_confirmed: bool,
 }
 
 /// Whether two hashes show that the data is not the same. Only this member's own one has its alternative.
@@ -64,7 +66,12 @@ impl Comparison {
                 (Some(group), Some((right, _))) if group == *right => Standing::Same,
                 (Some(_), Some(_)) => Standing::Differs,
             };
-            Compared { standing, run: answer.and_then(|answer| answer.run), has_answered: answer.is_some() }
+            Compared {
+                standing,
+                run: answer.and_then(|answer| answer.run),
+                has_answered: answer.is_some(),
+                is_confirmed: answer.is_some_and(|answer| answer.is_confirmed),
+            }
         };
         let members = all().map(|(member, answer)| (member, compared(answer))).collect();
         Comparison { revision: own.hash.revision, members }
@@ -86,6 +93,14 @@ impl Comparison {
     /// Whether a quorum with the same data remains without this member.
     pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
+    }
+
+    /// Whether this member's data is wrong beyond doubt: it was once that of all members, and a quorum of independent witnesses has other
+    /// data. A single voter is no such quorum. Otherwise the member may have the last right data.
+    pub fn convicts(&self, membership: &Membership, member: MemberId) -> bool {
+        let is = |id, standing| self.members.get(&id).is_some_and(|it| it.is_confirmed && it.standing == standing);
+        let witnesses = membership.voters().filter(|voter| is(voter.id, Standing::Same)).count();
+        is(member, Standing::Differs) && witnesses >= quorum(membership).max(2)
     }
 
     /// Whether a member has answered with a hash that cannot be compared, because a compaction came in between.
@@ -117,7 +132,7 @@ mod tests {
     }
 
     fn told(hash: HistoryHash) -> PeerHash {
-        PeerHash { hash, present: PRESENT, run: None }
+        PeerHash { hash, present: PRESENT, run: None, is_confirmed: true }
     }
 
     fn answer(hash: u32, compacted: i64) -> Option<PeerHash> {
@@ -145,7 +160,7 @@ mod tests {
         assert_eq!(corrupt(2, 1, &[other, same]), [0], "a learner decides nothing");
         assert!(corrupt(3, 0, &[same, answer(8, 2)]).is_empty(), "it has compacted at another revision");
         let hash = HistoryHash { revision: Revision(2), ..answer(8, 1).unwrap().hash };
-        let lacking = Some(PeerHash { hash, present: Revision(2), run: Some(1) });
+        let lacking = Some(PeerHash { present: Revision(2), run: Some(1), ..told(hash) });
         assert_eq!(corrupt(3, 0, &[same, lacking]), [3], "it lacks revisions, and so a compaction");
         let ahead = same.map(|same| PeerHash { present: Revision(10), ..same });
         assert_eq!(corrupt(3, 0, &[same, ahead]), [3]);
@@ -161,6 +176,23 @@ mod tests {
         assert_eq!(spared(&[None, other]), [false; 3]);
         assert!(compare(&three, &[same, answer(8, 2)]).met_compaction());
         assert!(!compare(&three, &[same, None]).met_compaction());
+    }
+
+    #[test]
+    fn only_confirmed_members_convict_a_confirmed_one() {
+        let convicts = |voters, learners, peers: &[_]| {
+            let membership = members(voters, learners);
+            compare(&membership, peers).convicts(&membership, MemberId(2))
+        };
+        let copy = |answer: Option<PeerHash>| answer.map(|answer| PeerHash { is_confirmed: false, ..answer });
+        let same = answer(7, 3);
+        let other = answer(8, 3);
+        assert!(convicts(3, 0, &[other, same]));
+        assert!(!convicts(3, 0, &[same, other]));
+        assert!(!convicts(3, 0, &[other, copy(same)]), "member 3 may have its data from member 1");
+        assert!(!convicts(3, 0, &[copy(other), same]), "member 2 may be the last one of another cluster");
+        assert!(convicts(5, 0, &[other, copy(same), same, same]));
+        assert!(!convicts(1, 1, &[other]), "one against one");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::*;
 use crate::{
     config::Config,
     peers,
-    storage::directory_id::DirectoryId,
+    storage::directory_id::{Beginning, DirectoryId},
     testing::{self, Memory, Notes, snapshot},
 };
 
@@ -71,10 +71,11 @@ impl Node {
         let storage = Storage::create(&config, disk.clone(), metadata, &Recovered::default()).await.unwrap();
         let replica = Box::new(Stub { state_machine: *snapshot(1).0, committed });
         let handle = testing::handle_of(replica.status(), replica.state_machine());
-        let directory = DirectoryId::open(disk.clone(), &config.data_dir, 1, None).await.unwrap();
+        let directory = DirectoryId::open(disk.clone(), &config.data_dir, 1, Beginning::Joined).await.unwrap();
         let (snapshots, metrics) = (storage.snapshots().clone(), Arc::<Metrics>::default());
         let checkpoints = Checkpoints::new(&config, host.clone(), snapshots.clone());
-        let context = peers::Context::new(host.clone(), handle.clone(), &[], directory, snapshots, metrics.clone());
+        let context =
+            peers::Context::new(host.clone(), handle.clone(), &[], Arc::new(directory), snapshots, metrics.clone());
         let peers = Peers::new(context, config.heartbeat_ms);
         let driver = Driver::new(replica, storage, checkpoints, host, handle.clone(), peers, metrics);
         Node { driver, handle, disk, notes }

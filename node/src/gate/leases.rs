@@ -10,6 +10,7 @@ use super::{Credentials, Gate};
 use crate::{
     background,
     inbox::{LeaseCall, LeaseState},
+    lease_keys::LeaseKeys,
 };
 
 /// A call that its caller may make.
@@ -22,6 +23,13 @@ impl AdmittedCall {
     pub fn parts(&self) -> (LeaseId, LeaseCall) {
         (self.id, self.call)
     }
+}
+
+/// A lease in one state of the store.
+pub struct ListedLease {
+    pub revision: Revision,
+    pub granted_ttl: i64,
+    pub keys: LeaseKeys,
 }
 
 impl Gate {
@@ -37,22 +45,26 @@ impl Gate {
             let action = if call == LeaseCall::KeepAlive { Action::RenewLease(id) } else { Action::Inspect };
             Box::pin(self.admit_call(who, action)).await?;
         }
-        let state = ask(AdmittedCall { id, call }).await?;
-        if state.keys.is_empty() {
-            return Ok(state);
+        ask(AdmittedCall { id, call }).await
+    }
+
+    /// The lease in the cluster's present state, if the rights of that same state let the caller read its keys.
+    pub async fn list_lease(&self, who: &Credentials, id: LeaseId) -> Result<ListedLease, RequestError> {
+        let view = Box::pin(self.read_across_elections(Action::Administer)).await?;
+        let caller = self.decide(&view.auth, &view.leases, who, Action::Inspect)?;
+        let lease = view.leases.get(id).ok_or(RequestError::LeaseNotFound)?.clone();
+        let revision = view.store.revision();
+        let auth = view.auth.clone();
+        drop(view);
+        if auth.is_enabled() {
+            let keys = lease.keys.clone();
+            background::run(move || {
+                let keys: Vec<_> = keys.iter().map(|key| &**key).collect();
+                auth.permit(&Leases::default(), &caller, Action::ReadKeys(&keys))
+            })
+            .await?;
         }
-        // The leader may know keys, and rights, that this member does not know yet.
-        let auth = Box::pin(self.present_auth()).await?;
-        let caller = self.identify(&auth, who)?;
-        if !auth.is_enabled() {
-            return Ok(state);
-        }
-        background::run(move || {
-            let keys: Vec<_> = state.keys.iter().collect();
-            auth.permit(&Leases::default(), &caller, Action::ReadKeys(&keys))?;
-            Ok(state)
-        })
-        .await
+        Ok(ListedLease { revision, granted_ttl: lease.ttl, keys: self.handle.keys_of(&*self.threads, lease).await? })
     }
 
     async fn admit_call(&self, who: &Credentials, action: Action<'_>) -> Result<(), RequestError> {
@@ -63,7 +75,7 @@ impl Gate {
 
     /// Asks this member, which must be the leader.
     pub async fn call_lease_here(&self, admitted: &AdmittedCall) -> Result<LeaseState, RequestError> {
-        self.handle.call_lease(&*self.threads, admitted.id, admitted.call).await
+        self.handle.call_lease(admitted.id, admitted.call).await
     }
 
     /// The leases that this member knows of, and its revision.

@@ -23,7 +23,6 @@ use detcd_core::{
 use super::*;
 use crate::{
     inbox::{DriverInput, LeaseCall, LeaseState, Newest},
-    lease_keys::LeaseKeys,
     testing,
     tokens::simple,
 };
@@ -128,7 +127,7 @@ fn a_renewal_waits_for_a_long_command_only_if_the_preview_denies_it() {
             if has_caught_up {
                 member.gate.handle.set_caught_up();
             }
-            let ask = async |_| Ok(LeaseState { granted_ttl: 60, ttl_left: 60, keys: LeaseKeys::default() });
+            let ask = async |_| Ok(LeaseState { granted_ttl: 60, ttl_left: 60 });
             member.run(member.gate.call_lease(&member.ann, LeaseId(lease), LeaseCall::KeepAlive, ask))
         };
         assert_eq!([1, 2, 3, 4].map(renew), EXPECTED, "has caught up: {has_caught_up}");

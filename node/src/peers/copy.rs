@@ -33,7 +33,7 @@ const INDEX: &str = "X-Detcd-Index";
 const REASON_BYTES_MAX: usize = 4 << 10;
 
 /// Answers a member. The error says why there is no snapshot for it now.
-pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<StreamedBody>, String> {
+pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<StreamedBody, String> {
     let view = context.handle.view().await.map_err(|error| error.to_string())?;
     if view.applied() < Index(hex(headers, INDEX).unwrap_or_default()) {
         return Err(format!("it has applied only {} entries", view.applied()));
@@ -43,7 +43,7 @@ pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<Response<S
         return Err("its members are just changing".to_owned());
     }
     let encoder = SnapshotEncoder::of(Snapshot(Box::new(StateMachine::clone(&view)))).await;
-    Ok(Response::new(snapshot::body(None, encoder, true, Arc::default())))
+    Ok(snapshot::body(None, encoder, true, Arc::default()))
 }
 
 /// The member that is being repaired.
@@ -74,6 +74,7 @@ impl Asker<'_> {
             .header("X-Server-From", self.ids.member.to_string())
             .header("X-Server-Version", ETCD_VERSION)
             .header("X-Etcd-Cluster-ID", self.ids.cluster.to_string())
+            .header(identity::IDENTITIES, identity::identities(self.ids.member, self.directory, |_| false))
             .header(INDEX, format!("{:x}", from.0));
         let request = request.body(Empty::<Bytes>::new()).map_err(|error| AskError::Answer(error.to_string()))?;
         let mut connection = in_time(self.host, patience, connect(self.host, url)).await?;

@@ -14,6 +14,7 @@ use detcd_core::{
     consensus::Message,
     event::NodeEvent,
     limits::{PEER_MESSAGE_BYTES_MAX, PEER_READ_BUFFER_BYTES},
+    rare::{self, Rare},
 };
 use http::{Request, Response, StatusCode, request::Builder};
 use http_body_util::{BodyExt, Empty};
@@ -195,6 +196,7 @@ fn next_message(buffer: &mut BytesMut) -> Result<Option<Message>, DialError> {
     let Some(length) = buffer.first_chunk::<8>() else { return Ok(None) };
     let length = u64::from_be_bytes(*length);
     if length > PEER_MESSAGE_BYTES_MAX as u64 {
+        rare::reached(Rare::PeerMessageRefused);
         return Err(DialError::Garbled(format!("a message of {length} bytes")));
     }
     let end = 8 + length as usize;

@@ -11,7 +11,7 @@ use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
 use serde::{Deserialize, Serialize};
 
-use super::{RUN_HEADER, client, hex};
+use super::{Context, RUN_HEADER, client, hex};
 use crate::{config::parse_url, host::Host, inbox::Handle};
 
 pub const PATH: &str = "/members/hashkv";
@@ -37,6 +37,8 @@ struct Answer {
     hash: u32,
     compact_revision: i64,
     hash_revision: i64,
+    /// etcd does not know this field.
+    is_confirmed: bool,
 }
 
 #[derive(Serialize, Deserialize, Default)]
@@ -53,13 +55,16 @@ pub struct PeerHash {
     pub present: Revision,
     /// Identifies the run of its process. etcd has none.
     pub run: Option<u64>,
+    /// See [`DirectoryId::is_confirmed`](crate::storage::directory_id::DirectoryId::is_confirmed). Never true of etcd.
+    pub is_confirmed: bool,
 }
 
 /// Answers another member. An error has the status and the text of etcd's answer.
-pub async fn answer<B>(host: &Host, handle: &Handle, body: B) -> Result<String, (StatusCode, String)>
+pub async fn answer<B>(context: &Context, body: B) -> Result<String, (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
 {
+    let Context { host, handle, directory, .. } = context;
     let rejected = |reason: String| (StatusCode::BAD_REQUEST, reason + "\n");
     let body = Limited::new(body, QUESTION_BYTES_MAX).collect().await;
     let body = body.map_err(|_| rejected("error reading body".into()))?.to_bytes();
@@ -74,6 +79,8 @@ where
         hash,
         compact_revision: compacted.0,
         hash_revision: revision.0,
+        // After the hash, because a snapshot may have come meanwhile.
+        is_confirmed: directory.is_confirmed(),
     };
     Ok(serde_json::to_string(&answer).expect("plain data"))
 }
@@ -117,5 +124,6 @@ pub async fn ask(
         hash: HistoryHash { hash: answer.hash, alternative: None, compacted, revision },
         present: Revision(answer.header.revision),
         run,
+        is_confirmed: answer.is_confirmed,
     })
 }

@@ -5,6 +5,8 @@
 //! - a member was set up anew with its old flags, or from a backup, while others kept running;
 //! - the cluster was set up anew while one of its old members was away.
 //!
+//! A directory that etcd wrote has no identity yet. It is in conflict with a cluster in which its member has never run ([`HAVE_RUN`]).
+//!
 //! Members in conflict exchange no raft message. A member stops if the conflict leaves it without a quorum ([`verdict`]),
 //! because it would serve data that differs from that of the others.
 //!
@@ -25,6 +27,9 @@ use crate::{
 pub const IDENTITIES: &str = "X-Detcd-Identities";
 /// The revision with which the sender's log began, if it knows: see [`DirectoryId::first_revision`].
 const FIRST_REVISION: &str = "X-Detcd-First-Revision";
+/// `MEMBER,MEMBER`, in hexadecimal: those that have run in the sender's cluster, as far as it has applied its log. Only a member sends it
+/// that has been in the cluster from its beginning.
+const HAVE_RUN: &str = "X-Detcd-Have-Run";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Conflict {
@@ -32,6 +37,8 @@ pub enum Conflict {
     Own,
     #[error("it knows this member with a newer copy of its data directory")]
     OlderCopy,
+    #[error("this member has never run in its cluster, although this member's data says otherwise")]
+    NeverRan,
     #[error("it runs on another data directory than before")]
     Peer,
     #[error("it knows member {0} with another data directory than this member does")]
@@ -48,26 +55,35 @@ pub struct Seen {
     last: Duration,
 }
 
-/// What this member tells its peers. Removed members are left out, because their ids never return.
-fn identities(context: &Context) -> String {
-    let membership = context.table.lock().membership.clone();
-    let mut ids = context.directory.peers();
-    ids.retain(|member, _| !membership.is_removed(*member));
-    ids.insert(context.member, context.directory.own());
+/// What a member tells its peers. Removed members are left out, because their ids never return.
+pub fn identities(own: MemberId, directory: &DirectoryId, is_removed: impl Fn(MemberId) -> bool) -> String {
+    let mut ids = directory.peers();
+    ids.retain(|member, _| !is_removed(*member));
+    ids.insert(own, directory.own());
     let ids = ids.iter().map(|(member, id)| format!("{member}={:x}.{:x}", id.directory, id.run));
     ids.collect::<Vec<_>>().join(",")
 }
 
-pub fn add_to_request(context: &Context, request: Builder) -> Builder {
-    let request = request.header(IDENTITIES, identities(context));
-    context.directory.first_revision().into_iter().fold(request, |request, first| request.header(FIRST_REVISION, first))
+pub fn add_to_request(context: &Context, mut request: Builder) -> Builder {
+    request.headers_mut().into_iter().for_each(|headers| add_to(context, headers));
+    request
 }
 
 pub fn add_to_answer(context: &Context, headers: &mut HeaderMap) {
     headers.insert("X-Server-From", context.member.to_string().parse().expect("hexadecimal digits"));
-    headers.insert(IDENTITIES, identities(context).parse().expect("hexadecimal digits"));
+    add_to(context, headers);
+}
+
+fn add_to(context: &Context, headers: &mut HeaderMap) {
+    let membership = context.table.lock().membership.clone();
+    let identities = identities(context.member, &context.directory, |member| membership.is_removed(member));
+    headers.insert(IDENTITIES, identities.parse().expect("hexadecimal digits"));
     if let Some(first) = context.directory.first_revision() {
         headers.insert(FIRST_REVISION, first.into());
+        let applied = context.handle.membership();
+        let have_run =
+            Vec::from_iter(applied.members().filter(|member| member.has_run()).map(|member| member.id.to_string()));
+        headers.insert(HAVE_RUN, have_run.join(",").parse().expect("hexadecimal digits"));
     }
 }
 
@@ -99,6 +115,7 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     }
     let theirs = current_identities(context, headers);
     let conflict = find_conflict(context.member, &context.directory, first_revision(headers), peer.id, &theirs);
+    let conflict = conflict.or_else(|| never_ran(context.member, &context.directory, headers));
     peer.set_conflict(conflict, context.host.clock.now());
     conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
 }
@@ -106,6 +123,13 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
 /// The same comparison for a member that does not run yet.
 pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers: &HeaderMap) -> Option<Conflict> {
     find_conflict(own, directory, first_revision(headers), peer, &known_to(headers))
+        .or_else(|| never_ran(own, directory, headers))
+}
+
+/// A peer that lags very far behind says the same. It is refused, too, until it has caught up or a quorum has accepted this member.
+fn never_ran(own: MemberId, directory: &DirectoryId, headers: &HeaderMap) -> Option<Conflict> {
+    let mut have_run = headers.get(HAVE_RUN).filter(|_| directory.is_just_from_etcd())?.to_str().ok()?.split(',');
+    (!have_run.any(|id| id == own.to_string())).then_some(Conflict::NeverRan)
 }
 
 fn first_revision(headers: &HeaderMap) -> Option<i64> {
@@ -171,6 +195,22 @@ fn find_conflict(
     if differs(&peer) { Some(Conflict::Peer) } else { known.keys().copied().find(differs).map(Conflict::Other) }
 }
 
+impl Conflict {
+    /// What the operator of a member does that has stopped because of this.
+    fn advice(self) -> &'static str {
+        match self {
+            Conflict::OlderCopy => {
+                "if old copies were put back on most members, stop all, start the one that kept running once with \
+                 --force-new-cluster, and add the others anew (\"The quorum is lost\" in the runbook); otherwise"
+            }
+            Conflict::NeverRan => {
+                "if the others were started with a wrong or empty --data-dir, stop them, and start them on their true data; otherwise"
+            }
+            _ => "stop the members that were left over from an older cluster, or if this is one,",
+        }
+    }
+}
+
 impl Peer {
     fn set_conflict(&self, conflict: Option<Conflict>, now: Duration) {
         let mut seen = self.conflict.lock();
@@ -233,6 +273,7 @@ pub fn verdict<'a>(
         peer: peer.id,
         url: peer.url(0),
         reason: conflict.to_string(),
+        advice: conflict.advice(),
     });
     Verdict { is_accepted, failure }
 }
@@ -244,14 +285,16 @@ mod tests {
     use detcd_core::state_machine::membership::{ConfChange, Member};
 
     use super::*;
-    use crate::testing::Memory;
+    use crate::{storage::directory_id::Beginning, testing::Memory};
 
     const OWN: MemberId = MemberId(1);
     const START: Duration = Duration::from_secs(100);
     const NOW: Duration = Duration::from_secs(102);
 
     async fn directory(known: &str) -> DirectoryId {
-        let directory = DirectoryId::open(Arc::<Memory>::default(), Path::new("/data"), 7, Some(1)).await.unwrap();
+        let directory = DirectoryId::open(Arc::<Memory>::default(), Path::new("/data"), 7, Beginning::WithCluster(1))
+            .await
+            .unwrap();
         directory.remember(&parse(known).unwrap(), |_| false).await.unwrap();
         directory
     }

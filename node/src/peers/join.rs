@@ -175,7 +175,7 @@ impl Answer {
 
     /// A member publishes its client URLs when it runs, and its peers remember its data directory.
     fn says_has_run(&self, id: MemberId) -> bool {
-        let published = self.members.iter().any(|member| member.id == id && !member.client_urls.is_empty());
+        let published = self.members.iter().any(|member| member.id == id && member.has_run());
         published || self.identities.contains_key(&id)
     }
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
     proto::leasepb::LeaseInternalRequest,
+    rare::{self, Rare},
     types::{LeaseId, MemberId},
 };
 use futures::FutureExt;
@@ -31,7 +32,6 @@ use crate::{
     config::parse_url,
     host::Host,
     inbox::{Handle, LeaseCall, LeaseState},
-    lease_keys::LeaseKeys,
     proto::etcdserverpb::{
         LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
     },
@@ -40,14 +40,12 @@ use crate::{
     timer::NodeTimer,
 };
 
-const RENEW: &str = "/leases";
-const TIME: &str = "/leases/internal";
+pub const RENEW: &str = "/leases";
+pub const TIME: &str = "/leases/internal";
 /// The largest request, in bytes, as in etcd.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
-/// The largest answer, in bytes. It may have all keys of a lease.
-const ANSWER_BYTES_MAX: usize = 100 << 20;
-/// Another thread decodes a longer answer.
-const DECODED_BYTES_MAX: usize = 16 << 10;
+/// The largest answer, in bytes. This member asks for no keys.
+const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// If requests wait on a connection and nothing arrives for so long, the leader is asked for a sign of life.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// A connection that was idle for longer is not used again. The leader may have closed it during a partition, and then nothing says so.
@@ -93,17 +91,14 @@ impl LeaseClient {
     ) -> Result<LeaseState, Option<RequestError>> {
         let (path, body) = match call {
             LeaseCall::KeepAlive => (RENEW, LeaseKeepAliveRequest { id: id.0 }.encode_to_vec()),
-            LeaseCall::TimeToLive { keys } => {
-                let request = LeaseTimeToLiveRequest { id: id.0, keys };
+            LeaseCall::TimeToLive => {
+                let request = LeaseTimeToLiveRequest { id: id.0, keys: false };
                 (TIME, LeaseInternalRequest { lease_time_to_live_request: Some(request) }.encode_to_vec())
             }
         };
         let exchange = self.exchange(host, leader, path, body.into());
         let answer = in_time(host, within, exchange).await.map_err(|_| None)?;
         match answer.status() {
-            StatusCode::OK if answer.body().len() > DECODED_BYTES_MAX => {
-                background::read(&*host.threads, move || decode(call, answer.into_body())).await.flatten().ok_or(None)
-            }
             StatusCode::OK => decode(call, answer.into_body()).ok_or(None),
             StatusCode::NOT_FOUND if answer.body().starts_with(NOT_FOUND.as_bytes()) => {
                 Err(Some(RequestError::LeaseNotFound))
@@ -209,23 +204,13 @@ struct Wrapped {
     response: Option<Bytes>,
 }
 
-/// Two fields of `LeaseTimeToLiveResponse`.
-#[derive(Message)]
-struct Times {
-    #[prost(int64, tag = "3")]
-    ttl: i64,
-    #[prost(int64, tag = "4")]
-    granted_ttl: i64,
-}
-
 fn decode(call: LeaseCall, body: Bytes) -> Option<LeaseState> {
     if call == LeaseCall::KeepAlive {
         let ttl = LeaseKeepAliveResponse::decode(body).ok()?.ttl;
-        return Some(LeaseState { granted_ttl: ttl, ttl_left: ttl, keys: LeaseKeys::default() });
+        return Some(LeaseState { granted_ttl: ttl, ttl_left: ttl });
     }
-    let response = Wrapped::decode(body).ok()?.response?;
-    let Times { ttl, granted_ttl } = Times::decode(&response[..]).ok()?;
-    Some(LeaseState { granted_ttl, ttl_left: ttl, keys: LeaseKeys::of_response(&response)? })
+    let response = LeaseTimeToLiveResponse::decode(Wrapped::decode(body).ok()?.response?).ok()?;
+    Some(LeaseState { granted_ttl: response.granted_ttl, ttl_left: response.ttl })
 }
 
 /// Answers another member. An error has the status and the text of etcd's answer.
@@ -235,32 +220,42 @@ where
 {
     let malformed = || (StatusCode::BAD_REQUEST, "error unmarshalling request\n".to_owned());
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await.map_err(|_| malformed())?.to_bytes();
-    let (id, call) = if path == RENEW {
-        (LeaseKeepAliveRequest::decode(body).map_err(|_| malformed())?.id, LeaseCall::KeepAlive)
+    let answer = if path == RENEW {
+        renew(handle, LeaseKeepAliveRequest::decode(body).map_err(|_| malformed())?).await
     } else {
         let request = LeaseInternalRequest::decode(body).ok().and_then(|request| request.lease_time_to_live_request);
-        let LeaseTimeToLiveRequest { id, keys } = request.ok_or_else(malformed)?;
-        (id, LeaseCall::TimeToLive { keys })
+        time_to_live(host, handle, request.ok_or_else(malformed)?).await
     };
-    let state = handle.call_lease(&*host.threads, LeaseId(id), call).await.map_err(|error| match error {
+    if answer == Err(RequestError::TooManyRequests) {
+        rare::reached(Rare::PeerRequestRefused);
+    }
+    answer.map_err(|error| match error {
         RequestError::LeaseNotFound => (StatusCode::NOT_FOUND, format!("{NOT_FOUND}\n")),
         error => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
-    })?;
-    let LeaseState { granted_ttl, ttl_left, keys } = state;
-    Ok(if call == LeaseCall::KeepAlive {
-        LeaseKeepAliveResponse { header: None, id, ttl: granted_ttl }.encode_to_vec()
-    } else {
-        let header = Some(ResponseHeader::default());
-        let answer = LeaseTimeToLiveResponse { header, id, ttl: ttl_left, granted_ttl, keys: Vec::new() };
-        background::run(move || {
-            let response = [&answer.encode_to_vec()[..], &keys.encoded()].concat();
-            Wrapped { response: Some(response.into()) }.encode_to_vec()
-        })
-        .await
     })
 }
 
-/// Whether [`answer`] serves this path.
-pub fn handles_path(path: &str) -> bool {
-    [RENEW, TIME].contains(&path)
+async fn renew(handle: &Handle, LeaseKeepAliveRequest { id }: LeaseKeepAliveRequest) -> Result<Vec<u8>, RequestError> {
+    let ttl = handle.call_lease(LeaseId(id), LeaseCall::KeepAlive).await?.granted_ttl;
+    Ok(LeaseKeepAliveResponse { header: None, id, ttl }.encode_to_vec())
+}
+
+/// Members of etcd and of earlier releases ask for the keys.
+async fn time_to_live(host: &Host, handle: &Handle, request: LeaseTimeToLiveRequest) -> Result<Vec<u8>, RequestError> {
+    let id = LeaseId(request.id);
+    let mut state = handle.call_lease(id, LeaseCall::TimeToLive).await?;
+    let mut keys = Bytes::new();
+    if request.keys {
+        let lease = handle.view().await?.leases.get(id).ok_or(RequestError::LeaseNotFound)?.clone();
+        state = state.of_grant(lease.ttl);
+        keys = handle.keys_of(&*host.threads, lease).await?.encoded();
+    }
+    let LeaseState { granted_ttl, ttl_left: ttl } = state;
+    let header = Some(ResponseHeader::default());
+    let answer = LeaseTimeToLiveResponse { header, id: id.0, ttl, granted_ttl, keys: Vec::new() };
+    Ok(background::run(move || {
+        let response = [&answer.encode_to_vec()[..], &keys].concat();
+        Wrapped { response: Some(response.into()) }.encode_to_vec()
+    })
+    .await)
 }

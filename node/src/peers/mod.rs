@@ -27,6 +27,7 @@ mod probing;
 mod promote;
 pub mod repair;
 mod requests;
+pub mod routes;
 mod serve;
 mod snapshot;
 mod snapshot_slot;
@@ -197,7 +198,7 @@ impl Context {
         host: Host,
         handle: Handle,
         urls: &[String],
-        directory: DirectoryId,
+        directory: Arc<DirectoryId>,
         snapshots: Snapshots,
         metrics: Arc<Metrics>,
     ) -> Context {
@@ -208,7 +209,7 @@ impl Context {
             run: format!("{:016x}", host.seed).into(),
             host,
             urls: urls.join(",").into(),
-            directory: Arc::new(directory),
+            directory,
             table: Arc::default(),
             snapshots,
             metrics,
@@ -221,7 +222,9 @@ impl Context {
         let mut table = self.table.lock();
         for (id, urls) in remotes.into_iter().filter(|(id, _)| *id != self.member) {
             let has_room = table.remotes.len() < REMOTES_MAX || table.remotes.contains_key(&id);
-            if has_room && !table.membership.is_removed(id) && table.membership.get(id).is_none() {
+            if !has_room {
+                rare::reached(Rare::RemoteIgnored);
+            } else if !table.membership.is_removed(id) && table.membership.get(id).is_none() {
                 table.remotes.insert(id, urls);
             }
         }
@@ -311,14 +314,27 @@ pub struct Peers {
     proposals: Vec<WaitingProposal>,
     /// Whether it is remembered that a quorum has accepted this member's data directory.
     was_accepted: bool,
+    /// For how many ticks a quorum has accepted this run without a break, and no peer has refused it.
+    accepted_ticks: u64,
+    /// After so many, any peer that refuses this run has had the time to say so.
+    lasting_ticks: u64,
 }
 
 impl Peers {
     pub fn new(context: Context, heartbeat_ms: u64) -> Peers {
         let silence_ticks = (context.handle.limits.peer_read_timeout_ms / heartbeat_ms).max(3);
         let was_accepted = context.directory.is_accepted();
-        let (unreachable, proposals) = Default::default();
-        Peers { context, membership: Arc::default(), silence_ticks, unreachable, proposals, was_accepted }
+        let lasting_ticks = 2 * context.handle.limits.directory_conflict_ms / heartbeat_ms + 2;
+        Peers {
+            context,
+            membership: Arc::default(),
+            silence_ticks,
+            unreachable: Vec::new(),
+            proposals: Vec::new(),
+            was_accepted,
+            accepted_ticks: 0,
+            lasting_ticks,
+        }
     }
 
     /// Dials the members of this membership from now on.
@@ -408,6 +424,13 @@ impl Peers {
         let (now, limits) = (self.context.host.clock.now(), &self.context.handle.limits);
         let peers = table.peers.values().map(|peer| (&**peer, peer.lasting_conflict(now, limits)));
         let verdict = identity::verdict(self.context.member, &table.membership, peers, self.was_accepted);
+        self.accepted_ticks =
+            if verdict.is_accepted && verdict.failure.is_none() { self.accepted_ticks + 1 } else { 0 };
+        if self.accepted_ticks == self.lasting_ticks {
+            let directory = self.context.directory.clone();
+            // If it cannot be written, the runs stay.
+            tasks::spawn(async move { drop(directory.forget_old_runs().await) });
+        }
         handle.push_all(verdict.failure.map(DriverInput::Fail));
         if verdict.is_accepted && !self.was_accepted {
             self.was_accepted = true;

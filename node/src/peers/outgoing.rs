@@ -9,7 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use detcd_core::consensus::Message;
+use detcd_core::{
+    consensus::Message,
+    rare::{self, Rare},
+};
 use futures::task::AtomicWaker;
 use http_body::Frame;
 use parking_lot::Mutex;
@@ -91,7 +94,11 @@ impl Outgoing {
     /// bytes wait.
     pub fn push(&self, message: &Message, bytes_max: usize) -> bool {
         let mut queue = self.queue.lock();
-        if queue.connection == 0 || queue.parts_bytes + queue.bytes.len() > bytes_max {
+        if queue.connection == 0 {
+            return false;
+        }
+        if queue.parts_bytes + queue.bytes.len() > bytes_max {
+            rare::reached(Rare::PeerQueueFull);
             return false;
         }
         let was_empty = queue.is_empty();
@@ -154,6 +161,7 @@ impl Outgoing {
         let quiet = queue.quiet_ticks;
         drop(queue);
         if stuck && quiet >= silence_ticks {
+            rare::reached(Rare::PeerStreamStuck);
             self.close();
         } else if !stuck && quiet >= silence_ticks / 3 {
             self.push(&Message::keep_alive(), usize::MAX);

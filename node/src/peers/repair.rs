@@ -2,14 +2,19 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use detcd_core::types::ClusterId;
+use detcd_core::{error::RequestError, types::ClusterId};
 use http::{Request, StatusCode};
 use http_body::Body;
 use http_body_util::{BodyExt, Full, Limited};
 use serde::{Deserialize, Serialize};
 
-use super::client::{self, AskError, in_time};
-use crate::{config::parse_url, host::Host, inbox::Handle, repair_order::OrderedBy};
+use super::{
+    Context,
+    client::{self, AskError, in_time},
+};
+use crate::{
+    config::parse_url, host::Host, inbox::Handle, repair_order::OrderedBy, storage::directory_id::DirectoryId,
+};
 
 pub const PATH: &str = "/detcd/repair";
 const ORDER_BYTES_MAX: usize = 4 << 10;
@@ -22,17 +27,36 @@ pub struct Order {
 }
 
 /// Answers another member. An error has the status and the text of the answer.
-pub async fn answer<B>(host: &Host, handle: &Handle, body: B) -> Result<(), (StatusCode, String)>
+pub async fn answer<B>(context: &Context, body: B) -> Result<(), (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
 {
     let body = Limited::new(body, ORDER_BYTES_MAX).collect().await.ok();
     let order = body.and_then(|body| serde_json::from_slice::<Order>(&body.to_bytes()).ok());
     let order = order.ok_or((StatusCode::BAD_REQUEST, "error unmarshalling request\n".to_owned()))?;
-    if order.run != host.seed {
+    if order.run != context.host.seed {
         return Ok(());
     }
-    handle.repair.give(order.by, host.clock.now()).map_err(|reason| (StatusCode::FORBIDDEN, format!("{reason}\n")))
+    obey(&context.host, &context.handle, &context.directory, order.by)
+        .await
+        .map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))
+}
+
+/// Begins the repair of this member. The error says why it refuses.
+pub async fn obey(host: &Host, handle: &Handle, directory: &DirectoryId, by: OrderedBy) -> Result<(), &'static str> {
+    if by == OrderedBy::Check {
+        // A leader of an earlier release does not ask.
+        if !directory.is_confirmed() {
+            return Err("it may have the only right data, because all members have never had the same as it");
+        }
+        // Older copies of the others are confirmed, too. But they exchange no raft messages with this member, so it gets no read through.
+        let mut read = handle.read().await;
+        while read.as_ref().is_err_and(|error| *error == RequestError::LeaderChanged) {
+            read = handle.read().await;
+        }
+        read.map_err(|_| "it may have the only right data, because no quorum exchanges raft messages with it")?;
+    }
+    handle.repair.give(by, host.clock.now())
 }
 
 /// The error says why the member at these URLs does not obey.

@@ -10,10 +10,14 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use detcd_core::{consensus::Message, limits::PEER_MESSAGE_BYTES_MAX};
+use detcd_core::{
+    consensus::Message,
+    limits::PEER_MESSAGE_BYTES_MAX,
+    rare::{self, Rare},
+};
 use http::{HeaderMap, Request, StatusCode};
 use http_body::Body;
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 
 use super::{
     Context, Peer,
@@ -139,6 +143,9 @@ where
     identity::remember(context, peer, headers).await.map_err(|reason| (StatusCode::CONFLICT, reason + "\n"))?;
     let wrong = |reason: String| (StatusCode::BAD_REQUEST, reason + "\n");
     let body = Limited::new(body, PEER_MESSAGE_BYTES_MAX).collect().await;
+    if body.as_ref().is_err_and(|error| error.is::<LengthLimitError>()) {
+        rare::reached(Rare::PeerMessageRefused);
+    }
     let bytes = body.map_err(|error| wrong(format!("error reading raft message: {error}")))?.to_bytes();
     let message =
         Message::decode(&bytes).map_err(|error| wrong(format!("error unmarshalling raft message: {error}")))?;
@@ -146,10 +153,12 @@ where
     if message.is_keep_alive() {
         return Ok(());
     }
-    if message.from() != peer.id || message.to() != context.member {
-        let (from, to) = (message.from(), message.to());
-        return Err((StatusCode::FORBIDDEN, format!("a message from {from} to {to} does not belong here\n")));
+    if message.to() != context.member {
+        return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch\n".into()));
     }
-    context.handle.push(DriverInput::Message(message));
+    // A former leader that runs etcd passes a read on in the name of its first sender, who repeats it.
+    if message.from() == peer.id {
+        context.handle.push(DriverInput::Message(message));
+    }
     Ok(())
 }

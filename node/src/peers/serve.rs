@@ -1,5 +1,15 @@
 //! The peer listener: checks which member asks for a stream, then sends it every raft message that is meant for it.
 //! Also answers what else members ask each other.
+//!
+//! A member of etcd acts on these statuses, so no other case may have them:
+//!
+//! | status | path | what etcd does |
+//! |---|---|---|
+//! | 403 | `/raft`, `/raft/snapshot` | ends as removed. No answer has this status, because a removed member also dials a stream |
+//! | 410 | a stream | ends as removed |
+//! | 204 | `/raft` | counts the member that it meant as running |
+//! | 404 | `/leases`, `/leases/internal` | tells its client that the lease has expired |
+//! | 404, 412 | `/members/promote/` | tells its client that there is no such learner, or that it is not ready |
 use std::{
     convert::Infallible,
     pin::{Pin, pin},
@@ -16,7 +26,10 @@ use detcd_core::{
     types::{ClusterId, MemberId, TraceId},
 };
 use futures::future::{Either, join_all, select};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header::CONNECTION};
+use http::{
+    HeaderMap, HeaderValue, Request, Response, StatusCode,
+    header::{ACCEPT_LANGUAGE, CONNECTION, ORIGIN},
+};
 use http_body::{Body, Frame};
 use http_body_util::Full;
 use hyper::{body::Incoming, service::service_fn};
@@ -24,7 +37,10 @@ use hyper_util::{rt::TokioIo, server::conn::auto};
 
 use super::{
     Context, MIN_CLUSTER_VERSION, Peer, RUN_HEADER, appends, copy, hash, hex, identity, lease, outgoing,
-    outgoing::Outgoing, parse_version, probing, promote, repair, requests, snapshot, version,
+    outgoing::Outgoing,
+    parse_version, probing, promote, repair, requests,
+    routes::{self, Route},
+    snapshot,
 };
 use crate::{
     accept::accept,
@@ -61,11 +77,11 @@ pub async fn answer_while_starting<T>(
     has_data: bool,
     start: impl Future<Output = T>,
 ) -> T {
-    let (status, reason) = match has_data {
-        true => (StatusCode::SERVICE_UNAVAILABLE, "this member still reads its log\n"),
-        false => (StatusCode::NOT_FOUND, "this member has no cluster yet\n"),
-    };
-    let answer = move |_| async move {
+    let reason = if has_data { "this member still reads its log\n" } else { "this member has no cluster yet\n" };
+    let answer = move |request: Request<Incoming>| async move {
+        let asks_for_members = matches!(routes::find(request.uri().path()), Some((Route::Members, _)));
+        let status =
+            if asks_for_members && !has_data { StatusCode::NOT_FOUND } else { StatusCode::SERVICE_UNAVAILABLE };
         let mut answer = text(status, reason.to_owned());
         // This connection would go on answering so after the start, and etcd uses its connections again.
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
@@ -95,10 +111,11 @@ async fn accept_peers<F>(
         .max_concurrent_streams(REQUESTS_MAX)
         .max_pending_accept_reset_streams(REQUESTS_MAX as usize);
     builder.http1().header_read_timeout(timeout).max_buf_size(PEER_READ_BUFFER_BYTES);
-    accept(listener, &*clock, "a peer", |io, _| {
+    accept(listener, &*clock, "a peer", |io, origin| {
         let (answer, mut builder) = (answer.clone(), builder.clone());
         let io = NotSilent::new(io, clock.sleep(timeout));
-        builder.http1().timer(NodeTimer(clock.clone()));
+        // etcd keeps up to 1,024 idle connections to each peer. They must leave room for those on which a request waits.
+        builder.http1().timer(NodeTimer(clock.clone())).keep_alive(!origin.is_crowded);
         tasks::spawn(async move {
             let service = service_fn(move |request| {
                 let answer = answer(request);
@@ -136,12 +153,17 @@ impl Body for Answer {
 }
 
 async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answer> {
-    let is_about_lease = lease::handles_path(request.uri().path());
-    let response = match request.uri().path() {
-        copy::PATH => copy(context, &request).await,
-        _ => answer(context, request).await.map(Response::new),
+    if is_from_browser(request.headers()) {
+        return text(StatusCode::MISDIRECTED_REQUEST, "this port is for members, and serves no browser\n".into());
+    }
+    let route = routes::find(request.uri().path());
+    let is_about_lease = matches!(route, Some((Route::Lease, _)));
+    let answer = match route {
+        Some((route, method)) if request.method() == method => answer(context, route, request).await,
+        Some(_) => Err((StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".into())),
+        None => Err(not_found()),
     };
-    let mut response = response.unwrap_or_else(|(status, reason)| text(status, reason));
+    let mut response = answer.map_or_else(|(status, reason)| text(status, reason), Response::new);
     // As in etcd, these answers do not say whose they are. There may be very many.
     if is_about_lease {
         return response;
@@ -155,30 +177,28 @@ async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answ
     response
 }
 
+/// Without this check a web site could act as a member, if the visitor's machine reaches this port. No member sends these headers, and a
+/// script cannot make a browser leave out both.
+fn is_from_browser(headers: &HeaderMap) -> bool {
+    headers.contains_key(ORIGIN) || headers.contains_key(ACCEPT_LANGUAGE)
+}
+
 type Rejection = (StatusCode, String);
 
-async fn answer(context: &Context, request: Request<Incoming>) -> Result<Answer, Rejection> {
-    let path = request.uri().path();
-    if let Some(from) = path.strip_prefix("/raft/stream/message/") {
-        return Ok(Answer::Stream(Outgoing::attach(&receiver(context, &request, from)?)));
-    }
-    if let Some(from) = path.strip_prefix(appends::PATH) {
-        return Ok(Answer::Pieces(appends::stream(context.host.clock.clone(), receiver(context, &request, from)?)));
-    }
-    if let Some(learner) = path.strip_prefix("/members/promote/") {
-        method(&request, Method::POST)?;
-        let learner = learner.parse().map_err(|_| not_found())?;
-        return promote(context, request.headers(), MemberId(learner)).await;
-    }
-    if lease::handles_path(path) {
-        method(&request, Method::POST)?;
-        let path = path.to_owned();
-        let answer = lease::answer(&context.host, &context.handle, &path, request.into_body()).await?;
-        return Ok(Answer::Text(Full::new(answer.into())));
-    }
-    match path {
-        requests::PATH => {
-            method(&request, Method::POST)?;
+async fn answer(context: &Context, route: Route, request: Request<Incoming>) -> Result<Answer, Rejection> {
+    match route {
+        Route::Stream => Ok(Answer::Stream(Outgoing::attach(&receiver(context, &request)?))),
+        Route::Appends => Ok(Answer::Pieces(appends::stream(context.host.clock.clone(), receiver(context, &request)?))),
+        Route::Promote => {
+            let learner = routes::id_in(request.uri().path()).parse().map_err(|_| not_found())?;
+            promote(context, request.headers(), MemberId(learner)).await
+        }
+        Route::Lease => {
+            let (head, body) = request.into_parts();
+            let answer = lease::answer(&context.host, &context.handle, head.uri.path(), body).await?;
+            Ok(Answer::Text(Full::new(answer.into())))
+        }
+        Route::Message => {
             check_cluster(context, request.headers())?;
             let from = hex(request.headers(), "X-Server-From").map(MemberId).ok_or_else(unknown_sender)?;
             let peer = sender(context, request.headers(), from)?;
@@ -187,36 +207,30 @@ async fn answer(context: &Context, request: Request<Incoming>) -> Result<Answer,
             requests::take(context, &peer, &head.headers, body).await?;
             Err((StatusCode::NO_CONTENT, String::new()))
         }
-        hash::PATH => {
-            method(&request, Method::GET)?;
+        Route::Hash => {
             // etcd compares the cluster only if the request names one.
             if request.headers().contains_key("X-Etcd-Cluster-ID") {
                 check_cluster_id(context, request.headers())?;
             }
-            Ok(Answer::json(hash::answer(&context.host, &context.handle, request.into_body()).await?))
+            Ok(Answer::json(hash::answer(context, request.into_body()).await?))
         }
-        repair::PATH => {
-            method(&request, Method::POST)?;
+        Route::Repair => {
             check_cluster_id(context, request.headers())?;
-            repair::answer(&context.host, &context.handle, request.into_body()).await?;
+            repair::answer(context, request.into_body()).await?;
             Err((StatusCode::NO_CONTENT, String::new()))
         }
-        "/raft/snapshot" => snapshot(context, request).await,
-        "/members" => {
-            method(&request, Method::GET)?;
-            Ok(Answer::json(members(&context.table.lock().membership)))
-        }
-        "/version" => Ok(Answer::json(version_json(&context.handle))),
-        version::DOWNGRADE_PATH => {
-            method(&request, Method::GET)?;
+        Route::Snapshot => snapshot(context, request).await,
+        Route::Copy => copy(context, request.headers()).await,
+        Route::Members => Ok(Answer::json(members(&context.table.lock().membership))),
+        Route::Version => Ok(Answer::json(version_json(&context.handle))),
+        Route::Downgrade => {
             // As in etcd, the answer is as new as any write that was acknowledged.
             let failed = |error| (StatusCode::INTERNAL_SERVER_ERROR, format!("failed linearized read: {error}\n"));
             let view = context.handle.read().await.map_err(failed)?;
             Ok(Answer::Text(Full::new(view.downgrade.unwrap_or_default().target.is_some().to_string().into())))
         }
-        version::USERS_PATH => Ok(Answer::Text(Full::default())),
-        probing::PATH => Ok(Answer::json(probing::answer(&*context.host.clock))),
-        _ => Err(not_found()),
+        Route::Users => Ok(Answer::Text(Full::default())),
+        Route::Probing => Ok(Answer::json(probing::answer(&*context.host.clock))),
     }
 }
 
@@ -232,13 +246,7 @@ fn members(membership: &Membership) -> String {
     serde_json::to_string(&members).expect("members are plain data")
 }
 
-fn method(request: &Request<Incoming>, method: Method) -> Result<(), Rejection> {
-    let fits = request.method() == method;
-    if fits { Ok(()) } else { Err((StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".into())) }
-}
-
 async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answer, Rejection> {
-    method(&request, Method::POST)?;
     check_cluster(context, request.headers())?;
     let from = hex(request.headers(), "X-Server-From").map(MemberId);
     if from.is_some_and(|from| context.table.lock().membership.is_removed(from)) {
@@ -265,17 +273,19 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
 }
 
 /// The caller must name a member. As for raft messages, only TLS between peers proves that it is one.
-async fn copy(context: &Context, request: &Request<Incoming>) -> Result<Response<Answer>, Rejection> {
-    method(request, Method::GET)?;
-    let headers = request.headers();
+async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejection> {
     check_cluster(context, headers)?;
     let from = hex(headers, "X-Server-From").map(MemberId).ok_or_else(unknown_sender)?;
     let membership = context.table.lock().membership.clone();
     if membership.get(from).is_none() {
         return Err(if membership.is_removed(from) { gone() } else { unknown_sender() });
     }
+    // This member may be an older copy of itself, and the caller the last one to know that.
+    if let Some(peer) = context.peer(from) {
+        identity::check(context, &peer, headers).map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))?;
+    }
     let copied = copy::answer(context, headers).await;
-    Ok(copied.map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))?.map(Answer::Pieces))
+    copied.map(Answer::Pieces).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
 }
 
 /// Another member asks on behalf of its client, because only the leader knows whether the learner has caught up.
@@ -319,8 +329,8 @@ fn text(status: StatusCode, text: String) -> Response<Answer> {
 }
 
 /// The peer that asks for a stream. Checks the request in etcd's order. Then, as etcd does not, compares the two members' data directories.
-fn receiver(context: &Context, request: &Request<Incoming>, from: &str) -> Result<Arc<Peer>, Rejection> {
-    method(request, Method::GET)?;
+fn receiver(context: &Context, request: &Request<Incoming>) -> Result<Arc<Peer>, Rejection> {
+    let from = routes::id_in(request.uri().path());
     let headers = request.headers();
     check_cluster(context, headers)?;
     let from = MemberId(u64::from_str_radix(from, 16).map_err(|_| not_found())?);

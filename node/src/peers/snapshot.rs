@@ -46,6 +46,7 @@ use crate::{
     tasks,
 };
 
+pub const PATH: &str = "/raft/snapshot";
 /// Says that a checksum follows the data, and of which kind.
 pub const CHECKSUM_HEADER: &str = "X-Detcd-Checksum";
 pub const CHECKSUM_KIND: &str = "xxh3-128";
@@ -105,7 +106,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
     let checksum = peer.incoming.run.lock().is_some();
     let moved = Arc::new(AtomicU64::new(0));
     let body = body(Some(head), SnapshotEncoder::of(snapshot).await, checksum, moved.clone());
-    let request = Request::post("/raft/snapshot").header("Content-Type", "application/octet-stream");
+    let request = Request::post(PATH).header("Content-Type", "application/octet-stream");
     let mut request = identify(context, request, address).header("X-Raft-To", peer.id.to_string());
     if checksum {
         request = request.header(CHECKSUM_HEADER, CHECKSUM_KIND);
@@ -227,9 +228,9 @@ async fn take_in(context: &Context, body: Incoming, checksum: bool) -> Result<(M
     }
     let bytes = source.exactly(length as usize).await?;
     let message = Message::decode(&bytes).map_err(|error| ReceiveError::Cut(error.to_string()))?;
-    if message.to() != context.member {
-        return Err(ReceiveError::NoSnapshot);
-    }
+    let position = message.snapshot_position().filter(|_| message.to() == context.member);
+    let (index, _) = position.ok_or(ReceiveError::NoSnapshot)?;
+    context.directory.take_copy(index).await?;
     let permit = context.snapshot_slot.begin(message.term()).ok_or(ReceiveError::Another)?;
     let number = permit.number();
     source.permit = Some(permit);

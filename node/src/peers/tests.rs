@@ -14,6 +14,7 @@ use super::*;
 use crate::{
     host::{BoxFuture, ConnectionKind, Io, Listener, Net},
     metrics::Metrics,
+    storage::directory_id::Beginning,
     testing::{self, Once, snapshot},
 };
 
@@ -55,7 +56,8 @@ impl Net for Asked {
 async fn context(net: Arc<dyn Net>) -> Context {
     let host = Host { net, ..testing::host() };
     let (snapshots, _) = Snapshots::open(host.disk.clone(), Path::new("/snap"), 5).await.unwrap();
-    let directory = DirectoryId::open(host.disk.clone(), Path::new("/data"), 1, None).await.unwrap();
+    let directory =
+        Arc::new(DirectoryId::open(host.disk.clone(), Path::new("/data"), 1, Beginning::Joined).await.unwrap());
     let urls = ["http://n1:2380".to_owned()];
     Context::new(host, testing::handle(), &urls, directory, snapshots, Arc::<Metrics>::default())
 }
@@ -75,7 +77,8 @@ async fn a_peer_that_is_removed_while_it_is_dialled_is_not_read_from() {
 #[tokio::test]
 async fn a_copy_of_this_member_at_the_url_of_a_peer_is_no_reason_to_stop() {
     let context = context(Arc::<Asked>::default()).await;
-    let directory = DirectoryId::open(context.host.disk.clone(), Path::new("/data"), 2, None).await.unwrap();
+    let directory =
+        DirectoryId::open(context.host.disk.clone(), Path::new("/data"), 2, Beginning::Joined).await.unwrap();
     let copy = Context { directory: Arc::new(directory), ..context.clone() };
     let mut headers = HeaderMap::new();
     headers.insert("X-Etcd-Cluster-ID", context.cluster.to_string().parse().unwrap());

@@ -8,10 +8,14 @@
 //! start. A directory knows all its runs. If a peer remembers a run that the directory does not know, the directory is an
 //! older copy of itself. A copy that was made since the last start cannot be told from the original in this way.
 //!
+//! The data is *confirmed* once a comparison has found the same data on all members. That ends with each snapshot from another member, which
+//! would pass wrong data on. So confirmed members that agree are independent witnesses.
+//!
 //! All this is in `member/directory.json` in the data directory. etcd ignores that file.
 //!
 //! Invariants:
 //! - A peer's identity is durable here before any raft message of that peer is processed.
+//! - The end of a confirmation is durable before a snapshot of another member is used.
 //! - The file is replaced as a whole: it is either as before a change or as after it.
 use std::{
     collections::BTreeMap,
@@ -20,9 +24,13 @@ use std::{
     sync::Arc,
 };
 
-use detcd_core::{state_machine::hash_bytes, types::MemberId};
+use detcd_core::{
+    state_machine::hash_bytes,
+    types::{Index, MemberId},
+};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 
 use super::disk::{failed, open_failed, read_whole};
 use crate::{
@@ -32,6 +40,8 @@ use crate::{
 
 /// Runs that a directory remembers. If there were more, a peer that remembers an older one is believed.
 const RUNS_MAX: usize = 1_000;
+/// Further runs that it remembers while no quorum accepts it. Beyond these it drops one from their middle, which no peer knows.
+const UNACCEPTED_RUNS_MAX: usize = 200;
 
 /// A data directory in one of its runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +53,17 @@ pub struct Identity {
 /// The last known identity of each member.
 pub type Identities = BTreeMap<MemberId, Identity>;
 
+/// How a directory came to be.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Beginning {
+    /// With a new cluster, whose store had this revision.
+    WithCluster(i64),
+    /// Its member has not run before.
+    Joined,
+    /// Its member has run before, as etcd.
+    FromEtcd,
+}
+
 /// The content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Content {
@@ -50,12 +71,17 @@ struct Content {
     /// The revision of the store with which the log began: 1 for a new cluster, more for one that was restored from a
     /// snapshot. `None` if the member joined a cluster, or came from etcd.
     first_revision: Option<i64>,
+    #[serde(default)]
+    from_etcd: bool,
     /// The latest runs, the current one last.
     runs: Vec<u64>,
     /// Whether older runs were dropped from `runs`.
     forgot_runs: bool,
     /// Whether a quorum has exchanged raft messages with this directory.
     accepted: bool,
+    /// See the head of this module.
+    #[serde(default)]
+    confirmed: bool,
     /// By member id.
     peers: BTreeMap<u64, Identity>,
 }
@@ -64,8 +90,11 @@ pub struct DirectoryId {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     content: Mutex<Content>,
-    /// Held while the file is written, so that writes follow each other.
-    writing: tokio::sync::Mutex<()>,
+    /// Held while the file is written, so that writes follow each other. It is true if a change has failed, which the file may have nevertheless.
+    writing: tokio::sync::Mutex<bool>,
+    /// The index of the newest snapshot that another member has sent in this run.
+    copied_until: Mutex<Index>,
+    copied: Notify,
 }
 
 /// The file, if the data directory has one.
@@ -99,31 +128,42 @@ async fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Content>, Failure> 
 }
 
 impl DirectoryId {
-    /// Reads the file in `data_dir`, or creates it, and begins a new run. `seed` differs at every start. `first_revision`
+    /// Reads the file in `data_dir`, or creates it, and begins a new run. `seed` differs at every start. `beginning`
     /// is used only if there is no file yet.
     pub async fn open(
         disk: Arc<dyn Disk>,
         data_dir: &Path,
         seed: u64,
-        first_revision: Option<i64>,
+        beginning: Beginning,
     ) -> Result<DirectoryId, Failure> {
         let path = file_in(data_dir);
         let random = |purpose: u64| hash_bytes(&[seed.to_be_bytes(), purpose.to_be_bytes()].concat());
         let mut content = read(&*disk, &path).await?.unwrap_or_else(|| Content {
             directory: random(0),
-            first_revision,
+            first_revision: match beginning {
+                Beginning::WithCluster(revision) => Some(revision),
+                Beginning::Joined | Beginning::FromEtcd => None,
+            },
+            from_etcd: beginning == Beginning::FromEtcd,
             runs: Vec::new(),
             forgot_runs: false,
             accepted: false,
+            confirmed: false,
             peers: BTreeMap::new(),
         });
         let before = (!content.runs.is_empty()).then(|| content.clone());
         content.runs.push(random(1));
-        if content.runs.len() > RUNS_MAX {
-            content.runs.remove(0);
-            content.forgot_runs = true;
+        if content.runs.len() > RUNS_MAX + UNACCEPTED_RUNS_MAX {
+            content.runs.remove(RUNS_MAX + UNACCEPTED_RUNS_MAX / 2);
         }
-        let id = DirectoryId { disk, path, content: Mutex::new(content), writing: Default::default() };
+        let id = DirectoryId {
+            disk,
+            path,
+            content: Mutex::new(content),
+            writing: Default::default(),
+            copied_until: Mutex::default(),
+            copied: Notify::new(),
+        };
         let content = id.content.lock().clone();
         match (id.write(&content).await, before) {
             (Ok(()), _) => {}
@@ -153,11 +193,66 @@ impl DirectoryId {
         self.content.lock().accepted
     }
 
+    /// Whether its member has run as etcd, and no quorum has accepted it since. Then no peer knows its identity.
+    pub fn is_just_from_etcd(&self) -> bool {
+        let content = self.content.lock();
+        content.from_etcd && !content.accepted
+    }
+
     pub async fn set_accepted(&self) -> io::Result<()> {
-        let _writing = self.writing.lock().await;
-        let content = Content { accepted: true, ..self.content.lock().clone() };
-        self.write(&content).await?;
-        *self.content.lock() = content;
+        self.change(|content| content.accepted = true).await
+    }
+
+    /// To be called only once a quorum has accepted this run for some time. Otherwise an older copy that is refused again and again would
+    /// come to believe every run.
+    pub async fn forget_old_runs(&self) -> io::Result<()> {
+        self.change(|content| {
+            let old = content.runs.len().saturating_sub(RUNS_MAX);
+            content.runs.drain(..old);
+            content.forgot_runs |= old > 0;
+        })
+        .await
+    }
+
+    pub fn is_confirmed(&self) -> bool {
+        self.content.lock().confirmed
+    }
+
+    /// Ends the confirmation, because another member's snapshot up to this index may be used from now on.
+    pub async fn take_copy(&self, index: Index) -> io::Result<()> {
+        self.change(|content| {
+            content.confirmed = false;
+            let mut until = self.copied_until.lock();
+            *until = index.max(*until);
+        })
+        .await?;
+        self.copied.notify_one();
+        Ok(())
+    }
+
+    /// Waits until the data is not confirmed.
+    pub async fn unconfirmed(&self) {
+        while self.is_confirmed() {
+            self.copied.notified().await;
+        }
+    }
+
+    /// All members had the same data as this one, at a time when it had applied at least this index. That says nothing of a later snapshot.
+    pub async fn confirm(&self, applied: Index) -> io::Result<()> {
+        self.change(|content| content.confirmed |= applied >= *self.copied_until.lock()).await
+    }
+
+    /// Writes the file only if it may differ from the new content.
+    async fn change(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
+        let mut has_failed = self.writing.lock().await;
+        let mut content = self.content.lock().clone();
+        change(&mut content);
+        if *has_failed || content != *self.content.lock() {
+            *has_failed = true;
+            self.write(&content).await?;
+            *has_failed = false;
+            *self.content.lock() = content;
+        }
         Ok(())
     }
 
@@ -243,7 +338,7 @@ mod tests {
     use crate::testing::Memory;
 
     async fn open(disk: &Arc<Memory>, seed: u64) -> DirectoryId {
-        DirectoryId::open(disk.clone(), Path::new("/data"), seed, Some(1)).await.unwrap()
+        DirectoryId::open(disk.clone(), Path::new("/data"), seed, Beginning::WithCluster(1)).await.unwrap()
     }
 
     #[tokio::test]
@@ -277,11 +372,55 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn only_an_accepted_directory_believes_a_run_that_it_does_not_know() {
+        let disk = Arc::new(Memory::default());
+        let first = open(&disk, 0).await.own().run;
+        for seed in 1..2 * RUNS_MAX as u64 {
+            open(&disk, seed).await;
+        }
+        let last = open(&disk, u64::MAX).await;
+        assert!(last.knows_run(first) && !last.knows_run(7));
+        assert_eq!(last.content.lock().runs.len(), RUNS_MAX + UNACCEPTED_RUNS_MAX);
+        last.forget_old_runs().await.unwrap();
+        assert!(last.knows_run(first) && last.knows_run(7));
+        assert_eq!(last.content.lock().runs.len(), RUNS_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_confirmation_lasts_until_a_snapshot_comes() {
+        let disk = Arc::new(Memory::default());
+        open(&disk, 1).await.confirm(Index(5)).await.unwrap();
+        let second = open(&disk, 2).await;
+        assert!(second.is_confirmed());
+        second.take_copy(Index(9)).await.unwrap();
+        second.confirm(Index(8)).await.unwrap();
+        assert!(!second.is_confirmed(), "the comparison was of the data before the snapshot");
+        assert!(!open(&disk, 3).await.is_confirmed());
+        second.confirm(Index(9)).await.unwrap();
+        assert!(second.is_confirmed());
+    }
+
+    #[test]
+    fn the_file_of_an_earlier_release_is_not_confirmed() {
+        let json = r#"{"directory":5,"first_revision":1,"runs":[6],"forgot_runs":false,"accepted":true,"peers":{}}"#;
+        let text = format!("{:08x}\n{json}\n", crc32c::crc32c(json.as_bytes()));
+        assert!(parse(text.as_bytes()).is_some_and(|content| content.accepted && !content.confirmed));
+    }
+
     #[test]
     fn every_flipped_bit_is_noticed() {
         let peers = BTreeMap::from([(2, Identity { directory: 20, run: 21 })]);
-        let content =
-            Content { directory: 5, first_revision: None, runs: vec![6, 7], forgot_runs: false, accepted: true, peers };
+        let content = Content {
+            directory: 5,
+            first_revision: None,
+            from_etcd: true,
+            runs: vec![6, 7],
+            forgot_runs: false,
+            accepted: true,
+            confirmed: true,
+            peers,
+        };
         let text = format(&content).into_bytes();
         assert_eq!(parse(&text), Some(content));
         for bit in 0..text.len() * 8 {

@@ -3,7 +3,8 @@
 //! How it checks: the model decides each call in the states that its member had during the call.
 //! - A write is in the log in the name of the user whose token it had. The replay of the log decides it there, and
 //!   `strict_serializability` compares the answer.
-//! - A read of keys is permitted in a state with the revision of its answer. Any other answer is permitted in some state.
+//! - A read of keys is permitted in a state with the revision of its answer, and a list of a lease's keys in a state in which it has
+//!   these. Any other answer is permitted in some state.
 //! - A denial has its reason in some state. A member need not know a simple token after a restart or a snapshot. As in
 //!   etcd, it also calls a token invalid if it has waited in vain for the entry of the log-in.
 //! - If the request is linearizable, these states have all that any member had applied before the call.
@@ -194,11 +195,17 @@ impl Access {
     }
 
     fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), Expected> {
-        let told = if let Body::TimeToLive { keys, .. } = &answer.body { &keys[..] } else { &[] };
+        let has_told_keys = |state: &State| match (&call.request, &answer.body) {
+            (Request::TimeToLive(asked), Body::TimeToLive { keys, .. }) if !keys.is_empty() => {
+                let attached = self.replay.model.attached(asked.lease, state.revision);
+                attached.len() == keys.len() && keys.iter().all(|key| attached.contains(key))
+            }
+            _ => true,
+        };
         let is_right = |(_, state): (usize, &State)| {
             (!call.request.reads_keys() || state.revision == answer.revision)
                 && self.may(call, state)
-                && told.iter().all(|key| self.has_right(call, &read(Keys::one(key.clone())), state))
+                && has_told_keys(state)
         };
         if is_public(&call.request) || self.moments(call, index_min(call)).any(is_right) {
             return Ok(());
@@ -358,11 +365,13 @@ impl Access {
     }
 }
 
-/// The index that the member must have applied when it decides. As in etcd, it decides about leases and maintenance alone.
+/// The index that the member must have applied when it decides. As in etcd, it decides about maintenance alone, and about leases
+/// unless it tells their keys.
 fn index_min(call: &Call) -> usize {
     match &call.request {
         Request::Range(_) | Request::Txn(_) if call.request.is_serializable() => 0,
         Request::Range(_) | Request::Txn(_) | Request::Contest(_) | Request::Auth(_) => call.index,
+        Request::TimeToLive(asked) if asked.keys => call.index,
         _ => 0,
     }
 }

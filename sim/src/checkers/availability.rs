@@ -22,7 +22,7 @@ use super::{
     CheckerConfig,
     shared::{
         finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-        healthy::Healthy,
+        healthy::{Healthy, SETTLED},
         latest_config::LatestConfig,
         network_delays::NetworkDelays,
         per_node::PerNode,
@@ -37,7 +37,6 @@ const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
 /// Fewer failed writes prove nothing, because a write also fails if its client's connection breaks.
 const FAILED_MIN: u64 = 5;
-const SETTLED: u64 = 5;
 const CAUGHT_UP: u64 = 20;
 const ENDED: u64 = 3;
 
@@ -91,7 +90,7 @@ impl Availability {
             heartbeat_ns: config.heartbeat_ms * 1_000_000,
             silence_ns: config.peer_read_timeout_ms * 1_000_000,
             process_ended_at: Nanos(0),
-            healthy: Healthy::default(),
+            healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             latest_config: LatestConfig::default(),
             delays: NetworkDelays::default(),
             cut_off: (Nanos(0), Nanos(0)),

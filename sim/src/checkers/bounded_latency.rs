@@ -27,7 +27,7 @@ use super::{
     CheckerConfig,
     shared::{
         finding::{CHECKED, Checker, Finding, NOTHING, Stop, UNDECIDED, Violation},
-        healthy::Healthy,
+        healthy::{Healthy, SETTLED},
         latest_config::LatestConfig,
         log_replay::LogReplay,
         network_delays::NetworkDelays,
@@ -42,8 +42,6 @@ use crate::{
     },
     model::{self, Model, contest},
 };
-
-const SETTLED: u64 = 5;
 
 pub struct BoundedLatency {
     bound_ns: u64,
@@ -95,7 +93,7 @@ impl BoundedLatency {
             settled_ns: SETTLED * config.election_ms * 1_000_000,
             has_short_queues: config.has_short_queues,
             signs_tokens: config.signs_tokens,
-            healthy: Healthy::default(),
+            healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             latest_config: LatestConfig::default(),
             delays: NetworkDelays::default(),
             replay: LogReplay::default(),
@@ -183,6 +181,7 @@ impl BoundedLatency {
             }
             // These change which delays count. The time until now is measured by the old ones.
             Event::Delayed { .. }
+            | Event::Silent { .. }
             | Event::Healthy { .. }
             | Event::Node { event: NodeEvent::ConfChangeApplied { .. }, .. } => {
                 self.measure(event.at);

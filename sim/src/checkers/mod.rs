@@ -64,6 +64,8 @@ pub struct CheckerConfig {
     pub request_timeout_ms: u64,
     /// The silence after which a member opens the stream of a peer again.
     pub peer_read_timeout_ms: u64,
+    /// The time after which it gives up an attempt to connect, beside an election timeout.
+    pub peer_connect_timeout_ms: u64,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
     /// How much history the leader keeps, if it compacts.
@@ -85,6 +87,11 @@ pub struct CheckerConfig {
 }
 
 impl CheckerConfig {
+    /// The longest that a member waits on a silent connection to a peer.
+    fn peer_silence_ms(&self) -> u64 {
+        self.peer_read_timeout_ms.max(self.peer_connect_timeout_ms + self.election_ms)
+    }
+
     fn model(&self) -> Model {
         Model::new(self.heartbeat_ms, self.election_ms)
     }

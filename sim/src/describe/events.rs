@@ -87,6 +87,9 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Fault { fault, on, .. } => (Subject::Faults, format!("{fault} {}", if *on { "begins" } else { "ends" })),
         Event::Healthy { nodes, .. } if nodes.is_empty() => (Subject::Run, "faults affect every quorum".into()),
         Event::Healthy { nodes, .. } => (Subject::Run, format!("no fault affects this quorum: {}", list(nodes))),
+        Event::Silent { nodes: [from, to], .. } => {
+            (Subject::Network, format!("a connection from {from} to {to} is silent"))
+        }
         Event::Delayed { from, to, until } => {
             let host = |host: &Host| match host {
                 Host::Node(node) => node.to_string(),

@@ -232,7 +232,7 @@ impl Model {
         Body::TimeToLive { granted, left: granted, keys }
     }
 
-    fn attached(&self, lease: i64, revision: i64) -> Vec<Text> {
+    pub fn attached(&self, lease: i64, revision: i64) -> Vec<Text> {
         self.store.live(&Keys::all(), revision).filter(|kv| kv.lease == lease).map(|kv| kv.key.clone()).collect()
     }
 }

@@ -25,7 +25,7 @@ use crate::{
     checkers::Checkers,
     describe::{self, Subject},
     executor::SimTime,
-    history::{Event, ExitKind, Nanos, NodeNumber, Stamped},
+    history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped},
     names::Names,
     target::Target,
     trigger::{Point, Trigger},
@@ -198,7 +198,7 @@ impl Record {
             Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
             Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
             Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
-            Event::Healthy { .. } => {} // it follows from the faults
+            Event::Healthy { .. } | Event::Silent { .. } => {} // they follow from the faults
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),
             Event::Trial { got, .. } => self.add("trial", 0, &**got),
@@ -267,6 +267,12 @@ impl NetObserver for Recorder {
             NetEvent::Lost { from, to, until } => {
                 let (from, to, until) = (host_of(from), host_of(to), Nanos(until.as_nanos() as u64));
                 record.record(Event::Delayed { from, to, until });
+            }
+            NetEvent::Silent { from, to, until } => {
+                if let [Host::Node(from), Host::Node(to)] = [from, to].map(host_of) {
+                    let until = Nanos(until.as_nanos().try_into().unwrap_or(u64::MAX));
+                    record.record(Event::Silent { nodes: [from, to], until });
+                }
             }
             NetEvent::Connected { conn, from, to, port } => record.add("connected", conn, &(from, to, port)),
             NetEvent::Sent { conn, len, hash, .. } => record.add("bytes", conn, &(len, hash)),

@@ -138,6 +138,12 @@ pub enum NetEvent {
         to: IpAddr,
         until: Duration,
     },
+    /// After a fault, nothing gets from `from` to `to` on a connection until `until`, and neither end is told.
+    Silent {
+        from: IpAddr,
+        to: IpAddr,
+        until: Duration,
+    },
     /// The reader took the segment's first byte.
     Delivered {
         conn: u64,

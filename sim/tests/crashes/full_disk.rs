@@ -3,7 +3,7 @@ use std::{path::Path, sync::Arc};
 
 use detcd_node::{
     host::{Disk, Open},
-    storage::directory_id::DirectoryId,
+    storage::directory_id::{Beginning, DirectoryId},
 };
 use detcd_sim::{
     executor::{Executor, SimTime},
@@ -23,7 +23,7 @@ fn a_run_that_a_member_continues_is_durable() {
     Executor::new(1).block_on(async {
         let disk = empty_disk();
         disk.prepare_dir(Path::new("/data/member")).unwrap();
-        let open = |seed| DirectoryId::open(disk.new_process(), Path::new("/data"), seed, None);
+        let open = |seed| DirectoryId::open(disk.new_process(), Path::new("/data"), seed, Beginning::Joined);
         let first = open(1).await.unwrap().own().run;
         disk.fail_sync(1, Paths::that(|path| path.ends_with("member")));
         assert!(open(2).await.is_err());

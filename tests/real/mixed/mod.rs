@@ -2,7 +2,9 @@
 //!
 //! `DETCD_FROM` names another etcd than the reference, as `tests/takeover` does.
 mod check_move;
+mod harmless;
 mod leases;
+mod relay;
 mod watcher;
 
 use self::watcher::Watcher;

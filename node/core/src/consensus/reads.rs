@@ -42,6 +42,8 @@ impl Consensus {
         } else if self.pending_read_index.len() < self.limits.pending_read_index_max {
             rare::reached(Rare::ReadIndexKept);
             self.pending_read_index.push(message);
+        } else {
+            rare::reached(Rare::ReadIndexDropped);
         }
     }
 

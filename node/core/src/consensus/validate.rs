@@ -8,7 +8,10 @@ use raft::{
 };
 
 use super::Consensus;
-use crate::limits;
+use crate::{
+    limits,
+    rare::{self, Rare},
+};
 
 /// How far a sender's term may be ahead of this member's. No member misses so many elections, and the limit keeps terms
 /// from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to it, and then
@@ -20,7 +23,11 @@ impl Consensus {
     pub(super) fn is_valid(&self, message: &Message) -> bool {
         let raft = &self.raft;
         let is_from_peer = message.from != 0 && message.from != raft.id;
-        is_from_peer && has_valid_term(message, raft.term) && has_valid_entries(message) && self.is_expected(message)
+        if !has_valid_entries(message) {
+            rare::reached(Rare::PeerMessageRefused);
+            return false;
+        }
+        is_from_peer && has_valid_term(message, raft.term) && self.is_expected(message)
     }
 
     /// Whether the message is possible in this member's present role and with its present log.

@@ -1,4 +1,4 @@
-//! Leaves values, passwords and tokens out of an image.
+//! Leaves secrets out of an image. No image has tokens or passwords. With a [`Mask`] it also lacks values and the hashes of passwords.
 //!
 //! Other bytes of the same length take their place, so all limits are reached at the same moments. Equal values stay equal, so most
 //! compares have the same result. Those that ask for the greater value do not.
@@ -31,7 +31,9 @@ enum Part {
     AddUser,
     ChangePassword,
     Value,
-    Password,
+    /// A password, or the secret of a token. A backup has neither.
+    Credential,
+    PasswordHash,
 }
 
 impl Part {
@@ -47,7 +49,8 @@ impl Part {
             (Txn, 1) => Compare,
             (Txn, 2 | 3) => Operation,
             (Put, 2) | (Compare, 7) => Value,
-            (LogIn | ChangePassword, 2 | 3) | (AddUser, 2 | 4) | (OldRequest, 4 | 6) => Password,
+            (LogIn | AddUser | ChangePassword, 2) | (LogIn, 3) => Credential,
+            (ChangePassword, 3) | (AddUser, 4) | (OldRequest, 4 | 6) => PasswordHash,
             _ => return None,
         })
     }
@@ -58,30 +61,36 @@ impl Mask {
         let hash = Sha1::new().chain_update(self.0).chain_update(&*value).finalize();
         value.chunks_mut(hash.len()).for_each(|chunk| chunk.copy_from_slice(&hash[..chunk.len()]));
     }
+}
 
-    pub(super) fn command(&self, data: &mut [u8]) {
-        // The members and the cluster version are below `/0/`.
-        let old = pb::Request::decode(&*data)
-            .ok()
-            .filter(|old| old.path().starts_with('/') && !old.path().starts_with("/0/"));
-        let is_old = old.is_some() && pb::InternalRaftRequest::decode(&*data).is_err();
-        self.hide(if is_old { Part::OldRequest } else { Part::Request }, data, 0);
-    }
+/// Hides the secrets in the data of a normal entry.
+pub(super) fn command(mask: Option<&Mask>, data: &mut [u8]) {
+    let is_old = mask.is_some() && is_old_request(data);
+    hide(mask, if is_old { Part::OldRequest } else { Part::Request }, data, 0);
+}
 
-    fn hide(&self, part: Part, mut bytes: &mut [u8], depth: usize) {
-        match part {
-            Part::Value => self.value(bytes),
-            // Base64 stays valid.
-            Part::Password => bytes.iter_mut().filter(|byte| **byte != b'=').for_each(|byte| *byte = b'A'),
-            _ if depth > DEPTH_MAX => bytes.fill(0),
-            _ => {
-                while let Some((number, head, len)) = first_field(bytes) {
-                    let (field, rest) = bytes.split_at_mut(head + len);
-                    if let Some(inner) = part.field(number) {
-                        self.hide(inner, &mut field[head..], depth + 1);
-                    }
-                    bytes = rest;
+/// The members and the cluster version are below `/0/`.
+fn is_old_request(data: &[u8]) -> bool {
+    let has_key =
+        pb::Request::decode(data).is_ok_and(|old| old.path().starts_with('/') && !old.path().starts_with("/0/"));
+    has_key && pb::InternalRaftRequest::decode(data).is_err()
+}
+
+fn hide(mask: Option<&Mask>, part: Part, mut bytes: &mut [u8], depth: usize) {
+    match (part, mask) {
+        (Part::OldRequest | Part::Put | Part::Txn | Part::PasswordHash, None) => {}
+        (Part::Value, Some(mask)) => mask.value(bytes),
+        // Base64 stays valid.
+        (Part::PasswordHash, _) => bytes.iter_mut().filter(|byte| **byte != b'=').for_each(|byte| *byte = b'A'),
+        (Part::Credential, _) => bytes.fill(b'A'),
+        _ if depth > DEPTH_MAX => bytes.fill(0),
+        _ => {
+            while let Some((number, head, len)) = first_field(bytes) {
+                let (field, rest) = bytes.split_at_mut(head + len);
+                if let Some(inner) = part.field(number) {
+                    hide(mask, inner, &mut field[head..], depth + 1);
                 }
+                bytes = rest;
             }
         }
     }
@@ -103,8 +112,8 @@ mod tests {
     use super::*;
     use crate::proto::etcdserverpb::{compare::TargetUnion, request_op::Request};
 
-    /// A request that has `value` and `password` wherever they can be.
-    fn request(value: &[u8], password: &str) -> Vec<u8> {
+    /// A request that has these wherever they can be.
+    fn request(value: &[u8], password: &str, hash: &str) -> Vec<u8> {
         let put = pb::PutRequest { key: "key".into(), value: value.to_vec().into(), lease: 7, ..Default::default() };
         let target_union = Some(TargetUnion::Value(put.value.clone()));
         let txn = |request: Request| pb::TxnRequest {
@@ -126,12 +135,12 @@ mod tests {
                 name: name(),
                 password: secret(),
                 options: None,
-                hashed_password: secret(),
+                hashed_password: hash.to_owned(),
             }),
             auth_user_change_password: Some(pb::AuthUserChangePasswordRequest {
                 name: name(),
                 password: secret(),
-                hashed_password: secret(),
+                hashed_password: hash.to_owned(),
             }),
             ..Default::default()
         };
@@ -147,7 +156,7 @@ mod tests {
         };
         for (path, hidden) in [("/1/key", "AAAAA"), ("/0/version", "3.5.0")] {
             let mut data = request(path, "3.5.0");
-            Mask([1; 32]).command(&mut data);
+            command(Some(&Mask([1; 32])), &mut data);
             assert_eq!(data, request(path, hidden));
         }
     }
@@ -161,8 +170,15 @@ mod tests {
             hidden
         });
         assert!(hidden != value && hidden != other);
-        let mut data = request(&value, "c2VjcmV0cw==");
-        Mask([1; 32]).command(&mut data);
-        assert_eq!(data, request(&hidden, "AAAAAAAAAA=="));
+        let mut data = request(&value, "sesame", "c2VjcmV0cw==");
+        command(Some(&Mask([1; 32])), &mut data);
+        assert_eq!(data, request(&hidden, "AAAAAA", "AAAAAAAAAA=="));
+    }
+
+    #[test]
+    fn without_a_mask_only_what_a_backup_lacks_is_hidden() {
+        let mut data = request(b"value", "sesame", "c2VjcmV0cw==");
+        command(None, &mut data);
+        assert_eq!(data, request(b"value", "AAAAAA", "c2VjcmV0cw=="));
     }
 }

@@ -72,6 +72,11 @@ impl Member {
         !self.name.is_empty()
     }
 
+    /// Whether the member has ever run in this cluster. An initial member has its name from the beginning, but no client URLs.
+    pub fn has_run(&self) -> bool {
+        !self.client_urls.is_empty()
+    }
+
     /// Creates a member of a new cluster. Its id is derived from its URLs and the cluster's token, so all initial
     /// members compute the same id.
     pub fn initial(name: &str, mut peer_urls: Vec<String>, token: &str) -> Member {

@@ -147,19 +147,26 @@ impl Values {
                 ));
             }
         }
+        if kind == PEER.kind {
+            self.warn_of_open_peer_urls(&urls, side.trusted_ca.is_some());
+        }
         Ok(side)
     }
 
+    fn warn_of_open_peer_urls(&mut self, urls: &[(&str, String)], has_trusted_ca: bool) {
+        for (_, url) in urls.iter().filter(|(_, url)| !(is_loopback(url) || is_https(url) && has_trusted_ca)) {
+            self.warnings.push(format!(
+                "any program that reaches {url} can read and change all data, whatever users and roles allow; use https:// and \
+                 --peer-trusted-ca-file, or a firewall"
+            ));
+        }
+    }
+
     fn self_signed(&self, names: &Names, urls: &[(&str, String)], config: &Config) -> Result<SelfSigned> {
-        let host = |(_, url): &(&str, String)| {
-            let (address, _) = parse_url(url)?;
-            let host = address.rsplit_once(':')?.0;
-            Some(host.trim_matches(['[', ']']).to_owned())
-        };
         Ok(SelfSigned {
             flag: self.shown(names.auto),
             dir: config.data_dir.join("fixtures").join(names.kind),
-            hosts: urls.iter().filter_map(host).collect(),
+            hosts: urls.iter().filter_map(|(_, url)| host_of(url)).map(str::to_owned).collect(),
             years: self.number("self-signed-cert-validity", 1, 100)? as u32,
         })
     }
@@ -202,4 +209,14 @@ impl Values {
         let path = self.text(name);
         (!path.is_empty()).then(|| NamedFile { flag: self.shown(name), path: path.into() })
     }
+}
+
+fn host_of(url: &str) -> Option<&str> {
+    let (address, _) = parse_url(url)?;
+    Some(address.rsplit_once(':')?.0.trim_matches(['[', ']']))
+}
+
+fn is_loopback(url: &str) -> bool {
+    host_of(url)
+        .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback()))
 }

@@ -5,15 +5,25 @@ use std::{
     ops::{Deref, DerefMut},
     pin::Pin,
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 use detcd_core::limits::{FILE_DESCRIPTORS_RESERVED, PEER_CONNECTIONS_MAX, TLS_HANDSHAKES_MAX};
 use detcd_node::host::{BoxFuture, ConnectionKind, Io, Listener, Origin};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// The time between two lines about a listener that is at its limit.
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+
 pub struct ConnectionLimit {
-    clients: Arc<Semaphore>,
-    peers: Arc<Semaphore>,
+    clients: Permits,
+    peers: Permits,
+}
+
+#[derive(Clone)]
+struct Permits {
+    free: Arc<Semaphore>,
+    limit: usize,
 }
 
 impl ConnectionLimit {
@@ -31,18 +41,38 @@ impl ConnectionLimit {
             ConnectionKind::Client => self.clients.clone(),
             ConnectionKind::Peer => self.peers.clone(),
         };
-        Box::new(LimitedListener { listener, permits })
+        Box::new(LimitedListener { listener, role, permits, logged_at: None })
     }
 }
 
-fn permits(count: u64) -> Arc<Semaphore> {
-    let count = usize::try_from(count).unwrap_or(Semaphore::MAX_PERMITS);
-    Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)))
+fn permits(count: u64) -> Permits {
+    let limit = usize::try_from(count).unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+    Permits { free: Arc::new(Semaphore::new(limit)), limit }
 }
 
 struct LimitedListener {
     listener: Box<dyn Listener>,
-    permits: Arc<Semaphore>,
+    role: ConnectionKind,
+    permits: Permits,
+    logged_at: Option<Instant>,
+}
+
+impl LimitedListener {
+    fn log_if_full(&mut self) {
+        let Permits { free, limit } = &self.permits;
+        if free.available_permits() > 0 || self.logged_at.is_some_and(|at| at.elapsed() < LOG_PAUSE) {
+            return;
+        }
+        self.logged_at = Some(Instant::now());
+        let of = match self.role {
+            ConnectionKind::Client => "clients",
+            ConnectionKind::Peer => "peers",
+        };
+        tracing::warn!(
+            limit,
+            "too many connections of {of}, so new ones wait; raise the hard limit on open files (LimitNOFILE)"
+        );
+    }
 }
 
 impl Listener for LimitedListener {
@@ -52,8 +82,10 @@ impl Listener for LimitedListener {
 
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async move {
-            let permit = self.permits.clone().acquire_owned().await.map_err(io::Error::other)?;
-            let (io, origin) = self.listener.accept_with_origin().await?;
+            self.log_if_full();
+            let permit = self.permits.free.clone().acquire_owned().await.map_err(io::Error::other)?;
+            let (io, mut origin) = self.listener.accept_with_origin().await?;
+            origin.is_crowded = self.permits.free.available_permits() < self.permits.limit / 2;
             Ok((Box::new(Pin::new(LimitedStream { io, _permit: permit })) as Io, origin))
         })
     }
@@ -81,8 +113,6 @@ impl DerefMut for LimitedStream {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::{io::duplex, time::timeout};
 
     use super::*;
@@ -102,8 +132,9 @@ mod tests {
             let mut listener = connections.apply(role, Box::new(EndlessListener));
             let mut accepted = Vec::new();
             for _ in 0..limit {
-                accepted.push(listener.accept().await.unwrap());
+                accepted.push(listener.accept_with_origin().await.unwrap());
             }
+            assert_eq!(accepted.iter().position(|(_, origin)| origin.is_crowded), Some(limit / 2));
             assert!(timeout(Duration::from_millis(20), listener.accept()).await.is_err(), "beyond the limit");
             accepted.pop();
             listener.accept().await.unwrap();

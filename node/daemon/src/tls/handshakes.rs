@@ -192,7 +192,7 @@ impl Handshake {
         if self.accepts_plain && !begins_with_tls(&stream).await? {
             return Ok((
                 Box::new(Movable::new(stream, self.moves)?),
-                Origin { address: Some(from), certificate_name: None },
+                Origin { address: Some(from), ..Origin::default() },
             ));
         }
         let connection = self.shake_hands(&stream).await?;
@@ -205,7 +205,7 @@ impl Handshake {
         if let Some(certificate) = certificate.filter(|_| self.check_names) {
             names::check(&certificate, from.ip()).await?;
         }
-        Ok((Box::new(stream), Origin { address: Some(from), certificate_name: name }))
+        Ok((Box::new(stream), Origin { address: Some(from), certificate_name: name, ..Origin::default() }))
     }
 
     async fn shake_hands(&self, stream: &TcpStream) -> io::Result<ServerConnection> {

@@ -1,13 +1,26 @@
 //! The healthy members and their leader: those that are affected by no fault and can all talk to each other.
+//!
+//! After a partition TCP is silent until its next retransmission, or until the member replaces the connection. By default that happens
+//! within [`SETTLED`] election timeouts. With a shorter election timeout it takes more of them, and the member that has come back is healthy
+//! so much later at the most.
+use std::collections::BTreeMap;
+
 use detcd_core::event::{NodeEvent, Role};
 
 use super::{latest_config::LatestConfig, per_node::PerNode};
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
+/// The election timeouts for which a member must have been healthy before its service is judged.
+pub const SETTLED: u64 = 5;
+
 /// Invariant: if any node is healthy, so is a quorum of the voters.
 #[derive(Default)]
 pub struct Healthy {
-    /// Since when each node is healthy without interruption.
+    /// By how much a member's wait on a silent connection exceeds [`SETTLED`], in simulated nanoseconds.
+    excess_silence_ns: u64,
+    /// Until when a connection between two nodes is silent, as far as that exceeds [`SETTLED`].
+    silent: BTreeMap<[NodeNumber; 2], Nanos>,
+    /// Since when each node is healthy without interruption. While its connections are silent, that lies ahead.
     since: PerNode<Option<Nanos>>,
     /// Since when each node is unaffected by faults, except that a partition may divide it from others.
     unaffected_since: PerNode<Option<Nanos>>,
@@ -18,6 +31,14 @@ pub struct Healthy {
 }
 
 impl Healthy {
+    /// `silence_ms`: the longest that a member waits on a silent connection.
+    pub fn new(election_ms: u64, silence_ms: u64) -> Healthy {
+        Healthy {
+            excess_silence_ns: silence_ms.saturating_sub(SETTLED * election_ms) * 1_000_000,
+            ..Healthy::default()
+        }
+    }
+
     pub fn observe(&mut self, event: &Stamped) {
         match &event.event {
             Event::Healthy { nodes, unaffected, is_changing } => {
@@ -26,6 +47,12 @@ impl Healthy {
                 }
                 renew(&mut self.since, nodes, event.at);
                 renew(&mut self.unaffected_since, unaffected, event.at);
+                self.wait_for_silent_connections(event.at);
+            }
+            Event::Silent { nodes, until } => {
+                let known = self.silent.entry(*nodes).or_default();
+                *known = Nanos(until.0.min(event.at.0 + self.excess_silence_ns)).max(*known);
+                self.wait_for_silent_connections(event.at);
             }
             // Also a member that ended by itself, or that an operator started again, needs time.
             Event::Started { node, .. } | Event::Killed { node, .. } => self.interrupt(*node, event.at),
@@ -39,6 +66,21 @@ impl Healthy {
                 _ => {}
             },
             _ => {}
+        }
+    }
+
+    /// Of the two ends, only the one that has come back later waits. The other one must go on with the rest of the cluster. If they came
+    /// back together, a connection counts only for a follower of the other end, or while there is no leader.
+    fn wait_for_silent_connections(&mut self, now: Nanos) {
+        self.silent.retain(|_, until| *until > now);
+        let leader = self.leader.map(|(_, leader, _)| leader);
+        for (&[one, other], &until) in &self.silent {
+            let [Some(of_one), Some(of_other)] = [one, other].map(|node| self.since[node]) else { continue };
+            for (node, own, peer, of_peer) in [(one, of_one, other, of_other), (other, of_other, one, of_one)] {
+                if own > of_peer || own == of_peer && leader.is_none_or(|leader| leader == peer) {
+                    self.since[node] = Some(own.max(until));
+                }
+            }
         }
     }
 
@@ -100,5 +142,32 @@ fn renew(since: &mut PerNode<Option<Nanos>>, nodes: &[NodeNumber], now: Nanos) {
     known.into_iter().filter(|node| !nodes.contains(node)).for_each(|node| since[node] = None);
     for node in nodes {
         since[*node].get_or_insert(now);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = 1_000_000;
+    const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
+
+    /// Since which millisecond each node is healthy. The third comes back after 10 s, and its connection to the first is silent until then.
+    fn since(election_ms: u64, silent_until_ms: u64) -> [u64; 3] {
+        let healthy =
+            |count| Event::Healthy { nodes: NODES[..count].into(), unaffected: NODES.into(), is_changing: false };
+        let silent = Event::Silent { nodes: [NODES[0], NODES[2]], until: Nanos(silent_until_ms * MS) };
+        let mut nodes = Healthy::new(election_ms, 5_000);
+        for (at_ms, event) in [(0, healthy(2)), (10_000, silent), (10_000, healthy(3))] {
+            nodes.observe(&Stamped { sequence: 0, at: Nanos(at_ms * MS), event });
+        }
+        NODES.map(|node| nodes.since(node).expect("it is healthy").0 / MS)
+    }
+
+    #[test]
+    fn a_silent_connection_counts_only_as_far_as_it_may_outlast_the_time_to_settle() {
+        assert_eq!(since(1_000, 60_000), [0, 0, 10_000], "the member replaces it within five election timeouts");
+        assert_eq!(since(200, 11_500), [0, 0, 11_500], "TCP repeats its bytes then");
+        assert_eq!(since(200, 60_000), [0, 0, 14_000], "the member has replaced it five election timeouts later");
     }
 }

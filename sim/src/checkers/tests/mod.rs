@@ -35,6 +35,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
     failed_calls_max: None,
     request_timeout_ms: 5_000,
     peer_read_timeout_ms: 2_000,
+    peer_connect_timeout_ms: 400,
     election_ms: 400,
     heartbeat_ms: 40,
     retention: None,

@@ -320,6 +320,7 @@ impl Conn {
     /// Plans the next retransmission or probe, now that it may get through.
     fn retransmit(&mut self, side: Side, fabric: &mut Fabric) {
         let (is_open, is_closed) = (self.is_open(1 - side), self.is_closed(1 - side));
+        let is_in_use = is_open && self.is_open(side);
         let pipe = &mut self.pipes[side];
         let heard = !fabric.is_cut(pipe.back);
         let Some(waiting) = pipe.waiting(fabric.now) else {
@@ -341,6 +342,13 @@ impl Conn {
         for segment in pipe.queue.iter_mut().rev().take_while(|segment| segment.arrives == NEVER) {
             segment.arrives = arrives;
             pipe.last_arrival = arrives;
+        }
+        if is_in_use && !waiting.is_probe {
+            fabric.events.push(NetEvent::Silent {
+                from: self.ends[side].host,
+                to: self.ends[1 - side].host,
+                until: arrives,
+            });
         }
         if heard {
             let until = arrives + fabric.latency(pipe.back);

@@ -20,6 +20,7 @@ use super::{
     fabric::{Fabric, LinkId},
     stream::SimStream,
 };
+use crate::executor::NEVER;
 
 /// The index of a connection. It is reused when no process holds either end.
 pub type ConnIndex = usize;
@@ -145,6 +146,7 @@ impl State {
             if conn.is_between(a, b) && conn.is_open(side) {
                 conn.abort_silently(side, EndState::Failed(io::ErrorKind::ConnectionAborted), fabric);
                 fabric.stats.half_opened += 1;
+                fabric.events.push(NetEvent::Silent { from: a, to: b, until: NEVER });
             }
         });
         self.fabric.stats.half_opened - before
@@ -288,6 +290,12 @@ impl ProcessNet {
             }
             self.if_alive(|state| state.fabric.stats.connects_delayed += u64::from(attempt == begun))?;
             attempt = (attempt + pause).min(deadline);
+            self.if_alive(|State { fabric, .. }| {
+                let links = [fabric.link(self.ip, address.0), fabric.link(address.0, self.ip)];
+                if links.into_iter().any(|link| fabric.is_cut(link)) {
+                    fabric.events.push(NetEvent::Silent { from: self.ip, to: address.0, until: attempt });
+                }
+            })?;
             self.wait_for_attempt(address.0, attempt, backoff.first).await?;
             if time.now() >= deadline {
                 break;

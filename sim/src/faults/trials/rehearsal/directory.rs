@@ -13,6 +13,7 @@ use detcd_core::{
     state_machine::backend::BUCKETS,
     types::{Index, Term},
 };
+use detcd_node::storage::directory_id::{Beginning, DirectoryId};
 use serde::Deserialize;
 use serde_json::json;
 use toml::{Value, toml};
@@ -59,6 +60,10 @@ pub struct Changes {
     v2: Vec<(String, String)>,
     /// In place of the `raftpb.Snapshot` in the `.snap` file.
     snap: Option<Value>,
+    /// Whether detcd has made the directory for a new cluster.
+    bootstrapped: bool,
+    /// Whether the member waits for a step to start it.
+    pub starts_later: bool,
 }
 
 #[derive(Debug, Clone, Deserialize)]
@@ -86,6 +91,25 @@ pub async fn write(disk: &SimDisk, own: i64, members: &[i64], changes: &Changes)
     damage::write(disk, &snap, snap_file(members, changes)).await;
     let db = bbolt::Writer::new(backend(members, changes)).next_chunk(usize::MAX).expect("one chunk");
     damage::write(disk, Path::new(DB), db).await;
+    if changes.bootstrapped {
+        identify(disk, own as u64, Beginning::WithCluster(1)).await;
+    }
+}
+
+/// Notes that all members once had the data of this directory.
+pub async fn confirm(disk: &SimDisk, own: i64) {
+    identify(disk, own as u64, Beginning::Joined).await.confirm(Index(0)).await.expect("the disk has no fault");
+}
+
+/// Does to the directory what so many starts do that end before a peer has accepted them.
+pub async fn count_starts(disk: &SimDisk, starts: u64) {
+    for start in 0..starts {
+        identify(disk, !start, Beginning::Joined).await;
+    }
+}
+
+async fn identify(disk: &SimDisk, seed: u64, beginning: Beginning) -> DirectoryId {
+    DirectoryId::open(disk.new_process(), Path::new("/data"), seed, beginning).await.expect("the disk has no fault")
 }
 
 fn log(own: i64, members: &[i64], changes: &Changes) -> Vec<u8> {

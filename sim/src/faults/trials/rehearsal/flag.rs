@@ -1,7 +1,7 @@
 //! The ways in which a script can change the configuration of a member.
 use std::time::Duration;
 
-use detcd_node::config::{Config, Tokens};
+use detcd_node::config::{ClusterState, Config, InitialMember, Tokens};
 use serde::Deserialize;
 
 /// The time between two comparisons of the members' data.
@@ -32,6 +32,8 @@ pub enum Flag {
     NoStrictReconfig,
     OtherDirectory,
     OtherPeerUrl,
+    /// Without data it asks a peer that does not exist for its cluster.
+    Joins,
 }
 
 impl Flag {
@@ -67,6 +69,11 @@ impl Flag {
             Flag::NoStrictReconfig => config.strict_reconfig_check = false,
             Flag::OtherDirectory => config.data_dir = "/other".into(),
             Flag::OtherPeerUrl => config.advertise_peer_urls = vec!["http://10.0.0.99:2380".into()],
+            Flag::Joins => {
+                config.initial_cluster_state = ClusterState::Existing;
+                config.initial_cluster =
+                    vec![InitialMember { name: "none".into(), peer_urls: vec!["http://10.0.0.99:2380".into()] }];
+            }
         }
     }
 }

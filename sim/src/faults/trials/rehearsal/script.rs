@@ -12,7 +12,7 @@ macro_rules! files {
     };
 }
 
-const FILES: [(&str, &str); 7] = files!["backend", "log", "members", "requests", "upkeep", "repair", "move"];
+const FILES: [(&str, &str); 8] = files!["backend", "log", "members", "peers", "requests", "upkeep", "repair", "move"];
 
 pub static SCRIPTS: LazyLock<Vec<Script>> = LazyLock::new(|| {
     #[derive(Deserialize)]
@@ -43,6 +43,9 @@ pub struct Script {
     /// Of all members.
     #[serde(default)]
     pub flags: Vec<Flag>,
+    /// Whether the members once had the same data, and have noted that. Only then a check repairs one of them.
+    #[serde(default)]
+    pub confirmed: bool,
     /// Of the first member.
     #[serde(default)]
     pub files: Changes,
@@ -100,6 +103,12 @@ pub enum Action {
     StallMs(u64),
     /// Creates an empty file in `member`. It must not run.
     Create(String),
+    /// Copies its disk. It must not run.
+    Copy,
+    /// Puts that copy back.
+    PutBack,
+    /// Changes its directory as so many short starts would.
+    CountStarts(u64),
     /// Tells the names of the files in `member` and `member/snap`.
     List,
     /// Tells how many segments and `.snap` files it has.

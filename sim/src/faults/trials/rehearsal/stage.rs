@@ -22,7 +22,7 @@ use crate::{
     world::{
         addresses::{node_ip, peer_url},
         cluster::BCRYPT_COST,
-        disk::{FaultSpan, IoKind, Paths},
+        disk::{FaultSpan, Image, IoKind, Paths},
         isolated::{IsolatedMachine, IsolatedNet},
     },
 };
@@ -46,6 +46,7 @@ struct Member {
     config: Config,
     /// Of its files before its last start.
     fingerprint: u64,
+    copy: Option<Image>,
 }
 
 impl Stage {
@@ -54,13 +55,17 @@ impl Stage {
         let net = IsolatedNet::new(seed.child("isolated", 0));
         let ids: Vec<_> = (1..=1 + script.others.len() as i64).collect();
         let mut members = Vec::new();
-        for (id, changes) in ids.iter().zip([&script.files].into_iter().chain(&script.others)) {
+        let files = || [&script.files].into_iter().chain(&script.others);
+        for (id, changes) in ids.iter().zip(files()) {
             let number = NodeNumber(*id as usize);
             let machine = net.machine(number, node_ip(number.0));
             directory::write(machine.disk(), *id, &ids, changes).await;
-            members.push(Member { machine, config: config(number, &script.flags), fingerprint: 0 });
+            if script.confirmed {
+                directory::confirm(machine.disk(), *id).await;
+            }
+            members.push(Member { machine, config: config(number, &script.flags), fingerprint: 0, copy: None });
         }
-        for member in &mut members {
+        for (member, _) in members.iter_mut().zip(files()).filter(|(_, changes)| !changes.starts_later) {
             member.start().await;
         }
         Stage { net, members, draw: seed.draws(), token: String::new() }
@@ -108,6 +113,9 @@ impl Stage {
             }
             Action::StallMs(time) => disk.stall(SimTime::current().now() + Duration::from_millis(*time)),
             Action::Create(name) => damage::write(disk, &Path::new(MEMBER_DIR).join(name), Vec::new()).await,
+            Action::Copy => member.copy = Some(disk.image()),
+            Action::PutBack => disk.restore(member.copy.as_ref().expect("an earlier step has made a copy")),
+            Action::CountStarts(starts) => directory::count_starts(disk, *starts).await,
             Action::List => return member.list(),
             Action::Count => return member.count(),
             Action::FindInDb(text) => return member.find_in_db(text).map_or("missing", |_| "found").to_owned(),
@@ -149,7 +157,7 @@ impl Stage {
             progress.serves || progress.end.is_some()
         };
         self.wait(PATIENCE, is_decided).await;
-        let Member { machine, config, fingerprint } = &self.members[number.0 - 1];
+        let Member { machine, config, fingerprint, .. } = &self.members[number.0 - 1];
         match drill::served_keys(machine, &*self.net.client, config).await {
             Ok(keys) if keys.len() > KEYS_TOLD_MAX => format!("serves {} keys", keys.len()),
             Ok(keys) => keys.iter().fold("serves".to_owned(), |text, (key, value)| format!("{text} {key}={value}")),

@@ -1,0 +1,51 @@
+//! Logs the limits that peers have met. The core has no log, and counts how often it has reached each.
+use std::time::Duration;
+
+use detcd_core::rare::{self, Rare};
+
+/// The time between two looks at the counts, and so between two lines about the same limit.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+const LIMITS: [(Rare, &str); 8] = [
+    (
+        Rare::AppendDropped,
+        "dropped entries of the leader, because too many wait for this member's disk; check the disk",
+    ),
+    (
+        Rare::ProposalDropped,
+        "dropped writes, because too many wait or no leader takes them; their clients get a timeout",
+    ),
+    (
+        Rare::ReadIndexDropped,
+        "dropped reads of peers, because too many wait for this leader's first commit; the peers repeat them",
+    ),
+    (
+        Rare::PeerMessageRefused,
+        "dropped raft messages that are too large or of an unknown kind; no member may have --max-request-bytes above 64 MiB",
+    ),
+    (Rare::PeerQueueFull, "dropped raft messages, because too many wait for a peer; check that peer and the network"),
+    (Rare::PeerStreamStuck, "closed the stream to a peer that takes nothing; check that peer and the network"),
+    (
+        Rare::PeerRequestRefused,
+        "refused requests of peers about leases, because too many requests wait; the peers repeat them",
+    ),
+    (
+        Rare::RemoteIgnored,
+        "ignored peers that are no members, because there are too many; stop what is left of older clusters",
+    ),
+];
+
+/// Runs as long as the process.
+pub async fn run() {
+    let mut logged = [0; LIMITS.len()];
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        for ((limit, text), logged) in LIMITS.iter().zip(&mut logged) {
+            let times = rare::count(*limit) - *logged;
+            if times > 0 {
+                *logged += times;
+                tracing::warn!(times, "{text}");
+            }
+        }
+    }
+}
