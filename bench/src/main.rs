@@ -25,7 +25,6 @@ mod contest;
 mod expiry;
 mod fill;
 mod floor;
-mod goals;
 mod growth;
 mod hostile;
 mod large;

@@ -3,6 +3,8 @@
 //! A ratio is the median of each round's ratio, because the speed of a machine can change between two rounds.
 //!
 //! The measures of a row are those of the first competitor in the first round. All others must have the same.
+//!
+//! `bench/tables` reads this output by the names of its columns and measures.
 use std::{fs, path::Path};
 
 use crate::{Failure, stats::median};
@@ -104,13 +106,6 @@ impl Report {
 }
 
 impl ReportRow {
-    /// The median ratio of the first competitor to another one.
-    pub fn ratio(&self, measure: Measure, other: usize) -> f64 {
-        let at = self.place_of(measure).expect("the row has this measure");
-        let ratios = self.values(0, at).into_iter().zip(self.values(other, at)).map(|(first, other)| first / other);
-        median(&ratios.collect::<Vec<_>>())
-    }
-
     fn place_of(&self, measure: Measure) -> Option<usize> {
         self.measures().position(|(_, own)| own == measure)
     }
@@ -126,13 +121,13 @@ impl ReportRow {
 }
 
 /// The header of a table: columns of text, then columns of numbers.
-pub fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
+fn table_head(texts: &[&str], numbers: Vec<String>) -> String {
     let alignment = vec!["---"; texts.len()].into_iter().chain(vec!["---:"; numbers.len()]);
     let alignment = table_line(alignment.map(String::from));
     table_line(texts.iter().map(|name| name.to_string()).chain(numbers)) + &alignment
 }
 
-pub fn table_line(cells: impl Iterator<Item = String>) -> String {
+fn table_line(cells: impl Iterator<Item = String>) -> String {
     let cells: Vec<_> = cells.collect();
     format!("| {} |\n", cells.join(" | "))
 }

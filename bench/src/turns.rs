@@ -12,7 +12,6 @@ use crate::{
     cluster::Cluster,
     compare::{self, CPU, FAILED_CALLS, OPS, P50, P99},
     contest::Contest,
-    goals,
     load::{Clients, Figures, Until},
     process::CpuTime,
     report::{Measure, Reading},
@@ -55,9 +54,6 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
         for cluster in clusters {
             cluster.stop().await?;
         }
-    }
-    if options.has_floor && competitors.len() == 3 {
-        report.summary = goals::table(&report);
     }
     report.publish(contest.out)
 }
