@@ -1,4 +1,4 @@
-//! Runs the blocks of the runbook in `docs/operations.md`, and compares their output. `tests/runbook` has the machines, what goes wrong
+//! Runs the blocks of `docs/runbook.md`, and compares their output. `tests/runbook` has the machines, what goes wrong
 //! before each task, and what must hold after it.
 use detcd_tests::harness::{
     ReferenceEtcd,
@@ -8,7 +8,7 @@ use detcd_tests::harness::{
 use regex::Regex;
 use std::{env, fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
-const OPERATIONS: &str = include_str!("../../docs/operations.md");
+const RUNBOOK: &str = include_str!("../../docs/runbook.md");
 const TASKS: &str = include_str!("../runbook/tasks.sh");
 const BOUND: Duration = Duration::from_secs(600);
 
@@ -21,9 +21,8 @@ struct Task {
 
 /// Fails unless there is one block for each task that `tasks.sh` checks.
 fn tasks(document: &str) -> Result<Vec<Task>, String> {
-    let runbook = document.split("\n## ").find(|section| section.starts_with("Runbook\n")).ok_or("no runbook")?;
     let mut tasks = Vec::new();
-    for section in runbook.split("\n### ").skip(1) {
+    for section in document.split("\n## ").skip(1) {
         let name = section.lines().next().unwrap_or_default().to_lowercase().replace([',', '\''], "").replace(' ', "_");
         let blocks = section.split("```").skip(1).step_by(2);
         tasks.extend(blocks.map(|block| Task { name: name.clone(), block: block.trim_start_matches("sh").to_owned() }));
@@ -69,7 +68,7 @@ fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
         return;
     }
     let reference = ReferenceEtcd::find();
-    let (tasks, home) = (tasks(OPERATIONS).unwrap(), files::temp_dir());
+    let (tasks, home) = (tasks(RUNBOOK).unwrap(), files::temp_dir());
     let runbook = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
     symlink(detcd(), home.path().join("detcd")).expect("a link");
     let path = [runbook.join("stand-ins"), tools(), home.path().to_owned()];
@@ -97,7 +96,7 @@ fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
 
 #[test]
 fn no_block_can_be_taken_away() {
-    for Task { name, block } in tasks(OPERATIONS).unwrap() {
-        assert!(tasks(&OPERATIONS.replacen(&format!("```sh{block}```"), "", 1)).is_err(), "{name}");
+    for Task { name, block } in tasks(RUNBOOK).unwrap() {
+        assert!(tasks(&RUNBOOK.replacen(&format!("```sh{block}```"), "", 1)).is_err(), "{name}");
     }
 }
