@@ -84,13 +84,14 @@ pub enum Failure {
          all its members the same --initial-cluster and --initial-cluster-token, and stop what is left of older clusters"
     )]
     OtherCluster { url: String, theirs: ClusterId, own: ClusterId },
+    /// `advice` ends in the middle of a sentence, which [`REPLACE`] completes.
     #[error(
         "the data of member {member} is not that of its cluster: peer {peer} ({url}) says that {reason}; {advice} {REPLACE}"
     )]
     ForeignData { member: MemberId, peer: MemberId, url: String, reason: String, advice: &'static str },
     #[error(
         "the data of member {member} differs from that of member {peer} at revision {revision}; compare both with what your application \
-         knows, because the majority may be wrong; if this one is wrong, create the empty file member/repair in its --data-dir, and its next \
+         knows, because the majority may be wrong; if member {member} is wrong, create the empty file member/repair in its --data-dir, and its next \
          start fetches the data from the other members; or {REPLACE}"
     )]
     DifferentData { member: MemberId, peer: MemberId, revision: Revision },

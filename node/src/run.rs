@@ -10,7 +10,7 @@ use detcd_core::{
 };
 use futures::{
     FutureExt,
-    future::{Either, select},
+    future::{Either, join, select},
 };
 use tokio::sync::Notify;
 
@@ -146,10 +146,9 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let checker = api.checker.clone();
     let (shutdown, signal) = shutdown_signal();
     let serve = serve_clients(handle.clone(), api, clients, config.clone(), signal);
-    tasks::spawn(serve);
+    tasks::spawn(announce(host.clone(), handle.clone(), serve));
     tasks::spawn(tick(host.clone(), handle.clone(), config.heartbeat_ms));
     look_after_the_store(config, host, &handle, checker);
-    tasks::spawn(announce(host.clone(), handle.clone()));
     tasks::spawn(watch_leader(host.clone(), handle.clone(), config.election_ms, leader_lost));
     tasks::spawn(check_member(config.clone(), host.clone(), handle.clone()));
     let driver = Driver::new(wrap(replica), storage, checkpoints, host.clone(), handle.clone(), driver_peers, metrics);
@@ -177,25 +176,29 @@ fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica)
     Overview::new(metadata, replica.status(), replica.state_machine(), limits, issuer, Turns::new(host.clock.clone()))
 }
 
-/// Serves clients, after the check of the data if there is one.
+/// Serves clients, after the check of the data if there is one. Returns whether it does.
 async fn serve_clients(
     handle: Handle,
     api: Api,
     listeners: Vec<(Box<dyn Listener>, Served)>,
     config: Config,
     signal: ShutdownSignal,
-) {
+) -> bool {
     if config.corruption_checks.at_start {
         let checking = api.checker.check_at_start(handle.committed_at_start());
         match select(pin!(checking), pin!(signal.sent())).await {
             Either::Left((Ok(()), _)) => {}
-            Either::Left((Err(failure), _)) => return handle.push(DriverInput::Fail(failure)),
-            Either::Right(..) => return,
+            Either::Left((Err(failure), _)) => {
+                handle.push(DriverInput::Fail(failure));
+                return false;
+            }
+            Either::Right(..) => return false,
         }
     }
     for (listener, served) in listeners {
         tasks::spawn(api::serve(api.clone(), listener, served, config.keep_alive, signal.clone()));
     }
+    true
 }
 
 /// Starts the tasks that compact the store, look for corruption and for a shortage of space, and keep the cluster version up to date.
@@ -369,13 +372,17 @@ async fn tick(host: Host, handle: Handle, heartbeat_ms: u64) {
     }
 }
 
-/// Notes when this member can serve: a leader is known, and linearizable reads succeed.
-async fn announce(host: Host, handle: Handle) {
-    while handle.read().await.is_err() {
-        host.clock.sleep(Duration::from_millis(100)).await;
+/// Notes when this member serves: it accepts clients, a leader is known, and linearizable reads succeed.
+async fn announce(host: Host, handle: Handle, accepts_clients: impl Future<Output = bool>) {
+    let caught_up = async {
+        while handle.read().await.is_err() {
+            host.clock.sleep(Duration::from_millis(100)).await;
+        }
+        handle.set_caught_up();
+    };
+    if let (true, ()) = join(accepts_clients, caught_up).await {
+        host.probe.note(NodeEvent::Serving);
     }
-    handle.set_caught_up();
-    host.probe.note(NodeEvent::Serving);
 }
 
 /// Notifies streams that need a leader once this member has known none for three election timeouts, as etcd does.

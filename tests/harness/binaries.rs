@@ -115,7 +115,7 @@ pub struct ReferenceEtcd {
 }
 
 impl ReferenceEtcd {
-    /// A test that calls this has `#[cfg_attr(no_etcd, ignore = "...")]`.
+    /// Finds the releases, and builds the daemon. A test that calls this needs `#[cfg_attr(no_etcd, ignore = "...")]`.
     ///
     /// # Panics
     /// If a release is missing.

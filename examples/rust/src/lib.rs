@@ -10,9 +10,9 @@ pub mod settings;
 
 use std::time::Duration;
 
-/// The services that watch connect with `ConnectOptions::with_keep_alive(PING, PING)`. Without pings a watch waits for a dead member.
+/// A service that watches needs a client with `ConnectOptions::with_keep_alive(PING, PING)`. Without pings a watch waits for a dead member.
 pub const PING: Duration = Duration::from_secs(1);
-/// They also set `with_connect_timeout(CONNECT)`. Otherwise Linux waits longer and longer between its attempts to connect.
+/// That client also needs `with_connect_timeout(CONNECT)`. Otherwise Linux waits longer and longer between its attempts to connect.
 pub const CONNECT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -28,7 +28,7 @@ use crate::runtime::{Connection, WeakConnection};
 /// The time between two looks at the member.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// A connection that ends when its member is killed.
+/// A connection that ends when the process of its member ends.
 pub struct Closing {
     connection: Connection,
     closed: MaybeDone<BoxFuture<'static, ()>>,
@@ -52,6 +52,7 @@ impl Closing {
 async fn is_closed(network: Network, member: NodeNumber, mut seen: usize, connection: WeakConnection) -> bool {
     let power_loss = |stamped: &Stamped| match stamped.event {
         Event::Killed { node, power_loss } if node == member => Some(power_loss),
+        Event::Exited { node, .. } if node == member => Some(false),
         _ => None,
     };
     let mut stop = None;

@@ -1,13 +1,13 @@
 //! The peer listener: checks which member asks for a stream, then sends it every raft message that is meant for it.
 //! Also answers what else members ask each other.
 //!
-//! A member of etcd acts on these statuses, so no other case may have them:
+//! A member of etcd acts on these statuses, so on these paths no other case may have them:
 //!
 //! | status | path | what etcd does |
 //! |---|---|---|
 //! | 403 | `/raft`, `/raft/snapshot` | ends as removed. No answer has this status, because a removed member also dials a stream |
 //! | 410 | a stream | ends as removed |
-//! | 204 | `/raft` | counts the member that it meant as running |
+//! | 204 | `/raft` | counts the receiver of the message as running |
 //! | 404 | `/leases`, `/leases/internal` | tells its client that the lease has expired |
 //! | 404, 412 | `/members/promote/` | tells its client that there is no such learner, or that it is not ready |
 use std::{
@@ -114,7 +114,7 @@ async fn accept_peers<F>(
     accept(listener, &*clock, "a peer", |io, origin| {
         let (answer, mut builder) = (answer.clone(), builder.clone());
         let io = NotSilent::new(io, clock.sleep(timeout));
-        // etcd keeps up to 1,024 idle connections to each peer. They must leave room for those on which a request waits.
+        // etcd keeps up to 1,024 idle connections to each peer. If room is short, a connection therefore ends after its answer.
         builder.http1().timer(NodeTimer(clock.clone())).keep_alive(!origin.is_crowded);
         tasks::spawn(async move {
             let service = service_fn(move |request| {
@@ -264,8 +264,7 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
     // Right after its start this member does not know its peers yet. The leader sends the snapshot again.
     let unknown = || (StatusCode::SERVICE_UNAVAILABLE, "error sender not found\n".to_owned());
     let peer = from.and_then(|from| context.peer(from)).ok_or_else(unknown)?;
-    let conflict = |reason| (StatusCode::CONFLICT, format!("{reason}\n"));
-    identity::check(context, &peer, request.headers()).map_err(conflict)?;
+    check_identity(context, request.headers(), &peer)?;
     match snapshot::take(context, request.into_body(), checksum).await {
         (StatusCode::NO_CONTENT, _) => Err((StatusCode::NO_CONTENT, String::new())),
         rejection => Err(rejection),
@@ -280,9 +279,9 @@ async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejectio
     if membership.get(from).is_none() {
         return Err(if membership.is_removed(from) { gone() } else { unknown_sender() });
     }
-    // This member may be an older copy of itself, and the caller the last one to know that.
+    // This member's data directory may be an older copy, and only the caller may still know that.
     if let Some(peer) = context.peer(from) {
-        identity::check(context, &peer, headers).map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))?;
+        check_identity(context, headers, &peer)?;
     }
     let copied = copy::answer(context, headers).await;
     copied.map(Answer::Pieces).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
@@ -360,9 +359,13 @@ fn sender(context: &Context, headers: &HeaderMap, from: MemberId) -> Result<Arc<
     context.peer(from).ok_or_else(not_found)
 }
 
+fn check_identity(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(), Rejection> {
+    identity::check(context, peer, headers).map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))
+}
+
 /// Whether raft messages may be exchanged with the process that makes a request as `peer`.
 fn check_sender(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(), Rejection> {
-    identity::check(context, peer, headers).map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))?;
+    check_identity(context, headers, peer)?;
     let run = headers.get(RUN_HEADER).and_then(|run| run.to_str().ok());
     if run.is_some_and(|run| !peer.incoming.accepts_run(run, context.host.clock.now())) {
         let reason = format!("another process answers at the peer URLs of member {}\n", peer.id);

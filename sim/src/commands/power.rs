@@ -155,7 +155,7 @@ impl Row {
 fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     let mut out = format!(
         "# How small failing runs become\n\n`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a \
-         bug, and shrinks it on all cores,\nhere for up to {} seconds. The repro file must fail for the same reason with the \
+         bug, and shrinks it on all cores,\nhere for up to {} seconds. The seconds of the table include the runs that check the result.\nThe repro file must fail for the same reason with the \
          bug, and not without it. The files are left in\n`{REPROS}`.\n\n\
          | bug | seed | faults before | after | calls after | seconds | fails | fails without the bug |\n\
          |---|---:|---:|---:|---:|---:|---|---|\n",
@@ -199,22 +199,22 @@ fn shrink(bug: InjectedBug, seed: u64, before: usize, time: Duration) -> Result<
 
 fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
     let at_a_time = if jobs.get() == 1 { "one run at a time".into() } else { format!("{jobs} runs at a time") };
-    let mut out = format!(
-        "# What the simulator finds\n\nEach row is a bug that `cargo sim power --seeds {seeds} --jobs {jobs}` injects. The swarm \
-         runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
-         those until then, with {at_a_time}.\n\n\
-         Bugs that only `cargo sim determinism` finds are left out. The authors of the checkers thought of these bugs. [planted.md](planted.md) has, by file, how many are found of those \
-         that a tool plants.\n\n\
-         | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
-    );
-    rows.iter().for_each(|row| out += &(row.show(seeds) + "\n"));
     let found: Vec<_> = rows.iter().filter_map(|row| row.swarm.as_ref()).collect();
     let soon = found.iter().filter(|found| found.runs <= 20).count();
     let calm = rows.iter().filter(|row| row.found_by_calm).count();
-    let (all, count) = (rows.len(), found.len());
-    out += &format!(
-        "\nOf {all} bugs, the swarm finds {count} within {seeds} runs, {soon} of them within 20. `mixed/calm` finds {calm}.\n"
+    let all = rows.len();
+    let count = found.len();
+    let mut out = format!(
+        "# What the simulator finds\n\n\
+         Of {all} bugs, the swarm finds {count} within {seeds} runs, {soon} of them within 20. `mixed/calm` finds {calm}.\n\n\
+         Each row is a bug that `cargo sim power --seeds {seeds} --jobs {jobs}` injects. The swarm \
+         runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
+         those until then, with {at_a_time}.\n\n\
+         Bugs that only `cargo sim determinism` finds are left out. The authors of the checkers thought of these bugs. \
+         [planted.md](planted.md) says how many are found of those that a tool plants.\n\n\
+         | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );
+    rows.iter().for_each(|row| out += &(row.show(seeds) + "\n"));
     let has_reported = |name: &&str| found.iter().any(|found| found.by.iter().any(|by| by == name));
     let idle: Vec<_> = CHECKERS.iter().map(|(name, _)| *name).filter(|name| !has_reported(name)).collect();
     if !idle.is_empty() {

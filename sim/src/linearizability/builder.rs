@@ -32,18 +32,18 @@ pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
     open: BTreeMap<String, usize>,
-    /// Ids that must not be used again: by this client, or by any.
-    used_ids: BTreeSet<(Option<usize>, String)>,
+    /// Ids that must not be used again: by these clients, or by any.
+    used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
     last_position: u64,
 }
 
 impl<O> HistoryBuilder<O> {
     pub fn new(has_whole_lines: bool) -> Self {
         HistoryBuilder {
-            history: History { clients: Vec::new(), calls: Vec::new(), has_whole_lines },
+            history: History { clients: Vec::new(), calls: Vec::new(), has_whole_lines, repeats_ids: false },
             clients: BTreeMap::new(),
             open: BTreeMap::new(),
-            used_ids: BTreeSet::new(),
+            used_ids: BTreeMap::new(),
             last_position: 0,
         }
     }
@@ -51,7 +51,9 @@ impl<O> HistoryBuilder<O> {
     /// Adds a call.
     pub fn call(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         if self.open.insert(id.to_owned(), self.history.calls.len()).is_some() {
-            return Err(place.excerpt.expected(format!("no call with the id {id} before its open call has ended")));
+            return Err(place.excerpt.expected(format!(
+                "no call with the id {id} before its open call has ended (if that one never did, end it with an unknown outcome)"
+            )));
         }
         let call = Call { client: self.client(client), op, called: self.stamp(place), end: None };
         self.history.calls.push(call);
@@ -62,7 +64,9 @@ impl<O> HistoryBuilder<O> {
     /// because nothing else orders them.
     pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         let scope = place.time.is_some().then(|| self.client(client));
-        if !self.used_ids.insert((scope, id.to_owned())) {
+        let users = self.used_ids.entry(id.to_owned()).or_default();
+        self.history.repeats_ids |= !users.is_empty();
+        if !users.insert(scope) {
             return Err(place.excerpt.expected(format!(
                 "no call with the id {id} again (give each call its own; in logs that were joined, give each line a `time`)"
             )));

@@ -22,7 +22,7 @@ pub enum Order {
 #[derive(Debug, Clone)]
 pub struct Stamp {
     pub line: u64,
-    /// The line, or the next number if an event before it has that one.
+    /// Rises with each event: its line, or the position of the event before it plus 1, whichever is greater.
     pub position: u64,
     pub time: Option<Time>,
 }
@@ -66,8 +66,10 @@ impl<O> Call<O> {
 pub struct History<O> {
     pub clients: Vec<String>,
     pub calls: Vec<Call<O>>,
-    /// A line has both the call and the end of an operation.
+    /// Whether any line has both the call and the end of an operation.
     pub has_whole_lines: bool,
+    /// Whether different clients have used the same id of a call.
+    pub repeats_ids: bool,
 }
 
 /// The operations of a history in one [`Order`].
@@ -92,10 +94,10 @@ impl<O: Clone> History<O> {
             Order::Time => events.binary_search_by_key(&key(&(stamp, is_return)), key).expect("it is there") as u64,
         };
         let with_effect = (0..).zip(&self.calls).filter(|(_, call)| call.outcome() != Some(Outcome::Failed));
-        let operations = with_effect.map(|(client, call)| {
+        let operations = with_effect.map(|(call_index, call)| {
             let called_at = position(&call.called, false);
             let returned_at = call.returned().map(|stamp| position(stamp, true));
-            Operation { client, op: call.op.clone(), called_at, returned_at, guess: called_at }
+            Operation { client: call_index, op: call.op.clone(), called_at, returned_at, guess: called_at }
         });
         Timeline { operations: operations.collect(), ties: if order == Order::Time { self.ties() } else { 0 } }
     }
@@ -108,7 +110,7 @@ impl<O: Clone> History<O> {
             let equal = returns.partition_point(|at| *at <= time) - returns.partition_point(|at| *at < time);
             equal > usize::from(call.returned().is_some_and(|own| own.time == *time))
         };
-        self.calls.iter().filter(is_tied).count()
+        self.calls.iter().filter(|call| call.outcome() != Some(Outcome::Failed)).filter(is_tied).count()
     }
 
     /// Whether a report names events by their lines, and not by their positions.
@@ -181,9 +183,9 @@ impl Counts {
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
         let Counts { ok, failed, unknown, without_end, .. } = self;
-        let some = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
-        write!(f, "{} of {}", some(self.operations, "operation"), some(self.clients, "client"))?;
-        write!(f, " on {}: {ok} ok, {failed} failed, {unknown} unknown,", some(self.keys, "key"))?;
-        write!(f, " {without_end} without an end; {} to check", some(self.observed, "answer"))
+        let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        write!(f, "{} of {}", counted(self.operations, "operation"), counted(self.clients, "client"))?;
+        write!(f, " on {}: {ok} ok, {failed} failed, {unknown} unknown,", counted(self.keys, "key"))?;
+        write!(f, " {without_end} without an end; {} to check", counted(self.observed, "answer"))
     }
 }

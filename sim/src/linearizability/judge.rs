@@ -56,7 +56,9 @@ pub fn judge<M: Model<Op: Clone>>(
     let back = |line, then: &str| Some(format!("the time goes back in line {line}, {then}"));
     match choice {
         Choice::Only(order) => Ok(in_order(order, None)),
-        Choice::Joined(line) => Ok(in_order(Order::Time, back(line, "where the log of other clients begins"))),
+        Choice::Joined(line) => {
+            Ok(in_order(Order::Time, back(line, "and the numbers of calls repeat, so these are logs that were joined")))
+        }
         Choice::LinesDespite(line) => Ok(in_order(Order::Lines, back(line, "but the times do not order all events"))),
         Choice::Either(line) => {
             let by_lines = in_order(Order::Lines, back(line, "but the verdict by the times is the same"));

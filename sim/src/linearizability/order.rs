@@ -1,7 +1,7 @@
 //! Decides whether the lines of a history or its times tell what came first.
 //!
 //! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a client takes the
-//! time before it writes its line, the lines are right.
+//! time before it writes its line, the lines are right. Only ids of calls that repeat tell the two apart.
 use super::{
     excerpt::{Excerpt, ParseError},
     history::{History, Order, Stamp},
@@ -11,7 +11,7 @@ use super::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
     Only(Order),
-    /// The time goes back in this line, where another log begins. So the times count.
+    /// The time goes back in this line, and the file has logs that each count their calls. So the times count.
     Joined(u64),
     /// The time goes back in this line, and either order may be the right one.
     Either(u64),
@@ -29,9 +29,9 @@ pub fn choose<O>(text: Excerpt, history: &History<O>, wanted: Option<Order>) -> 
         }
         None => match step_back(history) {
             None => Ok(Choice::Only(Order::Lines)),
-            Some(StepBack { line, is_between_logs: true }) => by_time().map(|()| Choice::Joined(line)),
-            Some(StepBack { line, .. }) if by_time().is_ok() => Ok(Choice::Either(line)),
-            Some(StepBack { line, .. }) => Ok(Choice::LinesDespite(line)),
+            Some(line) if history.repeats_ids => by_time().map(|()| Choice::Joined(line)),
+            Some(line) if by_time().is_ok() => Ok(Choice::Either(line)),
+            Some(line) => Ok(Choice::LinesDespite(line)),
         },
     }
 }
@@ -68,13 +68,12 @@ fn check_whole_lines<O>(text: Excerpt, history: &History<O>) -> Result<(), Parse
     let Some((second, _)) = returned().nth(1) else { return Ok(()) };
     let why = if returned().all(|(call, time)| call.called.time == *time) {
         "they are equal in every line"
+    } else if returned().map(|(call, _)| &call.called.time).max() <= returned().map(|(_, time)| time).min() {
+        "no operation ends before another begins"
+    } else if has_overlap_in_a_client(history) {
+        "a client begins an operation before its last one has ended"
     } else {
-        let last_call = returned().map(|(call, _)| &call.called.time).max();
-        let first_return = returned().map(|(_, time)| time).min();
-        if last_call > first_return || returned().count() <= history.clients.len() {
-            return Ok(());
-        }
-        "no operation ends before another begins, not even of one client"
+        return Ok(());
     };
     Err(text.line_at(second.called.line).expected(format!(
         "times of one clock in `call` and `return`, but {why} (give `--order time` if they are such times, or \
@@ -82,39 +81,22 @@ fn check_whole_lines<O>(text: Excerpt, history: &History<O>) -> Result<(), Parse
     )))
 }
 
-struct StepBack {
-    line: u64,
-    /// No client has events both before and after it.
-    is_between_logs: bool,
+fn has_overlap_in_a_client<O>(history: &History<O>) -> bool {
+    let ended = history.calls.iter().filter_map(|call| Some((call.client, &call.called.time, &call.returned()?.time)));
+    let mut ended: Vec<_> = ended.collect();
+    ended.sort();
+    !ended.is_sorted_by(|(client, _, end), (next_client, begin, _)| client != next_client || end <= begin)
 }
 
-/// The first line between logs in which the time goes back, or else the first of all.
-fn step_back<O>(history: &History<O>) -> Option<StepBack> {
-    let events = history.calls.iter().flat_map(|call| {
-        let end = call.end.as_ref().map(|(_, stamp)| stamp);
-        [&call.called].into_iter().chain(end).map(|stamp| (stamp, call.client))
-    });
-    let mut events: Vec<_> = events.collect();
-    events.sort_by_key(|(stamp, _)| stamp.position);
-    let mut last_of_client = vec![0; history.clients.len()];
-    events.iter().for_each(|(stamp, client)| last_of_client[*client] = stamp.position);
-    let mut first = None;
-    let mut last_time = None;
-    let mut last_of_clients_so_far = 0;
-    let mut is_between_logs = false;
-    for (stamp, client) in events {
-        is_between_logs |= last_of_clients_so_far < stamp.position;
-        last_of_clients_so_far = last_of_clients_so_far.max(last_of_client[client]);
-        let Some(time) = &stamp.time else { continue };
-        if last_time.is_some_and(|last| time < last || is_between_logs && !time.is_same_kind(last)) {
-            let step = StepBack { line: stamp.line, is_between_logs };
-            if is_between_logs {
-                return Some(step);
-            }
-            first.get_or_insert(step);
-        }
-        last_time = Some(time);
-        is_between_logs = false;
-    }
-    first
+/// The first line in which the time goes back.
+fn step_back<O>(history: &History<O>) -> Option<u64> {
+    let ends = history.calls.iter().filter_map(|call| Some(&call.end.as_ref()?.1));
+    let mut stamps: Vec<_> = history.calls.iter().map(|call| &call.called).chain(ends).collect();
+    stamps.retain(|stamp| stamp.time.is_some());
+    stamps.sort_by_key(|stamp| stamp.position);
+    let goes_back = |pair: &&[&Stamp]| match [&pair[0].time, &pair[1].time] {
+        [Some(last), Some(time)] => time < last || !time.is_same_kind(last),
+        _ => false,
+    };
+    stamps.windows(2).find(goes_back).map(|pair| pair[1].line)
 }

@@ -97,7 +97,10 @@ fn joined_logs_are_ordered_by_their_times() {
     check(&right.replace("{\"client\":2", "\u{feff}{\"client\":2"), "linearizable");
     check(&joined("y", ["22", "24"]), "violation");
     assert_eq!(outcome(&right, Some(Order::Lines)), "violation");
-    assert_eq!(judgement(&right).notes, ["the time goes back in line 5, where the log of other clients begins"]);
+    assert_eq!(
+        judgement(&right).notes,
+        ["the time goes back in line 5, and the numbers of calls repeat, so these are logs that were joined"]
+    );
     let as_text = |text: &str| with_times_as(&right, text);
     check(&as_text("\"2026-01-31T12:00:SSZ\""), "linearizable");
     check(&as_text("\"Jan 31 12:00:SS\""), "h:1: expected a time in each event, all numbers or all dates");
@@ -134,10 +137,42 @@ fn a_time_that_goes_back_within_a_log_is_an_error_only_if_it_matters() {
 }
 
 #[test]
-fn joined_records_are_ordered_by_their_times_unless_they_have_an_index() {
+fn joined_logs_with_one_count_of_calls_cannot_be_told_from_clocks_that_differ() {
+    let history =
+        log(&[(1, 1, "put", "x", ["10", "20"]), (1, 2, "put", "y", ["30", "40"]), (2, 3, "get", "x", ["22", "24"])]);
+    check(&history, "h:5: expected no time that goes back");
+    assert_eq!(outcome(&history, Some(Order::Time)), "linearizable");
+    // A duration at each end orders nothing.
+    check(&log(&[(1, 1, "put", "x", ["null", "11"]), (2, 2, "get", "x", ["null", "6"])]), "linearizable");
+}
+
+#[test]
+fn durations_and_numbers_of_calls_are_not_taken_for_times() {
+    let stale = |clients: [&str; 3], times: [&str; 3]| {
+        whole(&[
+            (clients[0], "put", "x", times[0]),
+            (clients[1], "put", "y", times[1]),
+            (clients[2], "get", "x", times[2]),
+        ])
+    };
+    let durations = [r#""call":0,"return":12"#, r#""call":1,"return":2"#, r#""call":4,"return":7"#];
+    check(
+        &stale(["ann"; 3], durations),
+        "h:2: expected times of one clock in `call` and `return`, but a client begins",
+    );
+    let numbers = [r#""call":1,"return":100"#, r#""call":2,"return":110"#, r#""call":3,"return":120"#];
+    check(
+        &stale(["ann", "bob", "cy"], numbers),
+        "h:2: expected times of one clock in `call` and `return`, but no operation",
+    );
+}
+
+#[test]
+fn joined_records_need_an_order_unless_they_have_an_index() {
     let records = "{:process 0, :type :invoke, :f :write, :value 1, :time 30}\n{:process 0, :type :ok, :f :write, :value 1, :time 40}\n\
                    {:process 1, :type :invoke, :f :read, :time 10}\n{:process 1, :type :ok, :f :read, :value nil, :time 20}\n";
-    check(records, "linearizable");
+    check(records, "h:3: expected no time that goes back");
+    assert_eq!(outcome(records, Some(Order::Time)), "linearizable");
     check(&records.replace('}', ", :index 0}"), "violation");
 }
 
