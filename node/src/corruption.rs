@@ -121,7 +121,7 @@ impl Checker {
             let mut pause = Duration::from_millis(self.handle.limits.directory_conflict_ms);
             while !self.directory.is_confirmed() {
                 self.host.clock.sleep(pause).await;
-                // Until then the member has no quorum, and asks nobody.
+                // Until then the member has no quorum, and compares nothing.
                 if self.handle.has_caught_up() {
                     self.try_to_confirm().await;
                     pause = CONFIRMATION_PAUSE_MAX.min(2 * pause);

@@ -63,6 +63,14 @@ fn the_saved_calls_of_a_run_that_holds_are_linearizable() {
     }
 }
 
+#[test]
+fn a_file_that_cannot_be_read_does_not_hide_the_verdicts_of_others() {
+    let history = "tests/histories/jepsen-etcd/etcd_000.log";
+    let checked = cargo_sim(&["check-history", "--json", history, "no-such-file", history]);
+    assert_eq!(checked.status.code(), Some(64));
+    assert_eq!(String::from_utf8_lossy(&checked.stdout).lines().count(), 2);
+}
+
 /// Runs `check-history` with this standard input, checks its exit code, and returns its output.
 #[track_caller]
 fn check_history(options: &[&str], history: &str, code: i32) -> String {
@@ -128,24 +136,34 @@ fn options_change_the_limit_and_the_initial_value() {
     check_history(&["--initial", "0", "--limit", "0"], read, 2);
 }
 
-/// The first run fails while dozens of faults are planned.
+/// The bug strikes after the second election. Of dozens of faults only one causes that, so the smallest run is known.
 #[test]
 fn a_shrunk_run_fails_until_its_bug_is_mended() {
+    const SCENARIO: &str = "claim = 'Any.'
+        run_ms = 4_500
+        recovery_phase_ms = 3_000
+        cluster = { election_ms = 100, heartbeat_ms = 20 }
+        workload = { ops_per_second = 300, timeout_ms = 500 }
+        faults = [
+          { name = 'election', kind = 'kill', on = 'leader', at_ms = [1_000], duration_ms = 300 },
+          { kind = 'pause', on = 'follower', every_ms = 40, from_ms = 400, until_ms = 1_800, duration_ms = 10 },
+        ]";
+    let scenario = concat!(env!("CARGO_TARGET_TMPDIR"), "/many-faults.toml");
+    fs::write(scenario, SCENARIO).expect("it can be written");
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/repro.toml");
     let bug = ["--inject-bug", "lost-proposal"];
     let exit_code = |args: &[&str], more: &[&str]| cargo_sim(&[args, more].concat()).status.code();
-    let swarm = "scenarios/mixed/swarm.toml";
     // In which runs the bug shows changes with the node.
-    let fails = |seed: &String| exit_code(&["run", swarm, "--seed", seed, "--no-save"], &bug) == Some(1);
-    let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("about one run of five fails");
-    assert_eq!(exit_code(&["shrink", swarm, "--seed", &seed, "--out", file], &bug), Some(0));
+    let fails = |seed: &String| exit_code(&["run", scenario, "--seed", seed, "--no-save"], &bug) == Some(1);
+    let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("most runs fail");
+    assert_eq!(exit_code(&["shrink", scenario, "--seed", &seed, "--out", file, "--time", "30s"], &bug), Some(0));
     let repro = || fs::read_to_string(file).expect("it was written");
-    let is_small = || repro().matches("kind = ").count() <= 3;
+    let is_small = || repro().matches("kind = ").count() == 1;
     // On a busy machine the time is over early. A user would go on, too.
     for _ in (0..6).take_while(|_| !is_small()) {
         assert_eq!(exit_code(&["shrink", file, "--out", file], &[]), Some(0));
     }
-    assert!(is_small(), "{}", repro());
+    assert!(is_small() && repro().contains("'election/1'"), "{}", repro());
     assert_eq!(exit_code(&["run", file], &[]), Some(1), "the file names the bug");
     assert_eq!(exit_code(&["run", file], &["--inject-bug", "none"]), Some(0));
 }

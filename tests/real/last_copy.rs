@@ -154,7 +154,7 @@ fn copies_that_were_made_member_by_member_serve_if_the_advice_is_followed() {
     cluster.members.iter().for_each(put_back);
     cluster.member(2).launch();
     for number in 0..2 {
-        assert_refuses(cluster.member(number), "start the one that kept running once with --force-new-cluster");
+        assert_refuses(cluster.member(number), "start the one with the newest copy once with --force-new-cluster");
     }
     cluster.member(2).stop();
     assert_has_precious(cluster.member(2));

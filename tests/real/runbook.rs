@@ -68,7 +68,8 @@ fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
         return;
     }
     let reference = ReferenceEtcd::find();
-    let (tasks, home) = (tasks(RUNBOOK).unwrap(), files::temp_dir());
+    let tasks = tasks(RUNBOOK).unwrap();
+    let home = files::temp_dir();
     let runbook = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
     symlink(detcd(), home.path().join("detcd")).expect("a link");
     let path = [runbook.join("stand-ins"), tools(), home.path().to_owned()];

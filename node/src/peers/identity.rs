@@ -200,7 +200,7 @@ impl Conflict {
     fn advice(self) -> &'static str {
         match self {
             Conflict::OlderCopy => {
-                "if old copies were put back on most members, stop all, start the one that kept running once with \
+                "if old copies were put back on most members, stop all, start the one with the newest copy once with \
                  --force-new-cluster, and add the others anew (\"The quorum is lost\" in the runbook); otherwise"
             }
             Conflict::NeverRan => {

@@ -360,7 +360,8 @@ fn sender(context: &Context, headers: &HeaderMap, from: MemberId) -> Result<Arc<
 }
 
 fn check_identity(context: &Context, headers: &HeaderMap, peer: &Peer) -> Result<(), Rejection> {
-    identity::check(context, peer, headers).map_err(|reason| (StatusCode::CONFLICT, format!("{reason}\n")))
+    let refusal = |reason| (StatusCode::CONFLICT, format!("member {} says of its caller: {reason}\n", context.member));
+    identity::check(context, peer, headers).map_err(refusal)
 }
 
 /// Whether raft messages may be exchanged with the process that makes a request as `peer`.

@@ -50,32 +50,32 @@ pub struct Args {
 
 pub fn main(args: &Args) -> u8 {
     let options = Options { initial: args.initial.as_deref(), budget: args.limit.map(Budget), order: args.order };
-    let mut codes = Vec::new();
-    for path in &args.files {
-        let is_input = path == Path::new("-");
-        let name = if is_input { "standard input".to_owned() } else { path.display().to_string() };
-        let bytes = match if is_input { read_all(io::stdin().lock()) } else { File::open(path).and_then(read_all) } {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
-                return usage_error(format!("{name}: this is a folder; name a file, such as the history.edn in it"));
-            }
-            Err(error) => return usage_error(format!("{name}: cannot read the file: {error}")),
-        };
-        let text = linearizability::decode(&name, bytes);
-        let (format, judgement) = match text.and_then(|text| linearizability::check_file(&name, &text, options)) {
-            Ok(checked) => checked,
-            Err(error) => return usage_error(error),
-        };
-        let print = if args.json { print_json } else { print_text };
-        print(&name, format, &judgement);
-        codes.push(match judgement.verdict {
-            Verdict::Linearizable => 0,
-            Verdict::Violation(_) => 1,
-            Verdict::Undecided { .. } => 2,
-        });
-    }
+    let codes: Vec<_> =
+        args.files.iter().map(|path| check(path, options, args.json).unwrap_or_else(usage_error)).collect();
+    let worst = codes.iter().copied().max().unwrap_or(0);
     // A violation counts more than an undecided history.
-    if codes.contains(&1) { 1 } else { codes.into_iter().max().unwrap_or(0) }
+    if worst == 2 && codes.contains(&1) { 1 } else { worst }
+}
+
+/// Prints the verdict of one file, and returns its exit code.
+fn check(path: &Path, options: Options, as_json: bool) -> Result<u8, String> {
+    let is_input = path == Path::new("-");
+    let name = if is_input { "standard input".to_owned() } else { path.display().to_string() };
+    let bytes = if is_input { read_all(io::stdin().lock()) } else { File::open(path).and_then(read_all) };
+    let bytes = bytes.map_err(|error| match error.kind() {
+        io::ErrorKind::IsADirectory => format!("{name}: this is a folder; name a file, such as the history.edn in it"),
+        _ => format!("{name}: cannot read the file: {error}"),
+    })?;
+    let checked =
+        linearizability::decode(&name, bytes).and_then(|text| linearizability::check_file(&name, &text, options));
+    let (format, judgement) = checked.map_err(|error| error.to_string())?;
+    let print = if as_json { print_json } else { print_text };
+    print(&name, format, &judgement);
+    Ok(match judgement.verdict {
+        Verdict::Linearizable => 0,
+        Verdict::Violation(_) => 1,
+        Verdict::Undecided { .. } => 2,
+    })
 }
 
 fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
