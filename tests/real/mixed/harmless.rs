@@ -48,7 +48,10 @@ async fn renew(site: Site, channel: Channel) -> Result<i64, String> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id: LEASE }]);
     let answer = async {
         let mut client = LeaseClient::with_origin(channel, origin(site));
-        client.lease_keep_alive(requests).await?.into_inner().message().await
+        let mut answers = client.lease_keep_alive(requests).await?.into_inner();
+        let answer = answers.message().await?;
+        // The client's HTTP/2 library closes a connection on which too many frames came for streams that were dropped.
+        answers.message().await.map(|_| answer)
     };
     answer.await.map(|answer| answer.expect("an answer").ttl).map_err(|status| status.message().to_owned())
 }
