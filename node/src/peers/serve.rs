@@ -94,6 +94,10 @@ pub async fn answer_while_starting<T>(
     }
 }
 
+/// How long a new connection may be silent if room is short. etcd keeps one that it has dialled for a request, also if another one
+/// became free first and took that request.
+const CROWDED_SILENCE_MAX: Duration = Duration::from_millis(200);
+
 async fn accept_peers<F>(
     listener: &mut dyn Listener,
     clock: Arc<dyn Clock>,
@@ -113,7 +117,7 @@ async fn accept_peers<F>(
     builder.http1().header_read_timeout(timeout).max_buf_size(PEER_READ_BUFFER_BYTES);
     accept(listener, &*clock, "a peer", |io, origin| {
         let (answer, mut builder) = (answer.clone(), builder.clone());
-        let io = NotSilent::new(io, clock.sleep(timeout));
+        let io = NotSilent::new(io, clock.sleep(if origin.is_crowded { CROWDED_SILENCE_MAX } else { timeout }));
         // etcd keeps up to 1,024 idle connections to each peer. If room is short, a connection therefore ends after its answer.
         builder.http1().timer(NodeTimer(clock.clone())).keep_alive(!origin.is_crowded);
         tasks::spawn(async move {
