@@ -82,7 +82,7 @@ fn is_denial(answer: &str) -> bool {
     answer.contains("user name is empty") || answer.contains("permission denied")
 }
 
-/// Returns the tokens of nobody, of ann, who may read only another key, and of bob, who may read and write all keys.
+/// Returns three tokens: none, that of ann, who may read only another key, and that of bob, who may read and write all keys.
 fn tokens(site: &Site) -> [String; 3] {
     let steps = [
         ("lease/grant", json!({ "ID": 7, "TTL": 600 })),
