@@ -14,11 +14,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     let proto = tests.join("../node/proto");
     println!("cargo::rerun-if-changed={}", proto.display());
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    for folder in ["core", "node"] {
+    for folder in ["messages", "services"] {
         fs::create_dir_all(out.join(folder))?;
     }
-    generate_messages(&proto, &out.join("core"))?;
-    generate_services(&proto, &out.join("node"))
+    generate_messages(&proto, &out.join("messages"))?;
+    generate_services(&proto, &out.join("services"))
 }
 
 fn generate_messages(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
@@ -29,7 +29,7 @@ fn generate_messages(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Generates the gRPC services. Their messages are the core's.
+/// Generates the gRPC services apart from their messages, because the core needs only those.
 fn generate_services(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let services = ["etcd/rpc.proto", "etcd/lock.proto", "etcd/election.proto", "health.proto"];
     let mut files = protox::Compiler::new([proto])?;
@@ -40,7 +40,7 @@ fn generate_services(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let messages = ["mvccpb", "authpb", "etcdserverpb"];
     let builder = messages
         .iter()
-        .fold(builder, |builder, name| builder.extern_path(format!(".{name}"), format!("::detcd_core::proto::{name}")));
+        .fold(builder, |builder, name| builder.extern_path(format!(".{name}"), format!("crate::{name}")));
     builder.compile_fds(files.file_descriptor_set())?;
     Ok(())
 }

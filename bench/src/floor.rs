@@ -14,7 +14,7 @@ mod watchers;
 
 use std::{convert::Infallible, fs, io, path::PathBuf, sync::Arc};
 
-use detcd_node::{api::BatchedWrites, spawner::Spawner};
+use detcd_node::{api::BatchedWrites, runtime::spawner::Spawner};
 use hyper::{server::conn::http2, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpListener;

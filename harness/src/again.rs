@@ -14,7 +14,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use detcd_sim::{report::event_lines, runner::Run, symptom::symptoms};
+use detcd_sim_core::{
+    engine::runner::Run,
+    report::{event_lines, symptom::symptoms},
+};
 
 use crate::{environment::Replay, shrink::Tried};
 

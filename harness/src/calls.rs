@@ -15,7 +15,7 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use detcd_node::proto::{etcdserverpb as kv, v3electionpb as election, v3lockpb as lock};
-use detcd_sim::{history::Event, recording::Recorder};
+use detcd_sim_core::{history::Event, monitor::recorder::Recorder};
 use loona_hpack::Decoder;
 use parking_lot::Mutex;
 use prost::Message;

@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use detcd_sim::scenario::Scenario;
+use detcd_sim_core::scenario::Scenario;
 
 /// Names the only seed to run.
 const SEED: &str = "DETCD_SEED";

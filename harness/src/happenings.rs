@@ -1,7 +1,10 @@
 //! What a test makes happen to the cluster, and what it can wait for.
 use std::time::Duration;
 
-use detcd_sim::{scenario::Scenario, schedule::Schedule, target::Target, trigger::Trigger};
+use detcd_sim_core::{
+    monitor::{target::Target, trigger::Trigger},
+    scenario::{Scenario, schedule::Schedule},
+};
 use futures::channel::oneshot;
 use tokio::time::sleep;
 
@@ -34,7 +37,7 @@ impl World {
         let has = |field| fields.get("fault").is_some_and(|fault| fault.get(field).is_some());
         let has_time = ["when", "at_ms", "every_ms"].into_iter().any(has);
         let time = if has_time { "" } else { ", at_ms = [0]" };
-        let detcd_sim::scenario::Cluster { nodes, spares, .. } = self.inside().scenario.cluster;
+        let detcd_sim_core::scenario::Cluster { nodes, spares, .. } = self.inside().scenario.cluster;
         let text = format!(
             "claim = 'A fault is injected.'\nrun_ms = 86_400_000\ncluster = {{ nodes = {nodes}, spares = {spares} }}\n\
              faults = [{{ {fault}{time} }}]"

@@ -4,9 +4,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use detcd_sim::{
+use detcd_sim_core::{
     history::Event,
-    report::{self, RunResult, Summary},
+    report,
+    report::{RunResult, Summary},
 };
 
 use crate::{

@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::host::Io;
-use detcd_sim::{executor::SimTime, watchdog};
+use detcd_node::runtime::host::Io;
+use detcd_sim_core::{monitor::watchdog, world::executor::SimTime};
 use futures::{future::LocalBoxFuture, task::AtomicWaker};
 use parking_lot::Mutex;
 use tokio::{

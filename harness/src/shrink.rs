@@ -1,12 +1,13 @@
 //! Leaves faults out of a run that failed, as long as it fails in the same way.
 use std::time::{Duration, Instant};
 
-use detcd_sim::{
-    failure::Failure,
-    minimise::minimise,
-    repro::Repro,
-    runner::{self, Plan, Run},
-    symptom::symptoms,
+use detcd_sim_core::{
+    engine::{
+        runner,
+        runner::{Plan, Run},
+    },
+    history::failure::Failure,
+    report::{delta_debugging::minimise, repro::Repro, symptom::symptoms},
 };
 
 /// How long this may take. The failure is already there.

@@ -12,14 +12,12 @@ use std::{
     time::Duration,
 };
 
-use detcd_sim::{
-    repro::idle_faults,
-    runner::{Plan, Program},
-    scenario::Scenario,
-    schedule::Schedule,
-    seed::Seed,
-    symptom::symptoms,
-    watchdog::FailedCheck,
+use detcd_sim_core::{
+    engine::runner::{Plan, Program},
+    monitor::watchdog::FailedCheck,
+    report::{repro::idle_faults, symptom::symptoms},
+    scenario::{Scenario, schedule::Schedule},
+    world::seed::Seed,
 };
 use tokio::runtime::Handle;
 

@@ -1,52 +1,35 @@
 //! The node: a replica of the core, connected to files, to the other members and to clients.
 //!
-//! [`host::Host`] is the only interface to the outside. The daemon and the simulator each implement it and run the same
+//! [`runtime::host::Host`] is the only interface to the outside. The daemon and the simulator each implement it and run the same
 //! code on it.
 //!
+//! A part may use those before it:
+//!
+//! 1. `config`, `error` and `runtime`: what a node is given, and why it ends.
+//! 2. `long_work`, `net` and `metrics`: budgets for large requests, connections, and counters.
+//! 3. `storage`: the log and the snapshots.
+//! 4. `shared`: the driver's inbox, and what the driver publishes.
+//! 5. `gate`: checks who calls, and with which rights.
+//! 6. `peers`: the other members.
+//! 7. `driver` owns the replica. `upkeep` compacts, compares and repairs the data.
+//! 8. `api`: the clients.
+//! 9. `run` starts all of them.
+//!
 //! [`storage`] is public because tests inject a crash at each of its steps.
-mod accept;
 pub mod api;
-mod background;
-mod cluster_version;
-mod compaction_hashes;
-mod compactor;
 pub mod config;
-mod corruption;
 pub mod driver;
 pub mod error;
-mod first_answer;
-pub mod flight;
 mod gate;
-pub mod host;
-mod http;
-mod inbox;
-mod lease_keys;
+mod long_work;
 mod metrics;
-pub mod move_check;
-mod offered_view;
-mod overview;
-pub mod paths;
+pub mod net;
 mod peers;
-mod poll_again;
-pub mod proto;
-mod repair;
-mod repair_order;
-mod room;
 mod run;
-mod seldom;
-mod shutdown;
-mod silent;
-pub mod spawner;
+pub mod runtime;
+mod shared;
 pub mod storage;
-pub mod tasks;
-#[cfg(test)]
-mod testing;
-mod thread_limit;
-mod timer;
-mod tokens;
-mod turns;
-mod watch_queue;
+pub mod upkeep;
 
-pub use detcd_core::event;
-pub use first_answer::first_answer;
+pub use detcd_core::{event, proto};
 pub use run::{Stop, run, run_with};

@@ -15,28 +15,35 @@ use futures::{
 use tokio::sync::Notify;
 
 use crate::{
-    api::{self, Api, Served},
-    cluster_version, compactor,
+    api,
+    api::{
+        Api, Served,
+        web::{pages, pages::Pages},
+    },
     config::{CLUSTER_VERSION, ClusterState, Config, CorruptionChecks},
-    corruption::Checker,
     driver::{Driver, Step},
     error::{ExitReason, Failure},
-    host::{ConnectionKind, Host, Listener, Net},
-    http::{self, Pages},
-    inbox::{DriverInput, Handle},
+    long_work::turns::Turns,
     metrics::{MeasuredDisk, Metrics},
-    overview::Overview,
-    peers::{self, FoundCluster, Peers, find_cluster, refuse_second_bootstrap},
-    repair, room,
-    shutdown::{ShutdownSender, ShutdownSignal, shutdown_signal},
-    storage::checkpoint::Checkpoints,
+    net::drain::{ShutdownSender, ShutdownSignal, shutdown_signal},
+    peers,
+    peers::{FoundCluster, Peers, find_cluster, refuse_second_bootstrap},
+    runtime::{
+        host::{ConnectionKind, Host, Listener, Net},
+        tasks,
+    },
+    shared::{
+        inbox::{DriverInput, Handle},
+        status::Overview,
+        tokens::Issuer,
+    },
+    storage,
     storage::{
-        self, Storage,
+        Storage,
+        checkpoint::Checkpoints,
         directory_id::{Beginning, DirectoryId, Identities},
     },
-    tasks,
-    tokens::Issuer,
-    turns::Turns,
+    upkeep::{cluster_version, compactor, corruption::Checker, repair, space_alarm},
 };
 
 /// Resolves when the node is to stop cleanly.
@@ -141,7 +148,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let leader_lost = Arc::<Notify>::default();
     let api = Api::new(config, host, &handle, directory, metrics.clone(), leader_lost.clone());
     for listener in observers {
-        tasks::spawn(http::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
+        tasks::spawn(pages::serve(Pages::new(handle.clone(), metrics.clone(), host.clone()), listener));
     }
     let checker = api.checker.clone();
     let (shutdown, signal) = shutdown_signal();
@@ -217,7 +224,7 @@ fn look_after_the_store(config: &Config, host: &Host, handle: &Handle, checker: 
         tasks::spawn(checker.run_for_compactions(interval));
     }
     tasks::spawn(cluster_version::keep_up_to_date(host.clone(), handle.clone()));
-    tasks::spawn(room::watch(config.clone(), host.clone(), handle.clone()));
+    tasks::spawn(space_alarm::watch(config.clone(), host.clone(), handle.clone()));
 }
 
 /// Logs which member this is.

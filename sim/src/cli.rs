@@ -2,14 +2,11 @@
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use detcd_sim_core::{injected_bugs, report::program, scenario::built_in};
 
-use crate::{
-    commands::{
-        bench, check_history, churn, common::EXIT_USAGE, determinism, diff, explore, fuzz, merge, power, replay, run,
-        serve, show, shrink, sweep,
-    },
-    injected_bugs, program,
-    scenario::built_in,
+use crate::commands::{
+    bench, check_history, churn, common::EXIT_USAGE, determinism, diff, explore, fuzz, merge, power, replay, run,
+    serve, show, shrink, sweep,
 };
 
 /// Runs a whole cluster in a deterministic simulation and checks what it does.

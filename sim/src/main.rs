@@ -3,7 +3,8 @@
 use std::alloc::System as Allocator;
 use std::process::ExitCode;
 
-use detcd_sim::{cli, memory};
+use detcd_sim::cli;
+use detcd_sim_core::monitor::memory;
 #[cfg(feature = "jemalloc")]
 use tikv_jemallocator::Jemalloc as Allocator;
 

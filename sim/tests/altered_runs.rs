@@ -2,10 +2,11 @@
 use std::{sync::LazyLock, time::Duration};
 
 use detcd_node::config::Retention;
-use detcd_sim::{
-    checkers::{self, CheckerConfig, Checkers, Verdict},
+use detcd_sim_core::{
+    checkers,
+    checkers::{CheckerConfig, Checkers, Verdict},
+    engine::{runner, runner::Plan},
     history::{Alarm, AlarmKind, Answer, Body, Event, Maintenance, Outcome, Request, Stamped},
-    runner::{self, Plan},
     scenario::Scenario,
 };
 

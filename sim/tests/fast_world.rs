@@ -2,7 +2,7 @@
 use std::process::Command;
 
 use clap::ValueEnum;
-use detcd_sim::injected_bugs::InjectedBug::{self, *};
+use detcd_sim_core::injected_bugs::{InjectedBug, InjectedBug::*};
 
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";

@@ -2,7 +2,7 @@
 //! runs are processes of the simulator's own program, as in a sweep.
 use std::process::Command;
 
-use detcd_sim::injected_bugs::{DETECTIONS, Detection, FoundBy};
+use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
 
 const SEEDS_MAX: u64 = 100;
 const CALM: &str = "scenarios/mixed/calm.toml";

@@ -1,9 +1,9 @@
 //! The simulator as the judge of a bug that `tests/plant` has switched on.
 use std::{env, path::Path, time::Duration};
 
-use detcd_sim::{
+use detcd_sim_core::{
+    engine::{runner, runner::Plan},
     report::{RunResult, Summary},
-    runner::{self, Plan},
     scenario::Scenario,
 };
 

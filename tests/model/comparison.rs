@@ -1,11 +1,11 @@
 //! Gives each request to etcd and to the model.
 use std::{net::SocketAddr, time::Duration};
 
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Answer, Body, Contender, Contest, OpId, Outcome, RaftStatus, Request, Text},
     model::{Member, Model, Refusal, contest},
-    seed::Seed,
     workload::{Channel, Wire},
+    world::seed::Seed,
 };
 use detcd_tests::harness::grpc::origin;
 use hyper::client::conn::http2;

@@ -1,10 +1,10 @@
 //! The requests of the simulator's clients, except those that depend on time or break etcd.
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Contest, Lease, Maintenance, NO_END, Request},
     model::{Model, contest},
     scenario::Scenario,
-    seed::Seed,
     workload::{Known, WorkloadOptions, draw_request},
+    world::seed::Seed,
 };
 
 /// Added to each shorter time to live, so that no lease expires.

@@ -4,11 +4,11 @@ use std::time::Duration;
 use detcd_node::proto::etcdserverpb::{
     WatchProgressRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion,
 };
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Keys, Watch, WatchedEvent},
     model::Model,
-    seed::{Draw, Seed},
     workload::{Wire, convert},
+    world::seed::{Draw, Seed},
 };
 use tokio::{sync::mpsc, time::timeout};
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;

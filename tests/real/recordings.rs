@@ -1,23 +1,22 @@
 //! `--flight-recorder`: what real members write, and its replay.
-use super::{
-    auth, conf_changes,
-    load::Load,
-    operator::{make_leader, member_id},
-    runtime,
-};
+use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
+
 use detcd_core::flight::Cause;
-use detcd_sim::{
-    checkers::Verdict,
-    replay::{End, Replay, replay},
-    scenario::Scenario,
-};
+use detcd_sim::replay::{End, Replay, replay};
+use detcd_sim_core::{checkers::Verdict, scenario::Scenario};
 use detcd_tests::harness::{
     Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
     cluster::Member,
     wait,
 };
-use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
+
+use super::{
+    auth, conf_changes,
+    load::Load,
+    operator::{make_leader, member_id},
+    runtime,
+};
 
 /// Three members that record. Member 0 leads.
 fn start(prepare: impl Fn(usize, &mut Member)) -> Option<Cluster> {

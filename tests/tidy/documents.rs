@@ -11,7 +11,7 @@ use std::{
 };
 
 const GUARANTEES: &str = "docs/guarantees.md";
-const CHECKERS: &str = "sim/src/checkers/";
+const CHECKERS: &str = "sim/core/src/checkers/";
 
 static LINK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\]\(([^()\s]+)\)").expect("a valid pattern"));
 static QUOTED: LazyLock<Regex> = LazyLock::new(|| Regex::new("`([^`]+)`").expect("a valid pattern"));
@@ -102,9 +102,9 @@ fn without_fences(text: &str) -> String {
 /// A guarantee is a section `## 1. Title` with list items of code spans:
 ///
 /// ```text
-/// - Checked by: `durability`             names of checkers in sim/src/checkers/
+/// - Checked by: `durability`             names of checkers in sim/core/src/checkers/
 /// - Attacked by: `crash/torn-tail`       scenarios/crash/torn-tail.toml
-/// - Kept by: `node/src/storage/wal.rs`   files or directories
+/// - Kept by: `node/src/storage/wal/mod.rs`   files or directories
 /// ```
 pub fn wrong_guarantees(tree: &Tree) -> Vec<Offence<'_>> {
     let Some(file) = tree.find(GUARANTEES) else {
@@ -201,10 +201,10 @@ mod tests {
     fn mistakes_in_the_guarantees_are_found() {
         let scenario = ("scenarios/crash/torn.toml", "");
         let watch =
-            ("sim/src/checkers/watch.rs", "fn name(&self) -> &'static str {\n    \"watch\"\n}\nfn f() { \"x\" }");
-        let list = ("sim/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
+            ("sim/core/src/checkers/watch.rs", "fn name(&self) -> &'static str {\n    \"watch\"\n}\nfn f() { \"x\" }");
+        let list = ("sim/core/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
         let right = "## 1. A title\n- Checked by: `watch`,\n  `durability`, `recovery`\n- Attacked by: `crash/torn`\n\
-             - Kept by: `sim/src`, `sim/src/checkers/watch.rs`\n";
+             - Kept by: `sim/src`, `sim/core/src/checkers/watch.rs`\n";
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, right)], &[]);
         let wrong = "## 1. A title\n- Checked by: `watch`, `watcher`\n- Attacked by: `crash/tear`\n\
              - Kept by: `sim/source`\n\n## 2. Another\n- Checked by: `recovery`\n";
@@ -212,7 +212,7 @@ mod tests {
             "docs/guarantees.md:2: no checker has the name watcher",
             "docs/guarantees.md:3: there is no scenarios/crash/tear.toml",
             "docs/guarantees.md:4: there is no sim/source",
-            "sim/src/checkers/mod.rs:1: checker durability guards nothing in docs/guarantees.md",
+            "sim/core/src/checkers/mod.rs:1: checker durability guards nothing in docs/guarantees.md",
         ];
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, wrong)], &expected);
         let missing = ["docs/guarantees.md:1: the file is missing: it lists what the store guarantees"];

@@ -5,7 +5,8 @@ use std::{fs, path::Path};
 #[test]
 fn generated_code_is_up_to_date() {
     let mut outdated = Vec::new();
-    for (made, committed) in [("core", "node/core/src/proto"), ("node", "node/src/proto")] {
+    for made in ["messages", "services"] {
+        let committed = &format!("node/proto/src/generated/{made}");
         let made = Path::new(env!("OUT_DIR")).join(made);
         for name in names(&made).into_iter().chain(names(&TREE.root.join(committed))) {
             let path = TREE.root.join(committed).join(&name);

@@ -7,8 +7,8 @@ use std::{
 
 /// Paths that are built, downloaded or recorded, and so are not held to the rules.
 const GENERATED_PATHS: &[&str] = &[
-    "node/core/src/proto",
-    "node/src/proto",
+    "node/proto/src/generated/messages",
+    "node/proto/src/generated/services",
     "target",
     ".git",
     "tests/kubernetes/bin",

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use detcd_sim::{
+use detcd_sim_core::world::{
     executor,
     seed::{ChaCha8Rng, Rng, Seed},
 };

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Event, Stamped},
     world::addresses::{NodeNumber, node_ip},
 };

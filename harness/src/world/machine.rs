@@ -1,10 +1,9 @@
 //! What can happen to a machine: to that of a member, and to that of a program of yours.
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
-use detcd_sim::{
-    executor::Process,
+use detcd_sim_core::{
     history::Event,
-    world::{addresses::NodeNumber, cluster::PauseId},
+    world::{addresses::NodeNumber, cluster::PauseId, executor::Process},
 };
 use parking_lot::Mutex;
 

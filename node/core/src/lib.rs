@@ -23,34 +23,4 @@ pub mod state_machine;
 pub mod types;
 pub mod watch;
 
-/// The message types. A test generates them from `node/proto`.
-#[allow(clippy::all, clippy::disallowed_types)]
-pub mod proto {
-    pub mod mvccpb {
-        include!("proto/mvccpb.rs");
-    }
-    pub mod authpb {
-        include!("proto/authpb.rs");
-    }
-    pub mod etcdserverpb {
-        include!("proto/etcdserverpb.rs");
-    }
-    pub mod detcdpb {
-        include!("proto/detcdpb.rs");
-    }
-    pub mod membershippb {
-        include!("proto/membershippb.rs");
-    }
-    pub mod leasepb {
-        include!("proto/leasepb.rs");
-    }
-    pub mod walpb {
-        include!("proto/walpb.rs");
-    }
-    pub mod snappb {
-        include!("proto/snappb.rs");
-    }
-    pub mod raftpb {
-        include!("proto/raftpb.rs");
-    }
-}
+pub use detcd_proto as proto;

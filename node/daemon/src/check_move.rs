@@ -6,9 +6,10 @@ use std::{
     sync::Arc,
 };
 
-use detcd_node::move_check::{self, Finding};
+use detcd_node::upkeep::{move_check, move_check::Finding};
+use detcd_os::{cgroups, threads::SystemThreads, tls::Tls};
 
-use crate::{flags::Flags, host, memory_limits, threads::SystemThreads, tls::Tls};
+use crate::{flags::Flags, host};
 
 /// It accepts no connections.
 const FILES_MAX: u64 = 1_024;
@@ -44,5 +45,5 @@ fn memory_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let kibibytes = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
     let machine = kibibytes.parse::<u64>().ok()? << 10;
-    Some(memory_limits::memory().map_or(machine, |limited| limited.max.min(machine)))
+    Some(cgroups::memory().map_or(machine, |limited| limited.max.min(machine)))
 }

@@ -7,10 +7,11 @@ use std::{
 
 use detcd_node::{
     config::Config,
-    host::{Clock, Host, Sleep},
+    runtime::host::{Clock, Host, Sleep},
 };
+use detcd_os::{files::Files, net::Sockets, threads::SystemThreads, tls::Tls};
 
-use crate::{event_log::EventLog, files::Files, net::Sockets, threads::SystemThreads, tls::Tls};
+use crate::log::events::EventLog;
 
 /// `files_max`: the number of files that the process may have open. `is_stopping`: see [`Files::new`].
 pub fn real(tls: Tls, files_max: u64, threads: SystemThreads, is_stopping: Arc<AtomicBool>, config: &Config) -> Host {

@@ -1,27 +1,14 @@
 //! `detcd`: runs one node as a process, as a replacement for etcd. It is also etcd's client and its tool for files, see `tools`.
 //!
 //! It turns flags into a [`Config`](detcd_node::config::Config), and files, sockets and clock into a
-//! [`Host`](detcd_node::host::Host). One thread runs the node, and `threads` says what runs elsewhere. The log's writes
+//! [`Host`](detcd_node::runtime::host::Host). One thread runs the node, and `threads` says what runs elsewhere. The log's writes
 //! also have a thread of their own, and `memory` has another one.
 mod check_move;
-mod event_log;
-mod files;
 mod flags;
-mod flight;
+pub mod flight;
 mod host;
 mod jwt_key;
-mod limit_log;
 mod log;
-mod memory;
-mod memory_limits;
-mod net;
-mod process_stats;
-mod tcp;
-mod threads;
-mod tls;
-mod tools;
-mod unsupported;
-mod usage;
 
 use std::{
     future::Future,
@@ -36,14 +23,13 @@ use std::{
 };
 
 use detcd_node::{config::ETCD_VERSION, error::ExitReason};
+use detcd_os::{memory, process_stats, threads::SystemThreads, tls::Tls};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
-    flags::{Flags, Request},
+    flags::{Flags, Request, usage},
     flight::Recordings,
-    log::LogOptions,
-    threads::SystemThreads,
-    tls::Tls,
+    log::{LogOptions, limits},
 };
 
 /// The limit on open files to assume if it cannot be read. Every system allows this many.
@@ -53,9 +39,9 @@ const SIGNAL_TIME: Duration = Duration::from_millis(10);
 fn main() -> ExitCode {
     flight::ignore_signal();
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
-    net::resolve_without_modules();
+    detcd_os::net::resolve_without_modules();
     let line: Vec<_> = std::env::args_os().collect();
-    if let Some(code) = tools::run(&line) {
+    if let Some(code) = detcd_tools::run(&line) {
         return code;
     }
     let only_checks = line.get(1).is_some_and(|word| word == "check-move");
@@ -106,7 +92,7 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReas
         tracing::warn!(%error, "cannot raise the limit on open files");
         FILES_MAX_FALLBACK
     });
-    tokio::spawn(limit_log::run());
+    tokio::spawn(limits::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
     // From here on no signal is lost, also not for the first process of a container.
     let signal = stop_signal();

@@ -1,39 +1,13 @@
 //! etcd's gRPC API. Each service has a file, which translates between protobuf messages and the core's types.
-mod answer;
-mod auth;
-mod authority;
-mod batched_writes;
-mod call;
 pub mod check;
-mod cluster;
-mod connection;
-mod contenders;
-mod decode_txn;
-mod deferred;
-mod election;
-pub(crate) mod gateway;
-mod health;
+mod grpc;
 pub mod json;
-mod kv;
-mod late_data;
 mod leader;
-mod lease;
-mod lock;
-mod maintenance;
-mod passwords;
-mod query;
+pub mod paths;
 mod quota;
-mod repair;
-mod serve;
-mod shortened;
-mod small_frames;
-mod snapshot;
-mod status;
-mod subscription;
-mod unary;
-mod unsent;
-mod watch;
-mod web;
+pub(crate) mod serve;
+mod services;
+pub(crate) mod web;
 
 use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
@@ -48,23 +22,25 @@ use futures::future::{Either, select};
 use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
-pub use self::{batched_writes::BatchedWrites, serve::serve, status::status, web::Served};
-use self::{gateway::UNSENT_JSON_BYTES_MAX, late_data::LateData, passwords::Passwords, unsent::Unsent};
+pub use self::{grpc::status::status, serve::serve, web::Served};
+use self::{
+    grpc::{status, unsent::Unsent},
+    services::auth::passwords::Passwords,
+    web::{gateway::UNSENT_JSON_BYTES_MAX, pages::Pages},
+};
+pub use crate::net::batched_writes::BatchedWrites;
 use crate::{
     config::{Config, WebAccess},
-    corruption::Checker,
     gate::{Credentials, DecodeTurn, Gate},
-    host::{BoxFuture, Host, Origin},
-    http::Pages,
-    inbox::Handle,
+    long_work::{thread_limit::ThreadLimit, turns::Turns},
     metrics::Metrics,
-    overview::Overview,
+    net::{drain::ShutdownSignal, http2::late_data::LateData},
     peers::LeaseClient,
     proto::etcdserverpb::ResponseHeader,
-    shutdown::ShutdownSignal,
+    runtime::host::{BoxFuture, Host, Origin},
+    shared::{inbox::Handle, status::Overview},
     storage::directory_id::DirectoryId,
-    thread_limit::ThreadLimit,
-    turns::Turns,
+    upkeep::corruption::Checker,
 };
 
 /// The result of a write.

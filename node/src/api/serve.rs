@@ -11,19 +11,23 @@ use hyper_util::{rt::TokioIo, server::conn::auto};
 use tokio::io::join;
 use tonic::{Status, body::Body};
 
-use super::{
-    Api,
-    authority::AnyAuthority,
-    batched_writes::BatchedWrites,
-    call,
-    connection::{Connection, begin_in_turns},
-    late_data,
-    small_frames::{FRAMES_AT_ONCE, SmallFrames},
-    web::{self, Served},
-};
+use super::{Api, grpc::call, web, web::Served};
 use crate::{
-    accept::accept, config::KeepAlive, host::Listener, seldom::seldom, shutdown::ShutdownSignal, silent::NotSilent,
-    spawner::Spawner, timer::NodeTimer, turns::Turns,
+    config::KeepAlive,
+    long_work::turns::Turns,
+    net::{
+        accept::accept,
+        batched_writes::BatchedWrites,
+        connection::{Connection, begin_in_turns},
+        drain::ShutdownSignal,
+        http2::{
+            authority::AnyAuthority,
+            late_data,
+            small_frames::{FRAMES_AT_ONCE, SmallFrames},
+        },
+        idle_timeout::NotSilent,
+    },
+    runtime::{host::Listener, poll_on_wake::poll_on_wake, spawner::Spawner, timer::NodeTimer},
 };
 
 /// Accepts clients until the member is about to stop. Silent and dead connections are closed.
@@ -77,7 +81,7 @@ async fn serve_connection(
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let served = async {
         let begun = begin_in_turns(connection.as_mut(), beginnings);
-        let stops = matches!(select(pin!(begun), pin!(seldom(shutdown.sent()))).await, Either::Right(..));
+        let stops = matches!(select(pin!(begun), pin!(poll_on_wake(shutdown.sent()))).await, Either::Right(..));
         if stops {
             // The client makes no further calls here, and gets the answers to those in progress.
             connection.as_mut().graceful_shutdown();
@@ -87,7 +91,7 @@ async fn serve_connection(
     let clock = &*api.host.clock;
     let (abandoned, late_data) = (api.unsent.abandoned(clock), api.late_data.read(clock, &shutdown));
     // An error here concerns only this client.
-    let _ = select(pin!(served), pin!(seldom(select(pin!(abandoned), pin!(late_data))))).await;
+    let _ = select(pin!(served), pin!(poll_on_wake(select(pin!(abandoned), pin!(late_data))))).await;
 }
 
 /// Answers a request of a client.

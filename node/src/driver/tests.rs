@@ -16,8 +16,11 @@ use super::*;
 use crate::{
     config::Config,
     peers,
+    shared::{
+        testing,
+        testing::{Memory, Notes, snapshot},
+    },
     storage::directory_id::{Beginning, DirectoryId},
-    testing::{self, Memory, Notes, snapshot},
 };
 
 /// In place of a replica: it persists a batch after each [`Input::Unreachable`] and applies every conf change at once.

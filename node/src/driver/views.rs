@@ -10,8 +10,8 @@ use detcd_core::{
 };
 
 use crate::{
-    background,
-    inbox::{Newest, Reply, View},
+    long_work::background,
+    shared::inbox::{Newest, Reply, View},
 };
 
 #[derive(Default)]

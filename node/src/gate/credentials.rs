@@ -12,10 +12,7 @@ use parking_lot::Mutex;
 use super::Gate;
 use crate::{
     config::{JwtKey, Tokens},
-    tokens::{
-        jwt::{self, Claims},
-        simple,
-    },
+    shared::tokens::{jwt, jwt::Claims, simple},
 };
 
 const TOKEN: HeaderName = HeaderName::from_static("token");

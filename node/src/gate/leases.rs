@@ -8,9 +8,11 @@ use detcd_core::{
 
 use super::{Credentials, Gate};
 use crate::{
-    background,
-    inbox::{LeaseCall, LeaseState},
-    lease_keys::LeaseKeys,
+    long_work::background,
+    shared::{
+        inbox::{LeaseCall, LeaseState},
+        lease_keys::LeaseKeys,
+    },
 };
 
 /// A call that its caller may make.

@@ -20,7 +20,7 @@ use futures::future::{Either, select};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::{Admitted, Credentials, Gate};
-use crate::{background, tasks};
+use crate::{long_work::background, runtime::tasks};
 
 /// The memory of a call that waits, beside its command.
 const CALL_BYTES: usize = 8 << 10;
@@ -186,9 +186,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        host::{Clock, Sleep},
         proto::etcdserverpb::PutRequest,
-        testing,
+        runtime::host::{Clock, Sleep},
+        shared::testing,
     };
 
     /// Notes each sleep, and ends it at once.

@@ -21,7 +21,7 @@ use detcd_core::{
 };
 
 use super::*;
-use crate::{
+use crate::shared::{
     inbox::{DriverInput, LeaseCall, LeaseState, Newest},
     testing,
     tokens::simple,

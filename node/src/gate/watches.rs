@@ -10,7 +10,7 @@ use detcd_core::{
 };
 
 use super::{Credentials, Gate};
-use crate::{inbox::DriverInput, watch_queue::WatchQueue};
+use crate::shared::{inbox::DriverInput, watch_queue::WatchQueue};
 
 /// The stream ends when this is dropped.
 pub struct Watches {

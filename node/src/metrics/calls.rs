@@ -20,7 +20,7 @@ use super::{
     histogram::{Bounds, Histogram},
     messages::Messages,
 };
-use crate::host::Clock;
+use crate::runtime::host::Clock;
 
 /// gRPC's status codes, 0 to 16, as metrics spell them.
 const CODES: [&str; 17] = [
@@ -340,7 +340,7 @@ mod tests {
         use http_body_util::{BodyExt, Full, StreamBody};
 
         let metrics = Arc::<Metrics>::default();
-        let clock = crate::testing::host().clock;
+        let clock = crate::shared::testing::host().clock;
         let begin = |path| Call::begin(metrics.clone(), &clock, Method::of(path).unwrap());
         let count = |path, code: Code| metrics.calls.handled[Method::of(path).unwrap().0][code as usize].load(Relaxed);
         let (put, snapshot) = ("/etcdserverpb.KV/Put", "/etcdserverpb.Maintenance/Snapshot");

@@ -5,7 +5,7 @@ use super::{
     Metrics,
     histogram::{Bounds, Histogram},
 };
-use crate::host::Clock;
+use crate::runtime::host::Clock;
 
 // The bounds are etcd's.
 

@@ -2,7 +2,7 @@
 use std::{io, path::Path, sync::Arc};
 
 use super::{Fsyncs, Metrics, Operations, Timer, histogram::Histogram};
-use crate::host::{BoxFuture, Clock, Disk, File, Lock, Open};
+use crate::runtime::host::{BoxFuture, Clock, Disk, File, Lock, Open};
 
 /// A disk whose new `.snap` and `.db` files are measured.
 pub struct MeasuredDisk {

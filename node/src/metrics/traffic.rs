@@ -15,7 +15,7 @@ use super::{
     histogram::{Bounds, Histogram},
     operations::Transfers,
 };
-use crate::host::Clock;
+use crate::runtime::host::Clock;
 
 /// The bounds are etcd's.
 struct RoundTrips;

@@ -16,9 +16,11 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 
 use crate::{
-    first_answer,
-    host::{BoxFuture, ConnectionKind, Host, Io},
-    tasks,
+    net::happy_eyeballs::first_answer,
+    runtime::{
+        host::{BoxFuture, ConnectionKind, Host, Io},
+        tasks,
+    },
 };
 
 /// The largest answer to [`ask`], in bytes.

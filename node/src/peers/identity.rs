@@ -19,8 +19,8 @@ use http::{HeaderMap, request::Builder};
 use super::{Context, Peer, cluster_id, hex};
 use crate::{
     error::Failure,
+    runtime::tasks,
     storage::directory_id::{DirectoryId, Identities, Identity},
-    tasks,
 };
 
 /// `MEMBER=DIRECTORY.RUN,MEMBER=DIRECTORY.RUN`, in hexadecimal.
@@ -285,7 +285,7 @@ mod tests {
     use detcd_core::state_machine::membership::{ConfChange, Member};
 
     use super::*;
-    use crate::{storage::directory_id::Beginning, testing::Memory};
+    use crate::{shared::testing::Memory, storage::directory_id::Beginning};
 
     const OWN: MemberId = MemberId(1);
     const START: Duration = Duration::from_secs(100);

@@ -23,7 +23,7 @@ use super::{client, cluster_id, identity};
 use crate::{
     config::{Config, parse_url},
     error::Failure,
-    host::Host,
+    runtime::host::Host,
     storage::directory_id::Identities,
 };
 

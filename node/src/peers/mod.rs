@@ -13,27 +13,15 @@
 //!
 //! A member that joins must talk to peers before its log lists them, and its peers must talk to it before theirs does.
 //! Such peers are *remotes*. They are dialled like members until the log says whether they are.
-mod appends;
+pub mod calls;
 mod client;
-pub mod copy;
-mod dial;
-mod etcd_leader;
-mod hash;
 mod identity;
 mod join;
-mod lease;
-mod outgoing;
-mod probing;
-mod promote;
-pub mod repair;
-mod requests;
 pub mod routes;
-mod serve;
-mod snapshot;
-mod snapshot_slot;
+pub mod serve;
 #[cfg(test)]
 mod tests;
-pub mod version;
+mod transport;
 
 use std::{
     collections::BTreeMap,
@@ -57,20 +45,24 @@ use futures::{future::AbortHandle, task::AtomicWaker};
 use http::HeaderMap;
 use parking_lot::Mutex;
 
+use self::{
+    calls::probing,
+    transport::{dial, outgoing::Outgoing, requests, snapshot, snapshot_slot::SnapshotSlot},
+};
 pub use self::{
-    hash::{PeerHash, ask as ask_for_hash},
+    calls::{
+        hash::{PeerHash, ask as ask_for_hash},
+        lease::LeaseClient,
+        promote::ask_to_promote,
+    },
     join::{FoundCluster, ask_for_members, find_cluster, refuse_second_bootstrap},
-    lease::LeaseClient,
-    promote::ask_to_promote,
     serve::{answer_while_starting, serve},
 };
-use self::{outgoing::Outgoing, snapshot_slot::SnapshotSlot};
 use crate::{
-    host::Host,
-    inbox::{DriverInput, Handle},
     metrics::{Metrics, Traffic},
+    runtime::{host::Host, tasks},
+    shared::inbox::{DriverInput, Handle},
     storage::{directory_id::DirectoryId, snapshots::Snapshots},
-    tasks,
 };
 
 /// The oldest version of etcd whose peer protocol this one understands.

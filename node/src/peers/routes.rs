@@ -1,7 +1,10 @@
 //! The paths of the port for peers. `SECURITY.md` says what each hands out.
 use http::Method;
 
-use super::{appends, copy, hash, lease, probing, repair, requests, snapshot, version};
+use super::{
+    calls::{copy, hash, lease, probing, repair, version},
+    transport::{appends, requests, snapshot},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {

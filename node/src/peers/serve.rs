@@ -36,22 +36,22 @@ use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 
 use super::{
-    Context, MIN_CLUSTER_VERSION, Peer, RUN_HEADER, appends, copy, hash, hex, identity, lease, outgoing,
-    outgoing::Outgoing,
-    parse_version, probing, promote, repair, requests,
-    routes::{self, Route},
-    snapshot,
+    Context, MIN_CLUSTER_VERSION, Peer, RUN_HEADER,
+    calls::{copy, hash, lease, probing, promote, repair, version::version_json},
+    hex, identity, parse_version, routes,
+    routes::Route,
+    transport::{appends, outgoing, outgoing::Outgoing, requests, snapshot},
 };
 use crate::{
-    accept::accept,
     config::ETCD_VERSION,
     gate::Gate,
-    host::{Clock, Listener},
-    http::version_json,
-    silent::NotSilent,
-    spawner::Spawner,
-    tasks,
-    timer::NodeTimer,
+    net::{accept::accept, idle_timeout::NotSilent},
+    runtime::{
+        host::{Clock, Listener},
+        spawner::Spawner,
+        tasks,
+        timer::NodeTimer,
+    },
 };
 
 /// Requests of one member that may wait at the same time, on a connection that they share.

@@ -12,10 +12,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
 use crate::{
-    host::{BoxFuture, ConnectionKind, Io, Listener, Net},
     metrics::Metrics,
+    runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net},
+    shared::{
+        testing,
+        testing::{Once, snapshot},
+    },
     storage::directory_id::Beginning,
-    testing::{self, Once, snapshot},
 };
 
 /// Every connection succeeds, but the peer is removed meanwhile.
@@ -231,11 +234,12 @@ fn a_new_connection_sends_the_whole_messages_that_the_one_before_has_left() {
         let message = raftpb::Message { r#type: Some(MessageType::MsgProp as i32), entries, ..Default::default() };
         Message::decode(&message.encode_to_vec()).unwrap()
     };
-    let next_bytes =
-        |body: &mut outgoing::Body| match Pin::new(body).poll_frame(&mut TaskContext::from_waker(Waker::noop())) {
-            Poll::Ready(Some(Ok(frame))) => Some(frame.into_data().unwrap().len()),
-            _ => None,
-        };
+    let next_bytes = |body: &mut transport::outgoing::Body| match Pin::new(body)
+        .poll_frame(&mut TaskContext::from_waker(Waker::noop()))
+    {
+        Poll::Ready(Some(Ok(frame))) => Some(frame.into_data().unwrap().len()),
+        _ => None,
+    };
     let [large, small] = [100_000, 10].map(proposal);
     for (has_begun, expected) in [(false, &[&large, &small][..]), (true, &[&small])] {
         let peer = Arc::new(Peer::new(MemberId(2), urls(1)));

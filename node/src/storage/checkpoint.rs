@@ -13,9 +13,8 @@ use detcd_core::{
 use crate::{
     config::Config,
     error::Failure,
-    host::Host,
+    runtime::{host::Host, tasks},
     storage::snapshots::{Snapshots, Written},
-    tasks,
 };
 
 pub struct Checkpoints {
@@ -197,7 +196,7 @@ mod tests {
     use detcd_core::state_machine::Downgrade;
 
     use super::*;
-    use crate::testing;
+    use crate::shared::testing;
 
     #[tokio::test]
     async fn a_checkpoint_is_due_after_the_snapshot_in_use() {

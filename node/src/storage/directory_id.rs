@@ -35,7 +35,7 @@ use tokio::sync::Notify;
 use super::disk::{failed, open_failed, read_whole};
 use crate::{
     error::Failure,
-    host::{Disk, File, Open, is_full},
+    runtime::host::{Disk, File, Open, is_full},
 };
 
 /// Runs that a directory remembers. If there were more, a peer that remembers an older one is believed.
@@ -335,7 +335,7 @@ fn parse(bytes: &[u8]) -> Option<Content> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Memory;
+    use crate::shared::testing::Memory;
 
     async fn open(disk: &Arc<Memory>, seed: u64) -> DirectoryId {
         DirectoryId::open(disk.clone(), Path::new("/data"), seed, Beginning::WithCluster(1)).await.unwrap()

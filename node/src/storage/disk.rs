@@ -3,7 +3,7 @@ use std::{io, path::Path};
 
 use crate::{
     error::Failure,
-    host::{Disk, File},
+    runtime::host::{Disk, File},
 };
 
 /// Creates the directory and its missing parents. Each is durable before anything is created in it, because a crash

@@ -59,8 +59,8 @@ use self::{
 use crate::{
     config::Config,
     error::Failure,
-    host::{Clock, Disk},
     metrics::Metrics,
+    runtime::host::{Clock, Disk},
 };
 
 pub struct Storage {

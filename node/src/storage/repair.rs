@@ -31,7 +31,7 @@ use super::{
 use crate::{
     config::Config,
     error::{Failure, is_snapshot},
-    host::{Disk, Open},
+    runtime::host::{Disk, Open},
 };
 
 const ORDER: &str = "repair";

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     config::Config,
     error::Failure,
-    host::{Disk, Open},
+    runtime::host::{Disk, Open},
 };
 
 #[derive(Debug, Clone, Default)]

@@ -1,9 +1,12 @@
 //! `bench`: a run for measuring the speed of the simulation.
 use std::time::Instant;
 
-use crate::{
+use detcd_sim_core::{
+    engine::{
+        runner,
+        runner::{Plan, Recording},
+    },
     report::Summary,
-    runner::{self, Plan, Recording},
     scenario::Scenario,
 };
 

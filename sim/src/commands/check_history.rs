@@ -5,10 +5,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use detcd_linearizability::{Budget, Format, Judgement, Options, Order, Verdict, read_all};
 use serde_json::json;
 
 use super::common::usage_error;
-use crate::linearizability::{self, Budget, Format, Judgement, Options, Order, Verdict, read_all};
 
 /// Check recorded histories for linearizability.
 ///
@@ -66,8 +66,8 @@ fn check(path: &Path, options: Options, as_json: bool) -> Result<u8, String> {
         io::ErrorKind::IsADirectory => format!("{name}: this is a folder; name a file, such as the history.edn in it"),
         _ => format!("{name}: cannot read the file: {error}"),
     })?;
-    let checked =
-        linearizability::decode(&name, bytes).and_then(|text| linearizability::check_file(&name, &text, options));
+    let checked = detcd_linearizability::decode(&name, bytes)
+        .and_then(|text| detcd_linearizability::check_file(&name, &text, options));
     let (format, judgement) = checked.map_err(|error| error.to_string())?;
     let print = if as_json { print_json } else { print_text };
     print(&name, format, &judgement);

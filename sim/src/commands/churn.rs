@@ -4,22 +4,29 @@
 //! in its place. At the end of each simulated day, the command counts tasks, files, bytes and log entries.
 use std::{fmt, sync::Arc, time::Duration};
 
-use detcd_node::{host::Net, proto::etcdserverpb as pb};
-use parking_lot::Mutex;
-
-use crate::{
-    executor::{self, Executor, Process, SimTime},
+use detcd_node::{proto::etcdserverpb as pb, runtime::host::Net};
+use detcd_sim_core::{
+    engine::{
+        injector,
+        injector::{Injector, InjectorOptions},
+        runner::cluster_options,
+    },
     history::NodeNumber,
-    injector::{self, Injector, InjectorOptions},
-    memory,
-    recording::Recorder,
-    runner::cluster_options,
-    scenario::Scenario,
-    schedule::{Schedule, Start},
-    seed::Seed,
+    monitor::{memory, recorder::Recorder},
+    scenario::{
+        Scenario,
+        schedule::{Schedule, Start},
+    },
     workload::{Channel, Operator},
-    world::{addresses::client_ip, cluster::Cluster},
+    world::{
+        addresses::client_ip,
+        cluster::Cluster,
+        executor,
+        executor::{Executor, Process, SimTime},
+        seed::Seed,
+    },
 };
+use parking_lot::Mutex;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const SCENARIO: &str = r#"

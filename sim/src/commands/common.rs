@@ -8,17 +8,14 @@ use std::{
     time::Duration,
 };
 
-use indicatif::{ProgressBar, ProgressStyle};
-
-use crate::{
+use detcd_sim_core::{
+    engine::runner::{Fork, Plan},
     injected_bugs::BugChoice,
-    program,
-    report::Summary,
-    runner::{Fork, Plan},
-    scenario::Scenario,
-    schedule::Schedule,
-    seed::Seed,
+    report::{Summary, program},
+    scenario::{Scenario, schedule::Schedule},
+    world::seed::Seed,
 };
+use indicatif::{ProgressBar, ProgressStyle};
 
 /// The folder in which runs are saved.
 pub const RUNS: &str = "reports/runs";

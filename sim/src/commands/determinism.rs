@@ -8,11 +8,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::common::{ForkOptions, RunOptions, child, usage_error};
-use crate::{
+use detcd_sim_core::{
+    engine::{runner, runner::Plan},
     injected_bugs::BugChoice,
-    runner::{self, Plan},
 };
+
+use super::common::{ForkOptions, RunOptions, child, usage_error};
 
 /// How many equal events are shown before the first difference.
 const EVENTS_BEFORE: usize = 5;

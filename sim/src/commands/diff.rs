@@ -8,8 +8,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use detcd_sim_core::{engine::runner, injected_bugs::BugChoice, report::event_lines};
+
 use super::common::{RunOptions, usage_error};
-use crate::{injected_bugs::BugChoice, report::event_lines, runner};
 
 /// How many events are shown that both runs have before they differ.
 const BEFORE: usize = 5;

@@ -2,11 +2,12 @@
 use std::{num::NonZeroUsize, time::Instant};
 
 use clap::builder::PossibleValuesParser;
+use detcd_sim_core::injected_bugs::InjectedBug;
 
 use super::common::{in_parallel, jobs_or_cores, progress_bar};
 use crate::{
-    injected_bugs::InjectedBug,
-    spaces::{self, Explored, SPACES, Space},
+    spaces,
+    spaces::{Explored, SPACES, Space},
 };
 
 /// Visit every state that three members reach with a few timeouts, calls and crashes, in every order of events

@@ -6,21 +6,19 @@ use std::{
     time::{Duration, Instant},
 };
 
+use detcd_sim_core::{
+    describe,
+    engine::runner::{Plan, Run},
+    history::{Event, Nanos, Stamped, failure::Failure},
+    injected_bugs::BugChoice,
+    report::{RunResult, repro::injected_fault, symptom::symptoms},
+    scenario::schedule::Schedule,
+    world::seed::Seed,
+};
+
 use super::{
     common::{RunOptions, in_parallel, try_with},
-    luck::Rate,
-};
-use crate::{
-    describe,
-    failure::Failure,
-    history::{Event, Nanos, Stamped},
-    injected_bugs::BugChoice,
-    report::RunResult,
-    repro::injected_fault,
-    runner::{Plan, Run},
-    schedule::Schedule,
-    seed::Seed,
-    symptom::symptoms,
+    significance::Rate,
 };
 
 /// How many runs each variant gets at least, with different latencies.

@@ -8,15 +8,13 @@ use std::{
 };
 
 use clap::builder::PossibleValuesParser;
+use detcd_sim_core::report::program;
 
 use super::{
     common::{RUNS, progress_bar},
-    fresh,
+    fresh_seeds,
 };
-use crate::{
-    fuzz::{READERS, Reader},
-    program,
-};
+use crate::fuzz::{READERS, Reader};
 
 /// Give damaged input to the readers of files and messages.
 ///
@@ -45,7 +43,7 @@ pub struct Args {
 const HANG_SECONDS: u32 = 20;
 
 pub fn main(args: &Args) -> u8 {
-    let seed = args.seed.unwrap_or_else(|| fresh::first(SystemTime::now()));
+    let seed = args.seed.unwrap_or_else(|| fresh_seeds::first(SystemTime::now()));
     println!("seed {seed}");
     let chosen =
         READERS.iter().filter(|reader| args.readers.is_empty() || args.readers.iter().any(|name| name == reader.name));

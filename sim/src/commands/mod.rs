@@ -8,9 +8,8 @@ pub mod determinism;
 pub mod diff;
 pub mod explore;
 mod fork;
-mod fresh;
+mod fresh_seeds;
 pub mod fuzz;
-mod luck;
 pub mod merge;
 pub mod power;
 #[cfg(target_os = "linux")]
@@ -21,4 +20,5 @@ pub mod run;
 pub mod serve;
 pub mod show;
 pub mod shrink;
+mod significance;
 pub mod sweep;

@@ -8,15 +8,15 @@ use std::{
 };
 
 use clap::ValueEnum;
-
-use super::common::{child, in_parallel, parse_time, try_one, usage_error};
-use crate::{
+use detcd_sim_core::{
     checkers::CHECKERS,
     injected_bugs::{BugChoice, DETECTIONS, InjectedBug},
-    scenario::{self, Scenario},
-    schedule::Schedule,
-    seed::Seed,
+    scenario,
+    scenario::{Scenario, schedule::Schedule},
+    world::seed::Seed,
 };
+
+use super::common::{child, in_parallel, parse_time, try_one, usage_error};
 
 const SWARM: &str = "scenarios/mixed/swarm.toml";
 const CALM: &str = "scenarios/mixed/calm.toml";

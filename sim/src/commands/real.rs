@@ -7,15 +7,16 @@ use std::{
     time::Instant,
 };
 
+use detcd_sim_core::{
+    engine::runner::Plan,
+    report::{RunResult, Summary, program},
+};
+
 use super::{
     common::{load_scenario, usage_error},
     run::Results,
 };
-use crate::{
-    program, real,
-    report::{RunResult, Summary},
-    runner::Plan,
-};
+use crate::real;
 
 /// Run one scenario against real processes of detcd or etcd, in real time
 ///

@@ -7,15 +7,17 @@ use std::{
     time::Duration,
 };
 
+use detcd_sim_core::{
+    describe::names::Names,
+    history::Nanos,
+    report,
+    report::{RunResult, Summary, moment::Moment, program, symptom::symptoms},
+};
+
 use super::common::{RUNS, parse_moment, usage_error};
 use crate::{
-    history::Nanos,
-    moment::Moment,
-    names::Names,
-    program,
-    replay::{self, End, Replay},
-    report::{self, RunResult, Summary},
-    symptom::symptoms,
+    replay,
+    replay::{End, Replay},
 };
 
 const CLAIM: &str = "The recorded members agree, and none of them stops.";

@@ -4,8 +4,14 @@
 //! is also tried with other orders and other latencies.
 use std::{fs, num::NonZeroUsize, path::Path};
 
+use detcd_sim_core::{
+    engine::runner::Plan,
+    injected_bugs::BugChoice,
+    report::{Summary, program},
+    scenario::Found,
+};
+
 use super::common::{in_parallel, jobs_or_cores, try_with, usage_error};
-use crate::{injected_bugs::BugChoice, program, report::Summary, runner::Plan, scenario::Found};
 
 /// How many other interleavings are tried, and after them how many other latencies.
 const TRIES: u64 = 20;

@@ -8,20 +8,24 @@ use std::{
     time::Instant,
 };
 
+use detcd_sim_core::{
+    engine::{
+        runner,
+        runner::{Plan, Run},
+    },
+    history::Stamped,
+    monitor::watchdog,
+    report,
+    report::{RunResult, Summary, export},
+    scenario::schedule::Schedule,
+    world::seed::Seed,
+};
 use indicatif::ProgressBar;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 
 use super::{
     common::{ForkOptions, RUNS, RunOptions, progress_bar, usage_error},
     repro,
-};
-use crate::{
-    history::Stamped,
-    report::{self, RunResult, Summary, export},
-    runner::{self, Plan, Run},
-    schedule::Schedule,
-    seed::Seed,
-    watchdog,
 };
 
 /// Run one scenario with one seed, and report what the checkers found.

@@ -6,6 +6,13 @@ use std::{
     time::Instant,
 };
 
+use detcd_sim_core::{
+    engine::runner::Plan,
+    injected_bugs::BugChoice,
+    monitor::target::NODES_MAX,
+    report::{Summary, program},
+    scenario::Scenario,
+};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot};
 
@@ -14,13 +21,8 @@ use super::{
     run::{Results, start_log},
 };
 use crate::{
-    injected_bugs::BugChoice,
-    program,
-    report::Summary,
-    runner::Plan,
-    scenario::Scenario,
-    serve::{self, Outside, Ports},
-    target::NODES_MAX,
+    serve,
+    serve::{Outside, Ports},
 };
 
 /// Serve a simulated cluster at real ports, so that tests in any language can inject faults into it.
@@ -154,9 +156,9 @@ mod tests {
     use std::{env, fs};
 
     use clap::Parser;
+    use detcd_sim_core::injected_bugs::InjectedBug;
 
     use super::*;
-    use crate::injected_bugs::InjectedBug;
 
     #[derive(Parser)]
     struct Command {

@@ -6,16 +6,16 @@ use std::{
     time::Duration,
 };
 
+use detcd_sim_core::{
+    describe::names::Names,
+    engine::runner,
+    history::{Nanos, Stamped},
+    report::{moment::Moment, symptom::symptoms},
+};
+
 use super::{
     common::{ForkOptions, RunOptions, jobs_or_cores, parse_moment, parse_time, usage_error},
     fork,
-};
-use crate::{
-    history::{Nanos, Stamped},
-    moment::Moment,
-    names::Names,
-    runner,
-    symptom::symptoms,
 };
 
 /// Show every member, message, call and fault at a moment of a run

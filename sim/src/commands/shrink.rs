@@ -3,7 +3,7 @@
 //! Each candidate is a repro file that runs in a process of its own. It is kept if the run still fails with the same
 //! checker and cause. First the run ends at the violation, because nothing later can have led to it. Then faults are left
 //! out, the last ones first, because what is before them stays the same. Those that remain are also left out with other
-//! luck: see [`luck`](super::luck).
+//! luck: see [`luck`](super::significance).
 use std::{
     collections::HashSet,
     fs,
@@ -13,24 +13,21 @@ use std::{
     time::{Duration, Instant},
 };
 
+use detcd_sim_core::{
+    engine::{runner, runner::Plan},
+    history::failure::Failed,
+    injected_bugs::BugChoice,
+    report::{Summary, delta_debugging::minimise, program, repro::Repro},
+    scenario::Found,
+    workload::PlannedCall,
+};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use toml::{Table, Value};
 
 use super::{
     common::{RunOptions, in_parallel, jobs_or_cores, parse_time, progress_bar, try_one, usage_error},
-    luck::{RUNS_MAX, Rate},
-};
-use crate::{
-    failure::Failed,
-    injected_bugs::BugChoice,
-    minimise::minimise,
-    program,
-    report::Summary,
-    repro::Repro,
-    runner::{self, Plan},
-    scenario::Found,
-    workload::PlannedCall,
+    significance::{RUNS_MAX, Rate},
 };
 
 /// Numbers that are reduced, each with its least value.

@@ -9,20 +9,19 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use detcd_sim_core::{
+    history::failure::{Failed, Failure},
+    injected_bugs::BugChoice,
+    report::{RunResult, Summary, program},
+    world::seed::Seed,
+};
 use indicatif::ProgressBar;
 
 use super::{
     common::{RUNS, child, in_parallel, load_scenario, parse_time, progress_bar, run_one, try_with, usage_error},
-    fresh,
+    fresh_seeds,
 };
-use crate::{
-    failure::{Failed, Failure},
-    injected_bugs::BugChoice,
-    program,
-    report::{RunResult, Summary},
-    seed::Seed,
-    sweeps::{Row, Totals, publish, rows, terminal},
-};
+use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
 /// One run in 20 is executed twice.
 const REPEATED: u64 = 20;
@@ -141,8 +140,8 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let seeds = args.seeds.unwrap_or_else(|| {
         // A sweep that goes on keeps its seeds.
         let begun = results.iter().flat_map(|results| &results.earlier).map(|summary| summary.seed).min();
-        let first = begun.map_or_else(|| fresh::first(SystemTime::now()), fresh::first_of_day);
-        let seeds = Seeds { first, last: first + if args.time.is_some() { fresh::A_DAY } else { 100 } - 1 };
+        let first = begun.map_or_else(|| fresh_seeds::first(SystemTime::now()), fresh_seeds::first_of_day);
+        let seeds = Seeds { first, last: first + if args.time.is_some() { fresh_seeds::A_DAY } else { 100 } - 1 };
         eprintln!("{}: the seeds are those of --seeds {}..{}", program::name(), seeds.first, seeds.last);
         seeds
     });

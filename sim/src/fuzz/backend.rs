@@ -12,9 +12,9 @@ use detcd_core::{
     },
     types::{Index, Revision, Term},
 };
+use detcd_sim_core::world::seed::Draw;
 
 use super::{Reader, mutate, requests};
-use crate::seed::Draw;
 
 pub static BACKEND: Reader = Reader {
     name: "backend",

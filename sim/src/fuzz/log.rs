@@ -13,10 +13,10 @@ use detcd_core::{
     types::{ClusterId, Index, MemberId, Term},
 };
 use detcd_node::storage::Replay;
+use detcd_sim_core::world::{forged_log::frames, seed::Draw};
 use prost::Message;
 
 use super::{Reader, mutate, nested, requests};
-use crate::{forged_log::frames, seed::Draw};
 
 pub static SEGMENT: Reader = Reader {
     name: "log",

@@ -15,9 +15,9 @@ use std::{
     sync::LazyLock,
 };
 
-use crate::{
-    memory,
-    seed::{Draw, Seed},
+use detcd_sim_core::{
+    monitor::memory,
+    world::seed::{Draw, Seed},
 };
 
 /// A reader may allocate so many bytes, and [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf reserves up to 10 MB for a

@@ -5,9 +5,9 @@ use detcd_core::{
     flight::{Bounds, Cause, Player, Tape},
     replica::Input,
 };
+use detcd_sim_core::world::seed::Draw;
 
 use super::{Reader, mutate, peers, requests};
-use crate::seed::Draw;
 
 pub static RECORDING: Reader = Reader { name: "recording", samples: LazyLock::new(samples), damage, read, excesses };
 

@@ -1,13 +1,14 @@
 //! The simulator's own files: scenarios and histories.
 use std::{io::Write, sync::LazyLock};
 
+use detcd_linearizability::{Budget, Options, Order};
+use detcd_sim_core::{
+    scenario,
+    scenario::{Scenario, built_in},
+};
 use flate2::{Compression, write::GzEncoder};
 
 use super::{Reader, mutate, nested};
-use crate::{
-    linearizability::{self, Budget, Options, Order},
-    scenario::{self, Scenario, built_in},
-};
 
 pub static SCENARIO: Reader = Reader {
     name: "scenario",
@@ -26,10 +27,10 @@ pub static HISTORY: Reader = Reader {
     samples: LazyLock::new(histories),
     damage: mutate::bytes,
     read: |input| {
-        let Ok(text) = linearizability::decode("fuzz", input.to_vec()) else { return false };
+        let Ok(text) = detcd_linearizability::decode("fuzz", input.to_vec()) else { return false };
         let check = |order| {
             let options = Options { initial: None, budget: Some(Budget(1_000)), order };
-            linearizability::check_file("fuzz", &text, options).is_ok()
+            detcd_linearizability::check_file("fuzz", &text, options).is_ok()
         };
         [None, Some(Order::Lines), Some(Order::Time)].map(check).contains(&true)
     },

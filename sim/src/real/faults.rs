@@ -1,19 +1,24 @@
 //! Injects the faults of a schedule into real processes, each as its [`Effect`] says.
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
+use detcd_sim_core::{
+    engine::{
+        injector,
+        injector::{FaultStats, FaultStatsMap, RETRY},
+    },
+    faults::{Effect, quorum::quorum_remains},
+    history::{Event, NodeNumber, Text},
+    monitor::{
+        recorder::Recorder,
+        target::{Candidates, numbers},
+    },
+    scenario::schedule::{PlannedFault, Schedule},
+    world::{executor, executor::SimTime},
+};
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 
 use super::machines::Machines;
-use crate::{
-    executor::{self, SimTime},
-    faults::{Effect, quorum::quorum_remains},
-    history::{Event, NodeNumber, Text},
-    injector::{self, FaultStats, FaultStatsMap, RETRY},
-    recording::Recorder,
-    schedule::{PlannedFault, Schedule},
-    target::{Candidates, numbers},
-};
 
 pub struct Injector {
     pub machines: Arc<Mutex<Machines>>,

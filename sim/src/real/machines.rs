@@ -10,12 +10,10 @@ use std::{
 };
 
 use detcd_core::state_machine::membership::Member;
-
-use crate::{
+use detcd_sim_core::{
     history::{Event, ExitKind, NodeNumber},
-    recording::Recorder,
+    monitor::{recorder::Recorder, target::numbers},
     scenario::Cluster,
-    target::numbers,
     world::addresses::{client_url, node_ip, peer_url},
 };
 

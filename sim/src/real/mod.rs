@@ -22,23 +22,28 @@ use detcd_core::{
     event::{NodeEvent, Role},
     types::{MemberId, Term},
 };
-use detcd_node::host::Net;
+use detcd_node::runtime::host::Net;
+use detcd_sim_core::{
+    checkers,
+    checkers::Checkers,
+    engine::{
+        runner,
+        runner::{Plan, Run, Shared},
+    },
+    faults::Effect,
+    history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request},
+    monitor::{recorder::Recorder, target::numbers},
+    scenario::{Recovers, Scenario, Timing, schedule::Schedule},
+    workload::{Channel, Client, Common, End, Mix, SharedKnown, WatchClient, Wire, WorkloadOptions},
+    world::{
+        executor,
+        executor::{Pace, SimTime},
+        seed::Seed,
+    },
+};
 use parking_lot::Mutex;
 
 use self::{faults::Injector, machines::Machines, sockets::Sockets};
-use crate::{
-    checkers::{self, Checkers},
-    executor::{self, Pace, SimTime},
-    faults::Effect,
-    history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request},
-    recording::Recorder,
-    runner::{self, Plan, Run, Shared},
-    scenario::{Recovers, Scenario, Timing},
-    schedule::Schedule,
-    seed::Seed,
-    target::numbers,
-    workload::{Channel, Client, Common, End, Mix, SharedKnown, WatchClient, Wire, WorkloadOptions},
-};
 
 /// The time between two questions to a member about its role, and how long it has for the answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);

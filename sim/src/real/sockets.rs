@@ -3,15 +3,14 @@ use std::{future::pending, io, thread};
 
 use detcd_node::{
     config::parse_url,
-    host::{BoxFuture, ConnectionKind, Io, Listener, Net},
+    runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net},
 };
+use detcd_sim_core::world::{executor, executor::from_outside};
 use tokio::{
     io::{copy_bidirectional, duplex},
     net::TcpStream,
     runtime::{Builder, Handle},
 };
-
-use crate::executor::{self, from_outside};
 
 const BUFFER_BYTES: usize = 64 << 10;
 

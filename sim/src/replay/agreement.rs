@@ -6,8 +6,7 @@
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
-
-use crate::{
+use detcd_sim_core::{
     checkers::{CHECKED, Checker, Finding, NOTHING, Violation},
     history::{Event, NodeNumber, Stamped},
 };
@@ -78,9 +77,9 @@ impl Agreement {
 #[cfg(test)]
 mod tests {
     use detcd_core::types::{Digest, Index, RequestId, Revision, Term};
+    use detcd_sim_core::history::Nanos;
 
     use super::*;
-    use crate::history::Nanos;
 
     /// Whether the last event is right, after n1 has had the others.
     fn holds(node: usize, last: NodeEvent) -> bool {

@@ -12,8 +12,7 @@ use detcd_core::{
     state_machine::command::{Command, Header as CommandHeader, LoggedCommand},
     types::{Digest, MemberId},
 };
-
-use crate::history::NodeNumber;
+use detcd_sim_core::history::NodeNumber;
 
 /// Events are kept in chapters, each of which begins with the member's state. Together they are what a page can show.
 const CHAPTER_EVENTS: usize = 60_000;

@@ -12,15 +12,15 @@ mod timeline;
 use std::{fmt::Write, time::Duration};
 
 use detcd_core::flight::{Cause, Player};
+use detcd_sim_core::{
+    checkers,
+    checkers::{Checkers, Verdict},
+    engine::runner::{Ops, Run},
+    history::{Nanos, Stamped},
+    monitor::{coverage::Coverage, watchdog::Abort},
+};
 
 pub use self::member::{End, Member};
-use crate::{
-    checkers::{self, Checkers, Verdict},
-    coverage::Coverage,
-    history::{Nanos, Stamped},
-    runner::{Ops, Run},
-    watchdog::Abort,
-};
 
 pub struct Replay {
     /// Those that stopped by a fault come first.

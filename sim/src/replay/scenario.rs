@@ -11,14 +11,13 @@ use detcd_core::{
     event::{NodeEvent, Role},
     flight::Cause,
 };
-
-use super::member::{Member, Seen};
-use crate::{
-    history::{Grant, Keys, Put, Range, Request},
-    own_write,
-    target::NODES_MAX,
+use detcd_sim_core::{
+    history::{Grant, Keys, Put, Range, Request, from_command},
+    monitor::target::NODES_MAX,
     workload::PlannedCall,
 };
+
+use super::member::{Member, Seen};
 
 /// In election timeouts: the time for the first election, the part of the recordings that is used, and the time to recover.
 const LEAD_IN: u64 = 4;
@@ -82,7 +81,7 @@ pub fn of(members: &[Member]) -> String {
 
 fn request(seen: &Seen) -> Option<Request> {
     match seen {
-        Seen::Write(command) => own_write::any(command).filter(|it| !matches!(it, Request::Maintenance(_))),
+        Seen::Write(command) => from_command::any(command).filter(|it| !matches!(it, Request::Maintenance(_))),
         Seen::Read => Some(Request::Range(Range::new(Keys::one(READ_KEY.into())))),
         Seen::Node(_) | Seen::Tick => None,
     }

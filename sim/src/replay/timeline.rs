@@ -4,13 +4,12 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{event::NodeEvent, flight::Cause};
+use detcd_sim_core::{
+    describe,
+    history::{Event, ExitKind, Nanos, NodeNumber, Stamped, from_command},
+};
 
 use super::member::{Member, Seen};
-use crate::{
-    describe,
-    history::{Event, ExitKind, Nanos, NodeNumber, Stamped},
-    own_write,
-};
 
 /// The characters of a write that are shown.
 const WRITE_CHARS_MAX: usize = 200;
@@ -52,7 +51,7 @@ fn event(node: NodeNumber, seen: &Seen) -> Option<Event> {
     match seen {
         Seen::Node(event) => Some(Event::Node { node, event: event.clone() }),
         Seen::Write(command) => {
-            Some(asked(&own_write::any(command).map_or("a write".into(), |it| describe::request(&it))))
+            Some(asked(&from_command::any(command).map_or("a write".into(), |it| describe::request(&it))))
         }
         Seen::Read => Some(asked("a linearizable read")),
         Seen::Tick => None,

@@ -1,22 +1,19 @@
 //! Answers the requests of the control port, as part of the simulation.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use detcd_sim_core::{
+    checkers::{Verdict, Violation},
+    engine::injector::{Injected, Injector, PATIENCE, fault_stats},
+    fields::Span,
+    history::NodeNumber,
+    monitor::recorder::Recorder,
+    scenario::{FaultEntry, Scenario, Timing, schedule::Schedule},
+    world::{cluster::Cluster, executor, executor::sleep, seed::Seed},
+};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{Served, fault_request};
-use crate::{
-    checkers::{Verdict, Violation},
-    executor::{self, sleep},
-    fields::Span,
-    history::NodeNumber,
-    injector::{Injected, Injector, PATIENCE, fault_stats},
-    recording::Recorder,
-    scenario::{FaultEntry, Scenario, Timing},
-    schedule::Schedule,
-    seed::Seed,
-    world::cluster::Cluster,
-};
 
 /// How long a request waits until a fault has ended. Changes of the membership must be completed first.
 const END_TIMEOUT: Duration = Duration::from_secs(30);

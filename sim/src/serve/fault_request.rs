@@ -1,11 +1,10 @@
 //! Reads a fault from the JSON of a request. Its fields are those of an entry in a scenario file, except the times.
-use serde_json::Value as Json;
-use toml::{Table, Value, de::DeTable};
-
-use crate::{
+use detcd_sim_core::{
     fields::{Fields, Mistake, Source},
     scenario::{Cluster, FaultEntry, Timing},
 };
+use serde_json::Value as Json;
+use toml::{Table, Value, de::DeTable};
 
 const EXAMPLE: &str = r#"{"kind":"power_loss","on":"leader","duration_ms":2000}"#;
 /// A fault without `duration_ms` lasts until it is ended, but no longer than any fault may.
@@ -57,8 +56,9 @@ fn parse(text: &str, cluster: &Cluster) -> Result<FaultEntry, String> {
 
 #[cfg(test)]
 mod tests {
+    use detcd_sim_core::scenario::Scenario;
+
     use super::*;
-    use crate::scenario::Scenario;
 
     fn read(body: &str) -> Result<FaultEntry, String> {
         let scenario = Scenario::parse("test", "claim = 'Nothing.'").expect("it is valid");

@@ -14,7 +14,27 @@ mod ports;
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use detcd_node::host::{ConnectionKind, Net};
+use detcd_node::runtime::host::{ConnectionKind, Net};
+use detcd_sim_core::{
+    checkers,
+    checkers::Checkers,
+    engine::{
+        injector::{Injector, InjectorOptions},
+        runner,
+        runner::{Plan, Run, Shared},
+    },
+    history::{Event, ExitKind, NodeNumber, Phase},
+    monitor::{recorder::Recorder, store_observer},
+    scenario::{Expect, FaultEntry, Recovers, Scenario, schedule::Schedule},
+    workload::{Common, End, Operator, SharedKnown, WorkloadOptions},
+    world::{
+        addresses::{client_ip, client_url},
+        cluster::{Cluster, ClusterOptions},
+        executor,
+        executor::{Pace, Process, SimTime, from_outside},
+        seed::Seed,
+    },
+};
 use parking_lot::Mutex;
 use tokio::{
     io::{DuplexStream, copy_bidirectional},
@@ -23,23 +43,6 @@ use tokio::{
 
 use self::control::{Answer, Command, Control};
 pub use self::ports::Ports;
-use crate::{
-    checkers::{self, Checkers},
-    executor::{self, Pace, Process, SimTime, from_outside},
-    history::{Event, ExitKind, NodeNumber, Phase},
-    injector::{Injector, InjectorOptions},
-    recording::Recorder,
-    runner::{self, Plan, Run, Shared},
-    scenario::{Expect, FaultEntry, Recovers, Scenario},
-    schedule::Schedule,
-    seed::Seed,
-    store_observer,
-    workload::{Common, End, Operator, SharedKnown, WorkloadOptions},
-    world::{
-        addresses::{client_ip, client_url},
-        cluster::{Cluster, ClusterOptions},
-    },
-};
 
 /// The client numbers of the operator and of the machine on which all real clients run.
 const OPERATOR_NUMBER: u64 = 200;

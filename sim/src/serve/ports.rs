@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use detcd_sim_core::{history::NodeNumber, report::program};
 use http::{Method, Request as HttpRequest, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -19,7 +20,6 @@ use tokio::{
 };
 
 use super::{Answer, Command, Request};
-use crate::{history::NodeNumber, program};
 
 /// Bytes that wait between a real connection and a simulated one, in each direction.
 const BUFFER_BYTES: usize = 64 << 10;

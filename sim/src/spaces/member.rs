@@ -14,15 +14,15 @@ use detcd_core::{
     types::{Index, LeaseId, MemberId, Millis, Term, Ticket, TraceId},
 };
 use detcd_node::driver::Step;
+use detcd_sim_core::{
+    engine::batch_disk::{BatchDisk, Survivors},
+    history::NodeNumber,
+    injected_bugs::{Broken, InjectedBug},
+    world::seed::Seed,
+};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Request, facts::Fact};
-use crate::{
-    batch_disk::{BatchDisk, Survivors},
-    history::NodeNumber,
-    injected_bugs::{Broken, InjectedBug},
-    seed::Seed,
-};
 
 /// The shortest election timeout that the core allows, and the ticks after which each timeout has ended.
 const ELECTION_TICKS: u64 = 2;

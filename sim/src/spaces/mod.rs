@@ -12,8 +12,9 @@ mod search;
 
 use std::{fmt, ops::Range};
 
+use detcd_sim_core::injected_bugs::{InjectedBug, InjectedBug::*};
+
 pub use self::search::{Explored, explore};
-use crate::injected_bugs::InjectedBug::{self, *};
 
 /// A cluster in which n1 leads and all is quiet, and the most that may happen to it.
 #[derive(Debug, Clone, Copy)]

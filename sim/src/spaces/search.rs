@@ -19,6 +19,7 @@ use std::{
 };
 
 use detcd_core::{consensus::Message, image, types::Index};
+use detcd_sim_core::{engine::batch_disk::Survivors, injected_bugs::InjectedBug};
 
 use super::{
     Request, Space,
@@ -26,7 +27,6 @@ use super::{
     member::{Deeds, Happening, Member, Setting},
     rules,
 };
-use crate::{batch_disk::Survivors, injected_bugs::InjectedBug};
 
 const MEMBERS_MAX: usize = 4;
 /// The messages that change a member while it waits for its disk. Its answers wait, too, so without a bound there would be no end.

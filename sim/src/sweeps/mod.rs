@@ -1,5 +1,5 @@
 //! The results of many runs: as lines in files, added up, and as reports.
-mod publish;
+pub mod publish;
 mod report;
 pub mod rows;
 mod totals;

@@ -1,13 +1,13 @@
 //! Reports of many runs: for the terminal, for the summary page of a CI, as JUnit XML, and as annotations of GitHub.
 use std::{fmt::Write, path::Path, time::Duration};
 
+use detcd_sim_core::{
+    history::failure::Failure,
+    report::{RunResult, Summary},
+};
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::totals::{Group, Totals};
-use crate::{
-    failure::Failure,
-    report::{RunResult, Summary},
-};
 
 /// With fewer runs, it means nothing that some events never happened.
 const RUNS_FOR_COVERAGE: u64 = 100;
@@ -111,8 +111,9 @@ pub fn annotations(totals: &Totals) -> String {
 
 #[cfg(test)]
 mod tests {
+    use detcd_sim_core::history::failure::Failed;
+
     use super::*;
-    use crate::failure::Failed;
 
     fn totals() -> Totals {
         let summary = |seed, scenario: &str, result| Summary {

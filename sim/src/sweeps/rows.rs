@@ -7,9 +7,8 @@ use std::{
     process::{Command, Stdio},
 };
 
+use detcd_sim_core::report::Summary;
 use serde::{Deserialize, Serialize};
-
-use crate::report::Summary;
 
 /// The folder with the saved runs, beside the files.
 pub const SAVED: &str = "saved";

@@ -1,9 +1,9 @@
 //! The sums over many runs, and the runs that do not hold, grouped by what failed.
 use std::collections::BTreeMap;
 
-use crate::{
-    coverage::Coverage,
-    failure::{Failure, UNDECIDED},
+use detcd_sim_core::{
+    history::failure::{Failure, UNDECIDED},
+    monitor::coverage::Coverage,
     report::{RunResult, Summary},
 };
 
@@ -102,8 +102,9 @@ fn size(summary: &Summary) -> (u64, u64) {
 
 #[cfg(test)]
 mod tests {
+    use detcd_sim_core::history::failure::Failed;
+
     use super::*;
-    use crate::failure::Failed;
 
     #[test]
     fn runs_with_the_same_first_failure_are_one_group() {

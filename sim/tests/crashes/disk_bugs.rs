@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use detcd_node::host::{BoxFuture, Disk, File, Open};
+use detcd_node::runtime::host::{BoxFuture, Disk, File, Open};
 use parking_lot::Mutex;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -20,14 +20,12 @@ use std::{
     },
 };
 
-use detcd_node::host::Disk;
-use detcd_sim::{
+use detcd_node::runtime::host::Disk;
+use detcd_sim_core::world::{
+    clock::Delay,
+    disk::{DiskEvent, DiskObserver, DiskTiming, Image, Paths, SimDisk, Unsynced},
     executor::SimTime,
     seed::Seed,
-    world::{
-        clock::Delay,
-        disk::{DiskEvent, DiskObserver, DiskTiming, Image, Paths, SimDisk, Unsynced},
-    },
 };
 use parking_lot::Mutex;
 

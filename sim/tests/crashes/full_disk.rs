@@ -2,13 +2,13 @@
 use std::{path::Path, sync::Arc};
 
 use detcd_node::{
-    host::{Disk, Open},
+    runtime::host::{Disk, Open},
     storage::directory_id::{Beginning, DirectoryId},
 };
-use detcd_sim::{
+use detcd_sim_core::world::{
+    disk::{DiskTiming, FaultSpan, Paths, SimDisk},
     executor::{Executor, SimTime},
     seed::Seed,
-    world::disk::{DiskTiming, FaultSpan, Paths, SimDisk},
 };
 
 use crate::{explore::EventLog, process::Process, scripts};

@@ -20,12 +20,13 @@ mod scripts;
 
 use std::time::Instant;
 
+use detcd_sim_core::world::executor::Executor;
+
 use crate::{
     disk_bugs::DiskBug,
     explore::{Counts, ExploreError, Room, explore, fail_each_sync},
     script::Script,
 };
-use detcd_sim::executor::Executor;
 
 fn run(script: &Script, bug: Option<DiskBug>) -> Result<Counts, ExploreError> {
     Executor::new(1).block_on(explore(script, bug))

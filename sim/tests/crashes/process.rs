@@ -11,11 +11,14 @@ use detcd_core::{
 };
 use detcd_node::{
     config::Config,
-    host::Disk,
-    storage::snapshots::{Checksum, Pieces, Written, receive},
-    storage::{self, Storage, WriteResult},
+    runtime::host::Disk,
+    storage,
+    storage::{
+        Storage, WriteResult,
+        snapshots::{Checksum, Pieces, Written, receive},
+    },
 };
-use detcd_sim::{executor::SimTime, world::clock::SimClock};
+use detcd_sim_core::world::{clock::SimClock, executor::SimTime};
 use prost::Message as _;
 
 use crate::{

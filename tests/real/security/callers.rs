@@ -1,13 +1,6 @@
 //! Calls each method of the table without a token, as a user without the right, and as one with every right but the role root.
-use super::{
-    super::{
-        auth::{self, call, log_in},
-        runtime,
-    },
-    start, table,
-};
 use bytes::Bytes;
-use detcd_node::{api::json, paths};
+use detcd_node::api::{json, paths};
 use detcd_tests::harness::{
     grpc::{Channel, origin},
     http::{self as plain, Site},
@@ -17,6 +10,14 @@ use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
 use tonic::{Status, body::Body};
 use tower::Service;
+
+use super::{
+    super::{
+        auth::{self, call, log_in},
+        runtime,
+    },
+    start, table,
+};
 
 /// The keys `other` and `secret`. The second one has the lease 7.
 const OTHER: &str = "b3RoZXI=";

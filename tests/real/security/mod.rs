@@ -2,8 +2,7 @@
 mod callers;
 mod table;
 
-use super::auth::call;
-use detcd_node::paths;
+use detcd_node::api::paths;
 use detcd_tests::harness::{
     Addresses, Certificates, Cluster,
     binaries::{detcd, etcd_is_under_test},
@@ -11,6 +10,8 @@ use detcd_tests::harness::{
     ports::free_port,
 };
 use serde_json::json;
+
+use super::auth::call;
 
 const GRPC: (&str, &str) = ("Content-Type", "application/grpc");
 const OTHER_SITE: (&str, &str) = ("Origin", "https://other.example");

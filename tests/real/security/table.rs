@@ -1,7 +1,8 @@
 //! The table of ports and paths in `SECURITY.md`, and the paths that the sources have.
-use detcd_node::paths;
-use regex::Regex;
 use std::{collections::BTreeSet, fs, path::Path};
+
+use detcd_node::api::paths;
+use regex::Regex;
 
 const SECURITY: &str = include_str!("../../../SECURITY.md");
 

@@ -1,7 +1,7 @@
 //! The simulated machine, behind the traits of the release.
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
-use detcd_node::host as present;
+use detcd_node::runtime::host as present;
 use released_core::event::NodeEvent;
 use released_node::host::{
     BoxFuture, Clock, Computation, ConnectionKind, Disk, File, Host, Io, Listener, Lock, Net, Open, Origin, Probe,

@@ -6,10 +6,12 @@ mod replica;
 
 use std::{alloc::System, process::ExitCode};
 
-use detcd_node::{Stop, config::Config, host::Host};
-use detcd_sim::{
-    cli, memory, program,
-    release::{self, Witness},
+use detcd_node::{Stop, config::Config, runtime::host::Host};
+use detcd_sim::cli;
+use detcd_sim_core::{
+    engine::{earlier_release, earlier_release::Witness},
+    monitor::memory,
+    report::program,
     world::observer::ExitKind,
 };
 use released_node::error::{ExitReason, Failure};
@@ -18,13 +20,13 @@ use released_node::error::{ExitReason, Failure};
 static ALLOCATOR: memory::Counted<System> = memory::Counted(System);
 
 fn main() -> ExitCode {
-    release::LINKED.get_or_init(|| |config, host, stop, witness| Box::pin(run(config, host, stop, witness)));
+    earlier_release::LINKED.get_or_init(|| |config, host, stop, witness| Box::pin(run(config, host, stop, witness)));
     program::OTHER_NAME.get_or_init(|| "tests/two-versions/run");
     cli::main()
 }
 
 async fn run(config: Config, host: Host, stop: Stop, witness: Witness) -> (ExitKind, String) {
-    released_node::tasks::start_with(detcd_node::tasks::spawn);
+    released_node::tasks::start_with(detcd_node::runtime::tasks::spawn);
     let wrap = |replica| replica::witnessed(replica, witness);
     match released_node::run_with(config::released(config), host::released(host), stop, wrap).await {
         ExitReason::Stopped => (ExitKind::Stopped, "the release was asked to stop".to_owned()),

@@ -31,7 +31,6 @@ mod members;
 mod message;
 mod pre_votes;
 mod proposals;
-mod raft_images;
 mod reads;
 mod ready;
 mod validate;

@@ -2,12 +2,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::limits::{BCRYPT_COST, TOKEN_TTL_MS};
-use detcd_node::config::{AuthConfig, Tokens};
+use detcd_node::config::{AuthConfig, Tokens, parse_duration};
 
-use super::{
-    Result,
-    values::{Values, parse_duration},
-};
+use super::{Result, values::Values};
 use crate::jwt_key;
 
 const TOKEN_TTL: Duration = Duration::from_millis(TOKEN_TTL_MS);

@@ -5,9 +5,9 @@ use serde_json::Value;
 
 use super::{
     Result,
+    usage::Kind,
     values::{Setting, canonical, find, is_switch},
 };
-use crate::usage::Kind;
 
 /// The sections with the flags of one kind of listener, and what their names begin with.
 const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];

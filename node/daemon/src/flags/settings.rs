@@ -1,20 +1,14 @@
 //! Checks what the operator has set, and turns it into the configuration of a node.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::PathBuf,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use detcd_core::limits::{self, Limits};
 use detcd_node::config::{
-    ClusterState, Config, CorruptionChecks, Feature, InitialMember, KeepAlive, Retention, WebAccess, parse_url,
+    ClusterState, Config, CorruptionChecks, Feature, InitialMember, KeepAlive, RECORDINGS_DIR, Retention, WebAccess,
+    parse_duration, parse_initial_cluster,
 };
 use tracing::Level;
 
-use super::{
-    Flags, Result, features,
-    values::{Values, parse_duration},
-};
+use super::{Flags, Result, features, values::Values};
 use crate::{
     flight::{self, FlightOptions},
     log::{LogOptions, Output, Rotation},
@@ -107,7 +101,7 @@ impl Values {
     fn flight(&mut self, config: &Config) -> Result<Option<FlightOptions>> {
         let dir = Some(self.text("flight-recorder-dir")).filter(|dir| !dir.is_empty());
         let options = FlightOptions {
-            dir: dir.map_or_else(|| config.data_dir.join(flight::DIR), PathBuf::from),
+            dir: dir.map_or_else(|| config.data_dir.join(RECORDINGS_DIR), PathBuf::from),
             bytes: self.number("flight-recorder-bytes", flight::BYTES_MIN, 1 << 36)? as usize,
             has_values: self.switch("flight-recorder-values")?,
         };
@@ -354,25 +348,4 @@ impl Values {
         let given = self.is_given("snapshot-count");
         given.then(|| self.number("snapshot-count", 1, u64::MAX)).transpose()
     }
-}
-
-/// Reads the value of `--initial-cluster`.
-pub fn parse_initial_cluster(text: &str) -> Result<Vec<InitialMember>> {
-    let mut members: Vec<InitialMember> = Vec::new();
-    for part in text.split(',') {
-        let parsed = part.trim().split_once('=').filter(|(_, url)| parse_url(url).is_some());
-        let (name, url) = parsed
-            .ok_or_else(|| format!("--initial-cluster: {part:?} does not have the form name=http://host:port"))?;
-        match members.iter_mut().find(|member| member.name == name) {
-            Some(member) => member.peer_urls.push(url.to_owned()),
-            None => members.push(InitialMember { name: name.to_owned(), peer_urls: vec![url.to_owned()] }),
-        }
-    }
-    members.iter_mut().for_each(|member| member.peer_urls.sort());
-    let urls: Vec<_> = members.iter().flat_map(|member| &member.peer_urls).collect();
-    let distinct: BTreeSet<_> = urls.iter().collect();
-    if distinct.len() < urls.len() {
-        return Err(format!("--initial-cluster={text} has one URL twice; each URL belongs to one member"));
-    }
-    Ok(members)
 }

@@ -1,9 +1,9 @@
 use std::{path::PathBuf, time::Duration};
 
 use detcd_node::config::{CorruptionChecks, KeepAlive, Retention};
+use detcd_os::tls::ListenerFlags;
 
-use super::*;
-use crate::{tls::ListenerFlags, unsupported};
+use super::{unsupported, *};
 
 pub fn parse(args: &[&str], env: &[(&str, &str)]) -> Result<Flags> {
     let env = env.iter().map(|(key, value)| (key.into(), value.into()));
@@ -406,7 +406,7 @@ fn errors_name_the_missing_tls_flag() {
 
 #[test]
 fn help_lists_every_flag_once() {
-    let help = crate::usage::text();
+    let help = super::usage::text();
     let mut flags: Vec<_> = help.split_whitespace().filter_map(|word| word.strip_prefix("--")).collect();
     for name in ["discovery", "enable-pprof"] {
         assert!(flags.contains(&name), "{name}");

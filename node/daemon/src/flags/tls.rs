@@ -1,8 +1,8 @@
 //! Parses the flags about TLS, and checks that they fit together.
 use detcd_node::config::{Config, parse_url};
+use detcd_os::tls::{IdentityFiles, ListenerFlags, NamedFile, Protocol, RestrictionFlags, SelfSigned, TlsFlags};
 
 use super::{Result, Values};
-use crate::tls::{IdentityFiles, ListenerFlags, NamedFile, Protocol, RestrictionFlags, SelfSigned, TlsFlags};
 
 /// The flags of one kind of listener.
 struct Names {

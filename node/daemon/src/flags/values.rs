@@ -1,12 +1,11 @@
 //! The values of all flags, and their conversion to numbers, durations and URLs.
 use std::collections::BTreeMap;
 
-use detcd_node::config::parse_url;
+use detcd_node::config::{parse_duration, parse_switch, parse_url};
+use detcd_os::net::socket_path;
 
-use super::Result;
-use crate::{
-    net::socket_path,
-    unsupported,
+use super::{
+    Result, unsupported,
     usage::{FLAGS, Flag, Kind},
 };
 
@@ -66,46 +65,6 @@ const ONCE_EXPERIMENTAL: [&str; 17] = [
 /// The present name of a flag.
 pub fn canonical(name: &str) -> &str {
     name.strip_prefix("experimental-").filter(|name| ONCE_EXPERIMENTAL.contains(name)).unwrap_or(name)
-}
-
-/// Parses a truth value as Go writes it.
-pub fn parse_switch(text: &str) -> Option<bool> {
-    match text {
-        "true" | "1" | "t" | "T" | "TRUE" | "True" => Some(true),
-        "false" | "0" | "f" | "F" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
-}
-
-/// Parses a duration as Go writes it, such as `90s`, `1.5h` or `1h30m0s`, into milliseconds. Rounds up, because for some flags 0 means
-/// "off" or "the default".
-pub fn parse_duration(mut text: &str) -> Option<u64> {
-    let is_number = |c: char| c.is_ascii_digit() || c == '.';
-    let mut nanos = 0.0;
-    if text == "0" {
-        return Some(0);
-    }
-    loop {
-        let (number, rest) = text.split_at(text.find(|c: char| !is_number(c))?);
-        let (unit, rest) = rest.split_at(rest.find(is_number).unwrap_or(rest.len()));
-        let factor = match unit {
-            "ns" => 1.0,
-            "us" | "µs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3_600e9,
-            _ => return None,
-        };
-        nanos += number.parse::<f64>().ok()? * factor;
-        if nanos > i64::MAX as f64 {
-            return None;
-        }
-        if rest.is_empty() {
-            return Some((nanos / 1e6).ceil() as u64);
-        }
-        text = rest;
-    }
 }
 
 /// Flags whose URLs may name Unix sockets.

@@ -19,7 +19,7 @@ use detcd_core::{
 use super::{Checksum, SnapshotEncoder};
 use crate::{
     error::Failure,
-    host::{Disk, Open},
+    runtime::host::{Disk, Open},
     storage::disk::{failed, read_whole},
 };
 

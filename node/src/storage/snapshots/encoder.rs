@@ -2,7 +2,10 @@
 use detcd_core::{format::bbolt::Writer, replica::Snapshot, state_machine::backend::View};
 use tokio::sync::oneshot::Receiver;
 
-use crate::{background, tasks, thread_limit::ThreadLimit};
+use crate::{
+    long_work::{background, thread_limit::ThreadLimit},
+    runtime::tasks,
+};
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -12,7 +12,7 @@ use std::{io, path::Path, sync::Arc};
 use detcd_core::format::bbolt::CHECKSUM_PLACE;
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::host::{Disk, File, Open};
+use crate::runtime::host::{Disk, File, Open};
 
 /// Detects bit rot in a snapshot file and damage on the way between members. It is XXH3 with 128 bits: fast, because a snapshot is
 /// large, and not meant to withstand an attacker.

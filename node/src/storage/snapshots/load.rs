@@ -19,9 +19,9 @@ use futures::future::{join_all, join3};
 
 use super::Checksum;
 use crate::{
-    background,
     error::Failure,
-    host::{Disk, File, Open},
+    long_work::background,
+    runtime::host::{Disk, File, Open},
     storage::disk::failed,
 };
 
@@ -322,8 +322,8 @@ mod tests {
 
     use super::*;
     use crate::{
+        shared::testing::{Memory, snapshot, snapshot_with},
         storage::snapshots::SnapshotEncoder,
-        testing::{Memory, snapshot, snapshot_with},
     };
 
     const PATH: &str = "/snap/db";

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use detcd_core::{consensus::Message, format::snap, replica::Snapshot, types::Index};
 
 use super::{Checksum, NewFile, Snapshots, load, record_of, snap_file};
-use crate::{background, error::Failure};
+use crate::{error::Failure, long_work::background};
 
 /// Bytes that are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;

@@ -19,9 +19,9 @@ use super::{Checksum, PAUSE_MAX, Pieces, ReceiveError, SnapshotEncoder, Snapshot
 use crate::{
     config::Config,
     error::Failure,
-    host::{Clock, Disk, Open, Sleep},
+    runtime::host::{Clock, Disk, Open, Sleep},
+    shared::testing::{Memory, Nowhere, snapshot, snapshot_message as message},
     storage::Storage,
-    testing::{Memory, Nowhere, snapshot, snapshot_message as message},
 };
 
 struct Chunks(Vec<Result<Bytes, String>>);

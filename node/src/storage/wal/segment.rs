@@ -9,7 +9,7 @@ use detcd_core::{format::wal as format, types::Index};
 
 use crate::{
     error::Failure,
-    host::{Disk, File, Open, is_full},
+    runtime::host::{Disk, File, Open, is_full},
     storage::disk::failed,
 };
 
@@ -131,7 +131,7 @@ async fn write_chunks(file: &dyn File, bytes: &[u8]) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{storage::disk::read_whole, testing::Memory};
+    use crate::{shared::testing::Memory, storage::disk::read_whole};
 
     #[tokio::test]
     async fn a_segment_keeps_its_records_and_loses_its_torn_tail_whatever_its_length() {

@@ -1,5 +1,5 @@
 //! The ways around access control that etcd's advisories of 2026 describe. Each is denied, and the nearest harmless call is not.
-use detcd_sim::{
+use detcd_sim_core::{
     history::{
         Auth, Compare, Delete, Field, Grant, Keys, NO_END, Permission, Put, ROOT, Range, Relation, Request, Token, Txn,
     },

@@ -1,13 +1,13 @@
 //! Random calls of random users: those of the simulator's clients, and those that its runs leave out.
 use std::collections::VecDeque;
 
-use detcd_sim::{
+use detcd_sim_core::{
     history::{
         Auth, Contest, Identity, Keys, Maintenance, NO_END, OpId, Outcome, Permission, ROOT, Request, Text, Token,
     },
     model::contest,
-    seed::{Draw, Seed},
-    workload::accounts::{self, PASSWORDS},
+    workload::{accounts, accounts::PASSWORDS},
+    world::seed::{Draw, Seed},
 };
 
 use super::{Call, Comparison, server::RootCall};

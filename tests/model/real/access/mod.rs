@@ -5,10 +5,10 @@ mod server;
 
 use std::{collections::BTreeMap, env, fs};
 
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Auth, Body, Identity, Keys, Maintenance, OpId, Outcome, Range, Request, Token},
     model::{Credentials, Model, Refusal, is_public, validity},
-    seed::Seed,
+    world::seed::Seed,
 };
 use detcd_tests::harness::{Kind, ReferenceEtcd};
 use tokio::runtime::{Builder, Runtime};

@@ -5,7 +5,7 @@ use detcd_node::proto::etcdserverpb::{
     self as pb, cluster_client::ClusterClient, downgrade_request::DowngradeAction,
     maintenance_client::MaintenanceClient, watch_client::WatchClient, watch_request::RequestUnion,
 };
-use detcd_sim::{
+use detcd_sim_core::{
     history::{Answer, Body, Keys, OpId, Outcome, Token},
     workload::{Wire, accounts::Accounts, convert},
 };

@@ -1,0 +1,199 @@
+//! Writes log lines: JSON objects with etcd's fields, or text for a console.
+pub mod events;
+mod file;
+pub mod limits;
+
+use std::{
+    fmt::{self, Write as _},
+    io::{self, Write},
+    path::PathBuf,
+    sync::Mutex,
+    time::SystemTime,
+};
+
+use serde_json::{Map, Value};
+use tracing::{
+    Event, Level, Subscriber,
+    field::{Field, Visit},
+};
+use tracing_subscriber::{
+    filter::LevelFilter,
+    fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
+    registry::LookupSpan,
+};
+
+use self::file::LogFile;
+pub use self::file::Rotation;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogOptions {
+    pub level: Level,
+    pub json: bool,
+    pub outputs: Vec<Output>,
+    /// For the log file. `None`: it grows without a limit.
+    pub rotation: Option<Rotation>,
+}
+
+/// Where log lines go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Output {
+    Stderr,
+    Stdout,
+    File(PathBuf),
+}
+
+impl LogOptions {
+    /// Whether all lines go to standard error.
+    pub fn is_on_stderr(&self) -> bool {
+        self.outputs.contains(&Output::Stderr)
+    }
+}
+
+/// Fails if a log file cannot be opened.
+pub fn start(options: &LogOptions) -> Result<(), String> {
+    let open = |output: &Output| -> Result<Box<dyn Write + Send>, String> {
+        Ok(match output {
+            Output::Stderr => Box::new(io::stderr()),
+            Output::Stdout => Box::new(io::stdout()),
+            Output::File(path) => {
+                let file = LogFile::open(path.clone(), options.rotation);
+                Box::new(file.map_err(|error| format!("--log-outputs: cannot open {}: {error}", path.display()))?)
+            }
+        })
+    };
+    let outputs = Outputs(options.outputs.iter().map(open).collect::<Result<_, _>>()?);
+    tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::from_level(options.level))
+        .with_ansi(false)
+        // An internal error would be printed to standard error. If that cannot be written, the print panics.
+        .log_internal_errors(false)
+        .event_format(LineFormat { json: options.json })
+        .with_writer(Mutex::new(outputs))
+        .init();
+    Ok(())
+}
+
+struct Outputs(Vec<Box<dyn Write + Send>>);
+
+impl Write for Outputs {
+    /// Writes a line everywhere. An output that fails, such as a file on a full disk, does not keep the others from having it.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        for output in &mut self.0 {
+            let _ = output.write_all(line);
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct LineFormat {
+    json: bool,
+}
+
+impl<S, N> FormatEvent<S, N> for LineFormat
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        let metadata = event.metadata();
+        let mut fields = Fields::default();
+        event.record(&mut fields);
+        let level = match *metadata.level() {
+            Level::ERROR => "error",
+            Level::WARN => "warn",
+            Level::INFO => "info",
+            Level::DEBUG | Level::TRACE => "debug",
+        };
+        let message = fields.0.remove("message").unwrap_or_default();
+        let message = message.as_str().unwrap_or_default();
+        let ts = timestamp();
+        let caller = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
+        if self.json {
+            let mut line = Map::new();
+            for (key, value) in [("level", level), ("ts", &ts), ("caller", &caller), ("msg", message)] {
+                line.insert(key.to_owned(), value.into());
+            }
+            line.append(&mut fields.0);
+            return writeln!(out, "{}", Value::Object(line));
+        }
+        write!(out, "{ts}\t{}\t{message}", level.to_uppercase())?;
+        for (key, value) in &fields.0 {
+            match value.as_str() {
+                Some(text) => write!(out, "\t{key}={text}")?,
+                None => write!(out, "\t{key}={value}")?,
+            }
+        }
+        writeln!(out)
+    }
+}
+
+#[derive(Default)]
+struct Fields(Map<String, Value>);
+
+impl Visit for Fields {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        let mut text = String::new();
+        let _ = write!(text, "{value:?}"); // a String accepts every write
+        self.0.insert(field.name().to_owned(), text.into());
+    }
+
+    fn record_str(&mut self, field: &Field, value: &str) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_u64(&mut self, field: &Field, value: u64) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_i64(&mut self, field: &Field, value: i64) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+
+    fn record_bool(&mut self, field: &Field, value: bool) {
+        self.0.insert(field.name().to_owned(), value.into());
+    }
+}
+
+/// The current time in UTC with microseconds, such as `2026-11-23T04:05:06.000007Z`.
+fn timestamp() -> String {
+    let (date, [hour, minute, second], micros) = utc(SystemTime::now());
+    format!("{date}T{hour:02}:{minute:02}:{second:02}.{micros:06}Z")
+}
+
+/// The date, the time and the microseconds of a moment in UTC.
+fn utc(time: SystemTime) -> (String, [u64; 3], u32) {
+    let time = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let seconds = time.as_secs();
+    let (year, month, day) = civil(seconds / 86_400);
+    let clock = [seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60];
+    (format!("{year:04}-{month:02}-{day:02}"), clock, time.subsec_micros())
+}
+
+/// The date of a day since 1970. It counts in eras of 400 years that begin on the first of March.
+fn civil(days: u64) -> (u64, u64, u64) {
+    let shifted = days + 719_468;
+    let (era, day_of_era) = (shifted / 146_097, shifted % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let shifted_month = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
+    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
+    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::civil;
+
+    #[test]
+    fn days_are_converted_to_dates() {
+        assert_eq!(civil(0), (1970, 1, 1));
+        assert_eq!(civil(11_016), (2000, 2, 29));
+        assert_eq!(civil(11_017), (2000, 3, 1));
+        assert_eq!(civil(20_780), (2026, 11, 23));
+    }
+}

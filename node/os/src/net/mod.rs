@@ -1,0 +1,165 @@
+//! The daemon's network: TCP, with TLS where a URL has the scheme https, and Unix sockets for clients.
+mod connection_limit;
+mod unix;
+
+use std::{io, net::SocketAddr, time::Duration};
+
+use detcd_core::limits::TLS_HANDSHAKE_TIMEOUT_MS;
+use detcd_node::{
+    config::parse_url,
+    runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net, Origin},
+};
+use tokio::{
+    net::{TcpListener, TcpStream, lookup_host},
+    time::timeout,
+};
+
+pub use self::unix::socket_path;
+use self::{connection_limit::ConnectionLimit, unix::UnixListener};
+use crate::{
+    tcp::{self, Movable},
+    tls::{Bounds, Handshakes, Tls},
+};
+
+pub struct Sockets {
+    tls: Tls,
+    /// For accepted connections.
+    limit: ConnectionLimit,
+    /// Whether clients' connections are served by other threads than the one that accepts them.
+    moves_clients: bool,
+    /// Time that the machine of a peer has to accept a connection.
+    connect_timeout: Duration,
+}
+
+impl Sockets {
+    /// `files_max`: the number of files that the process may have open.
+    pub fn new(tls: Tls, files_max: u64, moves_clients: bool, connect_timeout: Duration) -> Sockets {
+        Sockets { tls, limit: ConnectionLimit::for_files(files_max), moves_clients, connect_timeout }
+    }
+
+    async fn connect_tcp(&self, address: &str) -> io::Result<TcpStream> {
+        in_time(self.connect_timeout, tcp::connect(address)).await
+    }
+}
+
+impl Net for Sockets {
+    fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
+        Box::pin(async move {
+            if let Some(path) = socket_path(url) {
+                return Ok(self.limit.apply(role, Box::new(UnixListener::new(path)?)));
+            }
+            // A URL `http+https://` is for clients with TLS and for those without.
+            let also_plain = url.strip_prefix("http+");
+            let (address, is_https) = split(also_plain.unwrap_or(url))?;
+            let listener = tcp::listen(preferred(lookup_host(address).await?)?)?;
+            let moves = self.moves_clients && role == ConnectionKind::Client;
+            let listener: Box<dyn Listener> = if is_https {
+                let mut handshakes = Handshakes::new(listener, &self.tls, role, moves, Bounds::DEFAULT)?;
+                handshakes.accept_plain(also_plain.is_some());
+                Box::new(handshakes)
+            } else {
+                Box::new(PlainListener { listener, moves })
+            };
+            Ok(self.limit.apply(role, listener))
+        })
+    }
+
+    fn connect<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>> {
+        Box::pin(async move {
+            let (address, is_https) = split(url)?;
+            let connecting = self.connect_tcp(address);
+            if !is_https {
+                return Ok(Box::new(connecting.await?) as Io);
+            }
+            let time = self.connect_timeout + Duration::from_millis(TLS_HANDSHAKE_TIMEOUT_MS);
+            in_time(time, self.tls.connect(address, connecting)).await
+        })
+    }
+
+    fn resolve<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
+        Box::pin(async move { preferred(lookup_host(split(url)?.0).await?) })
+    }
+}
+
+/// Looks up host names in `/etc/hosts`, and then by DNS. To be called before any look-up.
+///
+/// Other sources of `/etc/nsswitch.conf` are modules of one version of glibc. A static binary would load them, although it has
+/// another one.
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+pub fn resolve_without_modules() {
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const libc::c_char, sources: *const libc::c_char) -> libc::c_int;
+    }
+    // SAFETY: no other thread runs yet, and both strings are static.
+    let status = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+    debug_assert_eq!(status, 0);
+}
+
+async fn in_time<T>(time: Duration, result: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(time, result).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+fn split(url: &str) -> io::Result<(&str, bool)> {
+    parse_url(url).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{url:?} is not a URL")))
+}
+
+/// The address to take if a name has several. As in etcd, IPv4 comes first, because clients expect `localhost` at
+/// 127.0.0.1.
+fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAddr> {
+    let first = addresses.min_by_key(|address| address.is_ipv6());
+    first.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))
+}
+
+struct PlainListener {
+    listener: TcpListener,
+    /// Whether its connections are served by another thread.
+    moves: bool,
+}
+
+impl Listener for PlainListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
+        Box::pin(async { Ok(self.accept_with_origin().await?.0) })
+    }
+
+    fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
+        Box::pin(async move {
+            let (stream, from) = self.listener.accept().await?;
+            let origin = Origin { address: Some(from), ..Origin::default() };
+            Ok((Box::new(Movable::new(stream, self.moves)?) as Io, origin))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpSocket;
+
+    use super::*;
+
+    /// The kernel would try for two minutes, with longer and longer pauses.
+    #[tokio::test]
+    async fn a_machine_that_does_not_answer_is_soon_given_up() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let address = listener.local_addr().unwrap();
+        // Nothing accepts these connections. Soon the kernel has no room for another one.
+        let (wait, mut waiting) = (Duration::from_millis(300), Vec::new());
+        while let Ok(stream) = timeout(wait, TcpStream::connect(address)).await {
+            waiting.push(stream.unwrap());
+        }
+        let sockets = Sockets::new(Tls::default(), 1_000, false, wait);
+        let url = format!("http://{address}");
+        let connecting = timeout(10 * wait, sockets.connect(ConnectionKind::Peer, &url));
+        let error = connecting.await.expect("it gives up in time").err().expect("nothing accepts it");
+        assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+    }
+
+    #[test]
+    fn a_member_listens_on_ipv4_if_the_name_has_both_kinds_of_addresses() {
+        let [v4, v6] = ["127.0.0.1:2379", "[::1]:2379"].map(|address| address.parse::<SocketAddr>().unwrap());
+        assert_eq!(preferred([v6, v4].into_iter()).unwrap(), v4);
+        assert_eq!(preferred([v6].into_iter()).unwrap(), v6);
+        assert!(preferred([].into_iter()).is_err());
+    }
+}

@@ -1,0 +1,64 @@
+//! Unix sockets, for clients on the same machine: `unix:///run/etcd.sock`.
+use std::{
+    fs, io,
+    os::unix::{fs::FileTypeExt, net::UnixStream},
+    path::{Path, PathBuf},
+};
+
+use detcd_node::runtime::host::{BoxFuture, Io, Listener};
+
+pub struct UnixListener {
+    listener: tokio::net::UnixListener,
+    /// It is removed with the listener.
+    path: PathBuf,
+}
+
+/// The file of such a URL.
+pub fn socket_path(url: &str) -> Option<&Path> {
+    url.strip_prefix("unix://").filter(|path| !path.is_empty()).map(Path::new)
+}
+
+impl UnixListener {
+    /// Replaces the file of a process that has ended.
+    pub fn new(path: &Path) -> io::Result<UnixListener> {
+        if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
+            if UnixStream::connect(path).is_ok() {
+                return Err(io::ErrorKind::AddrInUse.into());
+            }
+            fs::remove_file(path)?;
+        }
+        Ok(UnixListener { listener: tokio::net::UnixListener::bind(path)?, path: path.to_owned() })
+    }
+}
+
+impl Drop for UnixListener {
+    fn drop(&mut self) {
+        // The next start replaces it otherwise.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+impl Listener for UnixListener {
+    fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
+        Box::pin(async move { Ok(Box::new(self.listener.accept().await?.0) as Io) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_file_of_a_process_that_has_ended_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
+        let listener = UnixListener::new(&path).unwrap();
+        assert_eq!(UnixListener::new(&path).err().unwrap().kind(), io::ErrorKind::AddrInUse);
+        drop(listener);
+        assert!(!path.exists());
+        fs::write(&path, "an ordinary file").unwrap();
+        assert!(UnixListener::new(&path).is_err());
+        assert!(path.exists());
+    }
+}

@@ -1,0 +1,201 @@
+//! TCP connections with the socket options that every connection of a member has.
+use std::{
+    io,
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::fd::{AsFd, AsRawFd},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use detcd_core::limits::TCP_PROBE_SECONDS;
+use detcd_node::{net::happy_eyeballs::first_answer, runtime::host::BoxFuture};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
+    time::sleep,
+};
+
+const PROBE_SECONDS: libc::c_int = TCP_PROBE_SECONDS as libc::c_int;
+
+/// New connections that the kernel keeps until they are accepted. It has a limit of its own (`net.core.somaxconn`). Thousands of clients may
+/// come at once after a restart.
+const WAITING_MAX: u32 = 65_535;
+
+/// Connects to the first address of a name that answers.
+pub async fn connect(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    let attempts = lookup_host(name).await?.map(|address| Box::pin(TcpStream::connect(address)) as BoxFuture<'_, _>);
+    let connected = first_answer(attempts.collect(), |time| Box::pin(sleep(time))).await;
+    let stream = connected.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))??;
+    configure(&stream)?;
+    Ok(stream)
+}
+
+/// The connections that the listener accepts inherit its options. To set them for each would make it slower to accept one.
+///
+/// As in etcd, `0.0.0.0` means all addresses, also those of IPv6.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.ip() == Ipv4Addr::UNSPECIFIED {
+        let all = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
+        match listen_on(all) {
+            // This machine may have no IPv6.
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => {}
+            listening => return listening,
+        }
+    }
+    listen_on(address)
+}
+
+fn listen_on(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if address.ip() == Ipv6Addr::UNSPECIFIED {
+        set(&socket, libc::IPPROTO_IPV6, libc::IPV6_V6ONLY, 0)?;
+    }
+    socket.set_reuseaddr(true)?;
+    configure(&socket)?;
+    socket.bind(address)?;
+    socket.listen(WAITING_MAX)
+}
+
+/// Sends small messages without delay, and lets the kernel detect dead connections.
+fn configure(socket: &impl AsFd) -> io::Result<()> {
+    set(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
+    set(socket, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
+    set(socket, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, PROBE_SECONDS)?;
+    set(socket, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, PROBE_SECONDS)
+}
+
+fn set(socket: &impl AsFd, level: libc::c_int, option: libc::c_int, value: libc::c_int) -> io::Result<()> {
+    let (descriptor, length) = (socket.as_fd().as_raw_fd(), size_of_val(&value) as libc::socklen_t);
+    // SAFETY: the descriptor is open, and the kernel reads one integer.
+    match unsafe { libc::setsockopt(descriptor, level, option, (&raw const value).cast(), length) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
+
+/// A connection that may be served by another thread than the one that accepted it. The runtime of the thread that uses it
+/// first wakes its tasks.
+pub enum Movable {
+    Here(TcpStream),
+    /// No runtime knows the socket. `None` only while it is registered.
+    Moving(Option<std::net::TcpStream>),
+}
+
+impl Movable {
+    pub fn new(stream: TcpStream, moves: bool) -> io::Result<Movable> {
+        Ok(if moves { Movable::Moving(Some(stream.into_std()?)) } else { Movable::Here(stream) })
+    }
+
+    fn here(&mut self) -> io::Result<Pin<&mut TcpStream>> {
+        if let Movable::Moving(stream) = self {
+            let stream = stream.take().ok_or(io::ErrorKind::NotConnected)?;
+            *self = Movable::Here(TcpStream::from_std(stream)?);
+        }
+        match self {
+            Movable::Here(stream) => Ok(Pin::new(stream)),
+            Movable::Moving(_) => unreachable!("it was just registered"),
+        }
+    }
+}
+
+impl AsyncRead for Movable {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        self.here()?.poll_read(cx, buf)
+    }
+}
+
+impl AsyncWrite for Movable {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.here()?.poll_write(cx, bytes)
+    }
+
+    /// A socket has nothing to flush. This must not register it, because TLS calls it before the connection moves.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.here()?.poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.here()?.poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_unspecified_address_also_accepts_ipv6() {
+        let listener = listen("0.0.0.0:0".parse().unwrap()).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let has_ipv6 = std::net::TcpListener::bind("[::1]:0").is_ok();
+        for ip in ["127.0.0.1", "[::1]"].iter().take(if has_ipv6 { 2 } else { 1 }) {
+            connect(&format!("{ip}:{port}")).await.unwrap();
+        }
+    }
+
+    /// An address that does not answer, because its listener has no room for another connection.
+    async fn silent_address() -> (SocketAddr, TcpListener, Vec<TcpStream>) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let listener = socket.listen(0).unwrap();
+        let (address, mut waiting) = (listener.local_addr().unwrap(), Vec::new());
+        while let Ok(stream) = timeout(Duration::from_millis(300), TcpStream::connect(address)).await {
+            waiting.push(stream.unwrap());
+        }
+        (address, listener, waiting)
+    }
+
+    #[tokio::test]
+    async fn a_member_connects_to_the_address_of_a_name_that_answers() {
+        let (silent, _listener, _waiting) = silent_address().await;
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let answering = listener.local_addr().unwrap();
+        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        for addresses in [[silent, answering], [refusing, answering], [answering, silent]] {
+            let stream =
+                timeout(Duration::from_secs(10), connect(&addresses[..])).await.expect("no address is waited for");
+            assert_eq!(stream.unwrap().peer_addr().unwrap(), answering);
+        }
+        assert_eq!(connect(&[refusing; 2][..]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+    }
+
+    #[tokio::test]
+    async fn both_ends_of_a_connection_have_its_options() {
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (connected, accepted) = tokio::join!(connect(&address), listener.accept());
+        let (connected, accepted) = (connected.unwrap(), accepted.unwrap().0);
+        for stream in [connected, accepted] {
+            assert!(stream.nodelay().unwrap());
+            for (level, option, expected) in [
+                (libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1),
+                (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, PROBE_SECONDS),
+                (libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, PROBE_SECONDS),
+            ] {
+                let (mut value, mut length) = (0 as libc::c_int, size_of::<libc::c_int>() as libc::socklen_t);
+                // SAFETY: the descriptor is open, and the kernel writes one integer and its length.
+                let result = unsafe {
+                    let value = (&raw mut value).cast();
+                    libc::getsockopt(stream.as_raw_fd(), level, option, value, &raw mut length)
+                };
+                assert_eq!((result, value), (0, expected), "option {option} of level {level}");
+            }
+        }
+    }
+}

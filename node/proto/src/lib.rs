@@ -1,0 +1,6 @@
+//! etcd's protobuf messages and gRPC services. Uses no other crate of detcd.
+//!
+//! A test generates the folder `generated` from the `.proto` files. It is committed, so that a build needs no `protoc`.
+mod generated;
+
+pub use self::generated::*;

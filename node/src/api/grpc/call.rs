@@ -1,0 +1,176 @@
+//! A gRPC call, from the path of its request to the status of its response.
+//!
+//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do: deadlines, limits and
+//! etcd's wording of errors about the size.
+use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
+
+use detcd_core::{error::RequestError, limits::KEYLESS_MESSAGE_BYTES_MAX};
+use futures::{
+    FutureExt,
+    future::{Either, select},
+};
+use http::{HeaderMap, Request, Response};
+use tonic::{Code, Status, body::Body, codec::CompressionEncoding};
+use tower::Service;
+
+use super::{decompression::shortened, status::status};
+use crate::{
+    api::Api,
+    metrics::{Call, Method, count_messages},
+    proto::{
+        etcdserverpb::{cluster_server::ClusterServer, maintenance_server::MaintenanceServer},
+        health::health_server::HealthServer,
+        v3electionpb::election_server::ElectionServer,
+        v3lockpb::lock_server::LockServer,
+    },
+    runtime::host::BoxFuture,
+};
+
+/// The methods that a learner answers. Of the ranges it answers only serializable ones, see `kv.rs`.
+const FOR_LEARNERS: [&str; 4] = [
+    "/etcdserverpb.KV/Range",
+    "/etcdserverpb.KV/RangeStream",
+    "/etcdserverpb.Maintenance/Status",
+    "/etcdserverpb.Maintenance/Snapshot",
+];
+
+/// Calls the method that the path of a request names.
+pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
+    let method = Method::of(request.uri().path());
+    let call = method.map(|method| Call::begin(api.metrics.clone(), &api.host.clock, method));
+    let timeout = deadline(request.headers()).map(|deadline| api.host.clock.sleep(deadline));
+    let request = match method {
+        Some(method) => {
+            api.metrics.requests.count(request.headers(), method.is_unary());
+            request.map(|body| count_messages(&api.metrics, method, body))
+        }
+        None => request,
+    };
+    let request = shortened(request, api.message_bytes_max, &api.decoders);
+    let response = call_service(api, request);
+    let response = match timeout {
+        None => response.await,
+        // The client ends the call itself at its deadline.
+        Some(timeout) => match select(response, timeout).await {
+            Either::Left((response, _)) => response,
+            Either::Right(..) => Status::deadline_exceeded("context deadline exceeded").into_http(),
+        },
+    };
+    let response = reword_too_large(response);
+    match call {
+        Some(call) => call.respond(response),
+        None => response,
+    }
+}
+
+/// Passes a request to its service. The future is boxed, because hyper keeps room for it as long as the response lasts.
+fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    let path = request.uri().path();
+    if api.overview.status().is_learner && !FOR_LEARNERS.contains(&path) {
+        return respond_with(status(RequestError::NotForLearners));
+    }
+    match service_of(path) {
+        "etcdserverpb.KV" => Box::pin(async move { api.kv(request).await }),
+        "etcdserverpb.Watch" => Box::pin(api.watch(request)),
+        "etcdserverpb.Cluster" => Box::pin(
+            ClusterServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
+        ),
+        "etcdserverpb.Maintenance" => Box::pin(
+            MaintenanceServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
+        ),
+        "grpc.health.v1.Health" => Box::pin(
+            HealthServer::from_arc(api)
+                .max_decoding_message_size(KEYLESS_MESSAGE_BYTES_MAX)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
+        ),
+        "etcdserverpb.Lease" => Box::pin(api.lease(request)),
+        "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),
+        "detcdpb.Repair" => Box::pin(async move { api.repair(request).await }),
+        "v3lockpb.Lock" => Box::pin(
+            LockServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+        ),
+        "v3electionpb.Election" => Box::pin(
+            ElectionServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+        ),
+        service => respond_with(Status::unimplemented(format!("unknown service {service}"))),
+    }
+}
+
+fn respond_with(status: Status) -> BoxFuture<'static, Response<Body>> {
+    Box::pin(ready(status.into_http()))
+}
+
+fn infallible<T>(result: Result<T, Infallible>) -> T {
+    match result {
+        Ok(value) => value,
+        Err(never) => match never {},
+    }
+}
+
+/// The service in `/package.Service/Method`.
+fn service_of(path: &str) -> &str {
+    path.trim_start_matches('/').split('/').next().unwrap_or_default()
+}
+
+/// The value of `grpc-timeout`: up to eight digits and a unit.
+pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get("grpc-timeout")?.to_str().ok()?;
+    let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let amount: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
+    Some(match unit {
+        "H" => Duration::from_secs(amount * 3_600),
+        "M" => Duration::from_secs(amount * 60),
+        "S" => Duration::from_secs(amount),
+        "m" => Duration::from_millis(amount),
+        "u" => Duration::from_micros(amount),
+        "n" => Duration::from_nanos(amount),
+        _ => return None,
+    })
+}
+
+/// For a request that is too large, tonic returns OutOfRange. Clients expect ResourceExhausted with the text of Go's
+/// gRPC.
+fn reword_too_large(mut response: Response<Body>) -> Response<Body> {
+    let Some(status) = Status::from_header_map(response.headers()) else { return response };
+    let Some(sizes) = status.message().strip_prefix("Error, decoded message length too large: found ") else {
+        return response;
+    };
+    if status.code() == Code::OutOfRange {
+        let mut numbers = sizes.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
+        let (found, limit) = (numbers.next().unwrap_or("?"), numbers.next().unwrap_or("?"));
+        let text = format!("grpc: received message larger than max ({found} vs. {limit})");
+        response = Status::resource_exhausted(text).into_http();
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_are_read_as_grpc_defines_them() {
+        #[track_caller]
+        fn check(text: &str, expected: Option<Duration>) {
+            let mut headers = HeaderMap::new();
+            headers.insert("grpc-timeout", text.parse().unwrap());
+            assert_eq!(deadline(&headers), expected);
+        }
+        check("5S", Some(Duration::from_secs(5)));
+        check("4999872u", Some(Duration::from_micros(4_999_872)));
+        check("1H", Some(Duration::from_secs(3_600)));
+        check("123456789m", None);
+        check("S", None);
+        check("5x", None);
+    }
+}

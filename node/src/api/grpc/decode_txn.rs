@@ -1,0 +1,82 @@
+//! Decodes and checks a transaction. A long one is decoded on another thread, and may have to wait for its turn first.
+use bytes::Bytes;
+use detcd_core::{
+    error::RequestError,
+    limits::STEP_WORK_MAX,
+    state_machine::command::{Txn, count_operations, decode_plain_txn, has_only_ranges},
+};
+use tonic::{Status, metadata::MetadataMap};
+
+use super::{status::status, unary, unary::DECODED_BYTES_MAX};
+use crate::{
+    api::{Api, check},
+    gate::DecodeTurn,
+    proto::etcdserverpb::TxnRequest,
+};
+
+/// The error is that of an invalid transaction. A malformed message has a [`Status`] instead.
+type Checked = Result<Txn, RequestError>;
+
+/// What a first look at a long message finds.
+enum Content {
+    /// It is long because of its values, and must not wait for the others.
+    FewOperations(Checked),
+    OnlyRanges,
+    Other,
+}
+
+impl Api {
+    pub(crate) async fn decode_txn(
+        &self,
+        metadata: &MetadataMap,
+        message: Bytes,
+    ) -> Result<(Checked, Option<DecodeTurn>), Status> {
+        if message.len() <= DECODED_BYTES_MAX {
+            return Ok((decode(message, self.txn_ops_max)?, None));
+        }
+        Box::pin(self.decode_long_txn(metadata, message)).await
+    }
+
+    async fn decode_long_txn(
+        &self,
+        metadata: &MetadataMap,
+        message: Bytes,
+    ) -> Result<(Checked, Option<DecodeTurn>), Status> {
+        let ops_max = self.txn_ops_max;
+        let who = self.credentials(metadata);
+        let copy = message.clone();
+        let turn = match self.decoders.run(move || content(copy, ops_max)).await? {
+            Content::FewOperations(checked) => return Ok((checked, None)),
+            Content::OnlyRanges if !self.gate.is_anonymous(&who) => None,
+            Content::OnlyRanges | Content::Other => {
+                self.check_leader(metadata).await?;
+                Some(self.gate.turn_to_decode(&who, message.len()).await.map_err(status)?)
+            }
+        };
+        let permit = self.long_requests.begin().await;
+        let decoded = permit.run(&*self.host.threads, move || decode_many(message, ops_max)).await;
+        Ok((decoded.ok_or(status(RequestError::Stopped))??, turn))
+    }
+}
+
+fn content(message: Bytes, ops_max: usize) -> Result<Content, Status> {
+    match count_operations(&message, STEP_WORK_MAX) {
+        Some(_) => decode(message, ops_max).map(Content::FewOperations),
+        None if has_only_ranges(&message) => Ok(Content::OnlyRanges),
+        None => Ok(Content::Other),
+    }
+}
+
+/// The plain form needs half of the time and memory. Only the other way finds etcd's error.
+fn decode_many(message: Bytes, ops_max: usize) -> Result<Checked, Status> {
+    match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
+        Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
+        None => decode(message, ops_max),
+    }
+}
+
+fn decode(message: Bytes, ops_max: usize) -> Result<Checked, Status> {
+    let request: TxnRequest = unary::decode_here(message)?;
+    let txn = check::operations(&request, ops_max).and_then(|()| Txn::try_from(request));
+    Ok(txn.and_then(|txn| check::duplicates(&txn).map(|()| txn)))
+}

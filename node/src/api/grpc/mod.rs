@@ -1,0 +1,10 @@
+//! gRPC for all services: decodes requests, and encodes answers and statuses.
+//!
+//! May use `check`, and no service.
+pub(crate) mod answer;
+pub(crate) mod call;
+mod decode_txn;
+mod decompression;
+pub mod status;
+pub(crate) mod unary;
+pub(crate) mod unsent;

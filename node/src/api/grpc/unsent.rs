@@ -1,0 +1,221 @@
+//! The room for answers that clients have not taken yet. It is limited, so that clients which do not read cost little.
+//!
+//! Until it is sent, an answer only refers to the store's records. So it needs eight bytes for each record. It also needs room for two
+//! encoded chunks, because that many can wait in its connection. Short answers are not counted.
+//!
+//! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So clients that
+//! do not read can only hold up very large answers of others. A connection on which nothing is taken for a while is closed.
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Poll, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use detcd_core::limits::{ANSWER_TIMEOUT_MS, UNSENT_BYTES_MAX, UNSENT_BYTES_PER_CONNECTION_MAX};
+use futures::{Stream, future::select, stream::poll_fn};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::runtime::host::Clock;
+
+/// The room for the answers of one connection. Clones share it.
+#[derive(Clone)]
+pub struct Unsent {
+    /// Bytes that are left for all connections, and how many there are in all.
+    shared: Arc<Semaphore>,
+    shared_max: usize,
+    connection: Arc<Connection>,
+}
+
+struct Connection {
+    /// Bytes that are left of its own.
+    own: Arc<Semaphore>,
+    /// Parts of answers that were made for the client so far.
+    made: AtomicUsize,
+    /// Those that the client has taken so far.
+    taken: AtomicUsize,
+}
+
+/// Room for one answer. It is free again when the answer and all of its chunks are gone.
+pub struct Room {
+    permit: OwnedSemaphorePermit,
+    connection: Arc<Connection>,
+}
+
+/// An encoded part of an answer.
+struct Chunk {
+    bytes: Vec<u8>,
+    _part: Part,
+    _room: Arc<Room>,
+}
+
+struct Counted {
+    bytes: Bytes,
+    _part: Part,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Counts a part of an answer, and that the client has taken it when this is dropped.
+struct Part(Arc<Connection>);
+
+impl Part {
+    fn new(connection: &Arc<Connection>) -> Part {
+        connection.made.fetch_add(1, Relaxed);
+        Part(connection.clone())
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.0.taken.fetch_add(1, Relaxed);
+    }
+}
+
+fn semaphore(bytes: usize) -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(bytes))
+}
+
+impl Default for Unsent {
+    fn default() -> Unsent {
+        Unsent::new(UNSENT_BYTES_MAX)
+    }
+}
+
+impl Unsent {
+    /// `shared_max`: the bytes that all connections share.
+    pub fn new(shared_max: usize) -> Unsent {
+        Unsent { shared: semaphore(shared_max), shared_max, connection: Connection::new() }
+    }
+
+    pub fn for_connection(&self) -> Unsent {
+        Unsent { connection: Connection::new(), ..self.clone() }
+    }
+
+    /// Waits for room for so many bytes. An answer that is larger than the shared room waits for all of it.
+    pub async fn room(&self, bytes: usize) -> Room {
+        let shared = self.shared.clone().acquire_many_owned(bytes.min(self.shared_max) as u32);
+        let permit = if bytes > UNSENT_BYTES_PER_CONNECTION_MAX {
+            shared.await
+        } else {
+            let own = self.connection.own.clone().acquire_many_owned(bytes as u32);
+            select(pin!(own), pin!(shared)).await.factor_first().0
+        };
+        Room { permit: permit.expect("the semaphores are never closed"), connection: self.connection.clone() }
+    }
+
+    /// A part of an answer that needs no room.
+    pub fn part(&self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Counted { bytes, _part: Part::new(&self.connection) })
+    }
+
+    /// Counts each message of a stream as taken when the next one is asked for.
+    pub fn count<S: Stream>(&self, messages: S) -> impl Stream<Item = S::Item> + use<S> {
+        let (mut messages, connection, mut last) = (Box::pin(messages), self.connection.clone(), None);
+        poll_fn(move |cx| {
+            drop(last.take());
+            let message = ready!(messages.as_mut().poll_next(cx));
+            last = message.as_ref().map(|_| Part::new(&connection));
+            Poll::Ready(message)
+        })
+    }
+
+    /// Waits until the client takes no part of an answer for [`ANSWER_TIMEOUT_MS`], although there is one for it.
+    pub async fn abandoned(&self, clock: &dyn Clock) {
+        let mut before = None;
+        loop {
+            clock.sleep(Duration::from_millis(ANSWER_TIMEOUT_MS)).await;
+            let taken = self.connection.taken.load(Relaxed);
+            let now = (self.connection.made.load(Relaxed) > taken).then_some(taken);
+            if now.is_some() && now == before {
+                return;
+            }
+            before = now;
+        }
+    }
+}
+
+impl Connection {
+    fn new() -> Arc<Connection> {
+        let (made, taken) = Default::default();
+        Arc::new(Connection { own: semaphore(UNSENT_BYTES_PER_CONNECTION_MAX), made, taken })
+    }
+}
+
+impl Room {
+    /// Gives back what is not needed for so many bytes.
+    pub fn shrink(&mut self, bytes: usize) {
+        drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
+    }
+
+    /// A part of the answer that keeps the room until it was sent.
+    pub fn chunk(self: &Arc<Room>, bytes: Vec<u8>) -> Bytes {
+        Bytes::from_owner(Chunk { bytes, _part: Part::new(&self.connection), _room: self.clone() })
+    }
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Context, Waker};
+
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::shared::testing::Ticks;
+
+    #[tokio::test]
+    async fn an_answer_gives_back_the_room_that_it_does_not_need() {
+        let unsent = Unsent::default();
+        let mut room = unsent.room(usize::MAX).await;
+        assert_eq!(unsent.shared.available_permits(), 0);
+        room.shrink(10);
+        assert_eq!(unsent.shared.available_permits(), UNSENT_BYTES_MAX - 10);
+    }
+
+    #[tokio::test]
+    async fn clients_that_do_not_read_leave_others_their_own_room() {
+        let unsent = Unsent::default();
+        let _unread = unsent.room(UNSENT_BYTES_MAX).await;
+        let other = unsent.for_connection();
+        let answer = other.room(UNSENT_BYTES_PER_CONNECTION_MAX).now_or_never().expect("its own room");
+        assert!(other.room(1).now_or_never().is_none());
+        // The last chunk keeps the room.
+        let chunk = Arc::new(answer).chunk(vec![7]);
+        assert!(other.room(1).now_or_never().is_none());
+        drop(chunk);
+        assert!(other.room(1).now_or_never().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_client_that_takes_nothing_is_noticed() {
+        let (unsent, clock) = (Unsent::default(), Ticks(Arc::default()));
+        let mut abandoned = pin!(unsent.abandoned(&clock));
+        let mut is_abandoned = || {
+            clock.0.notify_one();
+            abandoned.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready()
+        };
+        let room = Arc::new(unsent.room(1).await);
+        assert!((0..3).all(|_| !is_abandoned()), "the answer is still being made");
+        let mut chunk = room.chunk(Vec::new());
+        for _ in 0..3 {
+            assert!(!is_abandoned());
+            chunk = room.chunk(Vec::new());
+        }
+        assert_eq!([is_abandoned(), is_abandoned()], [false, true]);
+        drop(chunk);
+    }
+}

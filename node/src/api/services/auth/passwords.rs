@@ -1,0 +1,69 @@
+//! Hashes and checks passwords with bcrypt, as etcd does.
+//!
+//! That takes long on purpose. So it runs on threads that give way to all others, and the connections take turns.
+use std::sync::Arc;
+
+use bcrypt::Version;
+use bytes::Bytes;
+use detcd_core::{error::RequestError, state_machine::command::AuthChange};
+use tokio::sync::Mutex;
+use tonic::Status;
+
+use crate::api::{Api, ThreadLimit, grpc::status::status};
+
+/// bcrypt ignores further bytes.
+const PASSWORD_BYTES_MAX: usize = 72;
+
+/// What counts of the password of a log-in. Anybody may send long ones, and they may wait for long.
+#[derive(Clone)]
+pub struct Password(Vec<u8>);
+
+impl Password {
+    pub fn new(text: String) -> Password {
+        Password(text.bytes().take(PASSWORD_BYTES_MAX).collect())
+    }
+}
+
+#[derive(Clone)]
+pub struct Passwords {
+    threads: ThreadLimit,
+    /// A connection has one password at a time in the queue for the threads.
+    connection: Arc<Mutex<()>>,
+}
+
+impl Passwords {
+    pub fn new(at_once: usize) -> Passwords {
+        Passwords { threads: ThreadLimit::new(at_once), connection: Arc::default() }
+    }
+
+    pub fn for_connection(&self) -> Passwords {
+        Passwords { connection: Arc::default(), ..self.clone() }
+    }
+}
+
+impl Api {
+    /// Returns the hash as the log has it.
+    pub async fn hash_password(&self, password: String) -> Result<String, Status> {
+        if password.len() > PASSWORD_BYTES_MAX {
+            return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));
+        }
+        let cost = self.overview.issuer.config.bcrypt_cost;
+        let salt = *self.overview.issuer.random().first_chunk().expect("a salt is shorter");
+        let hash = self.compute_slowly(move || bcrypt::hash_with_salt(password, cost, salt)).await.map_err(status)?;
+        let hash = hash.map_err(|error| Status::internal(format!("bcrypt: {error}")))?;
+        Ok(AuthChange::encode_hash(hash.format_for_version(Version::TwoA).as_bytes()))
+    }
+
+    pub async fn check_password(&self, Password(password): Password, hash: Bytes) -> Result<(), RequestError> {
+        let verify = move || str::from_utf8(&hash).is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false));
+        if self.compute_slowly(verify).await? { Ok(()) } else { Err(RequestError::AuthFailed) }
+    }
+
+    pub async fn compute_slowly<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, RequestError> {
+        let _turn = self.passwords.connection.lock().await;
+        self.passwords.threads.begin().await.run(&*self.host.threads, work).await.ok_or(RequestError::Stopped)
+    }
+}

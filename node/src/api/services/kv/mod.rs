@@ -1,0 +1,287 @@
+//! The service `etcdserverpb.KV`: put, range, delete and transactions.
+//!
+//! A read that looks at many records runs beside the driver. So does the conversion of a large answer.
+mod deferred;
+mod query;
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use detcd_core::{
+    error::RequestError,
+    limits::REQUEST_BYTES_MAX,
+    rare::{self, Rare},
+    state_machine::{
+        DeferredRange, Response as Outcome,
+        command::{Command, Range},
+    },
+    types::{Revision, TraceId},
+};
+use futures::future::{Either, select};
+use prost::Message;
+use tonic::{Request, Status, body::Body};
+
+use self::{
+    deferred::read_all,
+    query::{Query, reads_only},
+};
+use crate::{
+    api::{
+        Api, Applied, check,
+        grpc::{
+            answer::{Answer, CHUNK_BYTES, memory_of},
+            status::status,
+            unary,
+            unary::{Long, Sending},
+            unsent::{Room, Unsent},
+        },
+        trace,
+    },
+    gate::Credentials,
+    long_work::{thread_limit::Permit, turns::Place},
+    proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader},
+    shared::inbox::View,
+};
+
+/// Interval between two checks whether a compaction has removed everything.
+const CLEANED_CHECK: Duration = Duration::from_millis(10);
+/// Answers up to this length need no room, see `unsent.rs`.
+const SHORT_BYTES: usize = 4 << 10;
+
+/// Who sends a request, its tag, and its message.
+type Call<M> = (Credentials, TraceId, M);
+
+// The future of a request has room for the largest future that it may await. So this module boxes those that it seldom awaits.
+
+impl Api {
+    /// Answers a call of this service.
+    pub async fn kv(&self, request: http::Request<Body>) -> http::Response<Body> {
+        let answer = match request.uri().path() {
+            "/etcdserverpb.KV/Range" => self.range(request, Query::Range).await,
+            "/etcdserverpb.KV/RangeStream" => Box::pin(self.range(request, Query::RangeStream)).await,
+            "/etcdserverpb.KV/Put" => self.put(request).await,
+            "/etcdserverpb.KV/DeleteRange" => self.delete_range(request).await,
+            "/etcdserverpb.KV/Txn" => self.txn(request).await,
+            "/etcdserverpb.KV/Compact" => self.compact(request).await,
+            path => Err(Status::unimplemented(format!("unknown method {path}"))),
+        };
+        answer.map_or_else(Status::into_http, unary::respond)
+    }
+
+    /// Receives the message of a call.
+    pub(crate) async fn receive<M: Message + Default + 'static>(
+        &self,
+        request: http::Request<Body>,
+    ) -> Result<Call<M>, Status> {
+        let request: Request<M> = unary::receive(request, self.message_bytes_max, &self.decoders).await?;
+        self.check_leader(request.metadata()).await?;
+        Ok((self.credentials(request.metadata()), trace(request.metadata()), request.into_inner()))
+    }
+
+    async fn range(&self, request: http::Request<Body>, query: fn(Range) -> Query) -> Result<Sending, Status> {
+        let (who, _, request): Call<RangeRequest> = self.receive(request).await?;
+        check::range(&request).map_err(status)?;
+        let range = Range::try_from(request).map_err(status)?;
+        if !range.serializable && self.overview.status().is_learner {
+            return Err(status(RequestError::NotForLearners));
+        }
+        let query = query(range);
+        let view = self.current(&who, &query).await.map_err(status)?;
+        let begun = self.host.clock.now();
+        let answer = self.read(&who, view, query).await;
+        self.metrics.range_read(answer.is_ok(), self.host.clock.now().saturating_sub(begun));
+        answer
+    }
+
+    async fn put(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, trace, request): Call<PutRequest> = self.receive(request).await?;
+        check::put(&request).map_err(status)?;
+        self.propose(&who, Command::Put(request.into()), trace).await
+    }
+
+    async fn delete_range(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, trace, request): Call<DeleteRangeRequest> = self.receive(request).await?;
+        check::delete(&request).map_err(status)?;
+        self.propose(&who, Command::Delete(request.into()), trace).await
+    }
+
+    async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
+        let (checked, turn) = self.decode_txn(&metadata, message).await?;
+        self.check_leader(&metadata).await?;
+        let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
+        if !reads_only(&txn) {
+            let applied = self.apply_in_turn(&who, Command::Txn(txn), turn, trace).await;
+            return self.answer_write(applied).await;
+        }
+        drop(turn);
+        let ranges = txn.success.len().max(txn.failure.len());
+        let query = Query::Txn(txn);
+        let view = self.current(&who, &query).await.map_err(status)?;
+        self.metrics.txn_read(ranges);
+        self.read(&who, view, query).await
+    }
+
+    async fn compact(&self, request: http::Request<Body>) -> Result<Sending, Status> {
+        let (who, trace, CompactionRequest { revision, physical }) = self.receive(request).await?;
+        let answer = self.propose(&who, Command::Compact { revision: Revision(revision) }, trace).await?;
+        // The compaction is effective at once. Some clients want to see that its memory is free, or compare its hash.
+        let is_done = || {
+            let hashes = self.overview.compaction_hashes.all();
+            self.overview.status().cleaned.0 >= revision
+                && hashes.last().is_some_and(|hash| hash.revision.0 >= revision)
+        };
+        while physical && !is_done() {
+            self.host.clock.sleep(CLEANED_CHECK).await;
+        }
+        Ok(answer)
+    }
+
+    async fn propose(&self, who: &Credentials, command: Command, trace: TraceId) -> Result<Sending, Status> {
+        let applied = self.apply(who, command, trace).await;
+        self.answer_write(applied).await
+    }
+
+    async fn answer_write(&self, applied: Applied) -> Result<Sending, Status> {
+        let (header, outcome) = applied.map_err(status)?;
+        self.send_outcome(header, outcome).await.map_err(applied_without_answer)
+    }
+
+    async fn send_outcome(&self, header: ResponseHeader, outcome: Outcome) -> Result<Sending, Status> {
+        let is_deferred = matches!(outcome, Outcome::DeferredTxn(_));
+        if !is_deferred && records_in(&outcome, DeferredRange::work) <= self.overview.limits.inline_range_keys_max {
+            return self.send(Answer::of(&header, outcome)).await;
+        }
+        Box::pin(async move {
+            let (outcome, records) = match outcome {
+                Outcome::DeferredTxn(txn) => {
+                    let answering =
+                        self.long_requests.begin().await.run(&*self.host.threads, || with_records(txn.answer()));
+                    answering.await.ok_or(status(RequestError::Stopped))?
+                }
+                outcome => with_records(outcome),
+            };
+            let (room, permit) = self.begin_long_read(records).await?;
+            self.compute(permit, room, move || {
+                let mut outcome = outcome;
+                read_all(&mut outcome, &mut 0)?;
+                Ok(Answer::of(&header, outcome))
+            })
+            .await
+        })
+        .await
+    }
+
+    /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.
+    async fn current(&self, who: &Credentials, query: &Query) -> Result<View, RequestError> {
+        if query.is_serializable() && !self.overview.is_new() {
+            self.gate.view(who, query.action()).await
+        } else {
+            self.gate.read(who, query.action()).await
+        }
+    }
+
+    async fn read(&self, who: &Credentials, view: View, query: Query) -> Result<Sending, Status> {
+        if query.work(&view) <= self.overview.limits.inline_range_keys_max {
+            let answer = query.answer(&view, &self.header_at(view.store.revision()))?;
+            drop(view);
+            return self.send(answer).await;
+        }
+        rare::reached(Rare::RangeReadAside);
+        let returned = query.returned(&view);
+        // While a view lives, writes must copy what they share with it. So no read keeps one while it waits.
+        drop(view);
+        Box::pin(async move {
+            let (room, permit) = self.begin_long_read(returned).await?;
+            // A later view is as good.
+            let view = self.gate.view(who, query.action()).await.map_err(status)?;
+            let header = self.header_at(view.store.revision());
+            self.compute(permit, room, move || query.answer(&view, &header)).await
+        })
+        .await
+    }
+
+    /// Waits until another thread may make an answer with so many records.
+    async fn begin_long_read(&self, records: usize) -> Result<(Room, Permit), Status> {
+        let room = self.room(&self.unsent, memory_of(records) + 2 * (CHUNK_BYTES + REQUEST_BYTES_MAX)).await?;
+        Ok((room, self.long_reads.begin().await))
+    }
+
+    /// Waits for room for an answer, as long as requests may take.
+    pub async fn room(&self, unsent: &Unsent, bytes: usize) -> Result<Room, Status> {
+        let timeout = self.host.clock.sleep(Duration::from_millis(self.overview.limits.request_timeout_ms));
+        match select(pin!(unsent.room(bytes)), timeout).await {
+            Either::Left((room, _)) => Ok(room),
+            Either::Right(_) => Err(Status::resource_exhausted(
+                "etcdserver: too many large answers wait for clients that do not read them",
+            )),
+        }
+    }
+
+    /// Makes a long answer on another thread.
+    async fn compute(
+        &self,
+        permit: Permit,
+        mut room: Room,
+        make: impl FnOnce() -> Result<Answer, Status> + Send + 'static,
+    ) -> Result<Sending, Status> {
+        let made = permit.run(&*self.host.threads, make).await;
+        let answer = made.ok_or_else(|| status(RequestError::Stopped))??;
+        // The estimate may have been much too high.
+        room.shrink(answer.memory());
+        self.send_with(answer, Some(room))
+    }
+
+    pub async fn send(&self, answer: Answer) -> Result<Sending, Status> {
+        let room = match answer.len() {
+            ..=SHORT_BYTES => None,
+            _ => Some(Box::pin(self.room(&self.unsent, answer.memory())).await?),
+        };
+        self.send_with(answer, room)
+    }
+
+    fn send_with(&self, answer: Answer, room: Option<Room>) -> Result<Sending, Status> {
+        let long = room.map(|room| Long { room: Arc::new(room), turns: self.turns.clone(), place: Place::default() });
+        let prefix = (!answer.is_stream).then(|| unary::prefix(answer.len())).transpose()?;
+        Ok(Sending { prefix, answer, long })
+    }
+}
+
+/// The error for a write that was applied, but whose answer cannot be sent. Clients take the code of `status` for a
+/// rejection, and would write again.
+fn applied_without_answer(status: Status) -> Status {
+    Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
+}
+
+/// With the most records that its answer may have.
+fn with_records(outcome: Outcome) -> (Outcome, usize) {
+    let records = records_in(&outcome, DeferredRange::returned);
+    (outcome, records)
+}
+
+/// An operation of a transaction counts as one record at least.
+fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
+    match outcome {
+        Outcome::DeferredRange(range) => of_deferred(range),
+        Outcome::Range { result, .. } => result.records.len(),
+        Outcome::Delete { previous, .. } => previous.len(),
+        Outcome::Txn { responses, .. } => {
+            responses.iter().map(|response| records_in(&response.response, of_deferred).max(1)).sum()
+        }
+        _ => 1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    /// Clients may repeat a write that was rejected. So an applied one must not look like that.
+    #[test]
+    fn an_applied_write_without_an_answer_is_not_rejected() {
+        let status = applied_without_answer(unary::prefix(usize::MAX).unwrap_err());
+        assert_eq!(status.code(), Code::Aborted);
+        assert!(status.message().starts_with("the write was applied, but it has no answer: an answer of "));
+    }
+}

@@ -1,0 +1,57 @@
+//! The messages of `Maintenance/Snapshot`: a backend file, and then its SHA-256 in a message of its own.
+//!
+//! The hash takes longer than the encoding. So while a chunk is sent, one thread hashes it, and another encodes the next one.
+use bytes::Bytes;
+use detcd_core::replica::Snapshot;
+use futures::{Stream, stream};
+use sha2::{Digest, Sha256};
+use tokio::sync::oneshot::Receiver;
+
+use crate::{
+    long_work::thread_limit::ThreadLimit, proto::etcdserverpb::SnapshotResponse, runtime::tasks::spawn_blocking,
+    storage::snapshots::SnapshotEncoder,
+};
+
+/// Bytes of the snapshot in one message, as in etcd.
+const MESSAGE_BYTES: usize = 32 << 10;
+
+struct Sending {
+    encoder: SnapshotEncoder,
+    remaining: u64,
+    /// What is not sent of the last chunk.
+    chunk: Bytes,
+    /// The hash of the chunks so far. `None` after the last message.
+    hashing: Option<Receiver<Sha256>>,
+    version: String,
+}
+
+pub async fn messages(snapshot: Snapshot, encoders: ThreadLimit) -> impl Stream<Item = SnapshotResponse> + Send {
+    let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
+    let encoder = SnapshotEncoder::for_client(snapshot, encoders).await;
+    let hashing = Some(spawn_blocking(Sha256::new));
+    let sending = Sending { remaining: encoder.total_len(), encoder, chunk: Bytes::new(), hashing, version };
+    stream::unfold(sending, |mut sending| async move {
+        let blob = sending.next_blob().await?;
+        let version = sending.version.clone();
+        Some((SnapshotResponse { remaining_bytes: sending.remaining, blob, version, header: None }, sending))
+    })
+}
+
+impl Sending {
+    async fn next_blob(&mut self) -> Option<Bytes> {
+        if self.chunk.is_empty() {
+            let mut sha256 = self.hashing.take()?.await.expect("hashing does not panic, and the runtime is running");
+            let Some(chunk) = self.encoder.next_and_go_on().await.map(Bytes::from) else {
+                return Some(Bytes::copy_from_slice(&sha256.finalize()));
+            };
+            self.chunk = chunk.clone();
+            self.hashing = Some(spawn_blocking(move || {
+                sha256.update(chunk);
+                sha256
+            }));
+        }
+        let blob = self.chunk.split_to(MESSAGE_BYTES.min(self.chunk.len()));
+        self.remaining -= blob.len() as u64;
+        Some(blob)
+    }
+}

@@ -1,0 +1,15 @@
+//! One module for each gRPC service, which translates between protobuf messages and the core's types.
+//!
+//! Locks and elections share `contenders` and `subscription`. May use `grpc` and `check`.
+pub mod auth;
+mod cluster;
+mod contenders;
+mod election;
+mod health;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+mod repair;
+mod subscription;
+mod watch;

@@ -1,0 +1,185 @@
+//! The JSON gateway: `POST /v3/kv/range` with a JSON object calls `etcdserverpb.KV/Range`, and answers with a JSON object.
+//!
+//! Each request becomes a gRPC call of this member, so that both ways have the same effect. If the method answers with a stream, each
+//! message becomes one line.
+mod answers;
+mod requests;
+
+use std::{iter::from_fn, sync::Arc};
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use http::{
+    HeaderValue, Method, Response, StatusCode,
+    header::{CONTENT_LENGTH, CONTENT_TYPE},
+};
+use http_body::Frame;
+use http_body_util::{Full, StreamBody};
+use serde_json::{Value, json};
+use tonic::{Code, Status, body::Body};
+
+use self::answers::Answers;
+use crate::api::{Api, json};
+
+/// The path of each method behind `/v3/`, and the method.
+pub const ROUTES: &[(&str, &str)] = &[
+    ("kv/range", "etcdserverpb.KV/Range"),
+    ("kv/put", "etcdserverpb.KV/Put"),
+    ("kv/deleterange", "etcdserverpb.KV/DeleteRange"),
+    ("kv/txn", "etcdserverpb.KV/Txn"),
+    ("kv/compaction", "etcdserverpb.KV/Compact"),
+    ("watch", "etcdserverpb.Watch/Watch"),
+    ("lease/grant", "etcdserverpb.Lease/LeaseGrant"),
+    ("lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
+    ("kv/lease/revoke", "etcdserverpb.Lease/LeaseRevoke"),
+    ("lease/keepalive", "etcdserverpb.Lease/LeaseKeepAlive"),
+    ("lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
+    ("kv/lease/timetolive", "etcdserverpb.Lease/LeaseTimeToLive"),
+    ("lease/leases", "etcdserverpb.Lease/LeaseLeases"),
+    ("kv/lease/leases", "etcdserverpb.Lease/LeaseLeases"),
+    ("cluster/member/add", "etcdserverpb.Cluster/MemberAdd"),
+    ("cluster/member/remove", "etcdserverpb.Cluster/MemberRemove"),
+    ("cluster/member/update", "etcdserverpb.Cluster/MemberUpdate"),
+    ("cluster/member/list", "etcdserverpb.Cluster/MemberList"),
+    ("cluster/member/promote", "etcdserverpb.Cluster/MemberPromote"),
+    ("maintenance/alarm", "etcdserverpb.Maintenance/Alarm"),
+    ("maintenance/status", "etcdserverpb.Maintenance/Status"),
+    ("maintenance/defragment", "etcdserverpb.Maintenance/Defragment"),
+    ("maintenance/hash", "etcdserverpb.Maintenance/Hash"),
+    ("maintenance/hashkv", "etcdserverpb.Maintenance/HashKV"),
+    ("maintenance/snapshot", "etcdserverpb.Maintenance/Snapshot"),
+    ("maintenance/transfer-leadership", "etcdserverpb.Maintenance/MoveLeader"),
+    ("maintenance/downgrade", "etcdserverpb.Maintenance/Downgrade"),
+    ("auth/enable", "etcdserverpb.Auth/AuthEnable"),
+    ("auth/disable", "etcdserverpb.Auth/AuthDisable"),
+    ("auth/status", "etcdserverpb.Auth/AuthStatus"),
+    ("auth/authenticate", "etcdserverpb.Auth/Authenticate"),
+    ("auth/user/add", "etcdserverpb.Auth/UserAdd"),
+    ("auth/user/get", "etcdserverpb.Auth/UserGet"),
+    ("auth/user/list", "etcdserverpb.Auth/UserList"),
+    ("auth/user/delete", "etcdserverpb.Auth/UserDelete"),
+    ("auth/user/changepw", "etcdserverpb.Auth/UserChangePassword"),
+    ("auth/user/grant", "etcdserverpb.Auth/UserGrantRole"),
+    ("auth/user/revoke", "etcdserverpb.Auth/UserRevokeRole"),
+    ("auth/role/add", "etcdserverpb.Auth/RoleAdd"),
+    ("auth/role/get", "etcdserverpb.Auth/RoleGet"),
+    ("auth/role/list", "etcdserverpb.Auth/RoleList"),
+    ("auth/role/delete", "etcdserverpb.Auth/RoleDelete"),
+    ("auth/role/grant", "etcdserverpb.Auth/RoleGrantPermission"),
+    ("auth/role/revoke", "etcdserverpb.Auth/RoleRevokePermission"),
+    ("lock/lock", "v3lockpb.Lock/Lock"),
+    ("lock/unlock", "v3lockpb.Lock/Unlock"),
+    ("election/campaign", "v3electionpb.Election/Campaign"),
+    ("election/proclaim", "v3electionpb.Election/Proclaim"),
+    ("election/leader", "v3electionpb.Election/Leader"),
+    ("election/observe", "v3electionpb.Election/Observe"),
+    ("election/resign", "v3electionpb.Election/Resign"),
+];
+
+/// Messages longer than this are converted on another thread.
+const LONG_BYTES: usize = 64 << 10;
+/// The room that all connections share for long answers as JSON. It counts their bytes as protobuf; the JSON needs several times as much.
+pub const UNSENT_JSON_BYTES_MAX: usize = 64 << 20;
+
+/// Whether this module answers requests for the path.
+pub fn has(path: &str) -> bool {
+    below(path).is_some()
+}
+
+/// `/v3beta/` is etcd 3.3's name for `/v3/`.
+fn below(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
+}
+
+/// Answers a request for a path that [`has`] knows.
+pub async fn respond<B>(api: Arc<Api>, request: http::Request<B>) -> Response<Body>
+where
+    B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
+{
+    let path = below(request.uri().path()).unwrap_or_default();
+    let Some((_, name)) = ROUTES.iter().find(|(route, _)| *route == path) else {
+        return failed(&Status::not_found("Not Found"), false);
+    };
+    if request.method() != Method::POST {
+        return failed(&Status::unimplemented("Method Not Allowed"), false);
+    }
+    let method = json::method(name).expect("each route is for a method of a `.proto` file");
+    let is_stream = method.is_server_streaming();
+    let answers = async {
+        let mut answers = Answers::begin(api.clone(), request, &method).await?;
+        Ok::<_, Status>((answers.next().await?, answers))
+    };
+    match answers.await {
+        Err(status) => failed(&status, is_stream),
+        Ok((first, answers)) if is_stream => {
+            let lines = stream::iter(first).chain(answers.into_lines());
+            response(StatusCode::OK, body(&api, lines))
+        }
+        Ok((Some(answer), _)) => {
+            let len = answer.len();
+            let mut response = response(StatusCode::OK, body(&api, stream::iter([answer])));
+            response.headers_mut().insert(CONTENT_LENGTH, len.into());
+            response
+        }
+        Ok((None, _)) => failed(&Status::internal("the call ended without an answer"), false),
+    }
+}
+
+/// Sends long texts in parts, so that a slow client can be told from one that reads nothing.
+fn body(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static) -> Body {
+    let chunks = texts.flat_map(|mut text| {
+        stream::iter(from_fn(move || {
+            let chunk = text.split_to(text.len().min(LONG_BYTES));
+            (!chunk.is_empty()).then_some(chunk)
+        }))
+    });
+    let unsent = api.unsent.clone();
+    Body::new(StreamBody::new(chunks.map(move |chunk| Ok::<_, Status>(Frame::data(unsent.part(chunk))))))
+}
+
+fn failed(status: &Status, is_stream: bool) -> Response<Body> {
+    let error = error(status);
+    let body = if is_stream { json!({ "error": error }) } else { error };
+    response(http_status(status.code()), Body::new(Full::new(Bytes::from(body.to_string()))))
+}
+
+fn error(status: &Status) -> Value {
+    json!({ "code": status.code() as i32, "message": status.message() })
+}
+
+fn response(status: StatusCode, body: Body) -> Response<Body> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::Cancelled => StatusCode::from_u16(499).expect("it has three digits"),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+/// Runs a conversion: a short one here, a long one on another thread.
+async fn compute<T: Send + 'static>(
+    api: &Api,
+    bytes: usize,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    if bytes <= LONG_BYTES {
+        return Ok(work());
+    }
+    let result = api.long_reads.begin().await.run(&*api.host.threads, work).await;
+    result.ok_or_else(|| Status::unavailable("etcdserver: server stopped"))
+}

@@ -1,0 +1,100 @@
+//! Plain HTTP at the URLs for clients: the JSON gateway, and the pages of `http.rs`. Browsers may be limited, as in etcd.
+pub mod gateway;
+pub mod pages;
+
+use std::sync::Arc;
+
+use http::{
+    HeaderValue, Method, Request, Response, StatusCode,
+    header::{
+        ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderName,
+        ORIGIN,
+    },
+};
+use hyper::body::Incoming;
+use tonic::body::Body;
+
+use self::pages as plain;
+use super::Api;
+
+/// What is served at a URL for clients.
+#[derive(Debug, Clone, Copy)]
+pub struct Served {
+    pub grpc: bool,
+    pub http: bool,
+    /// False for a port that also serves clients without TLS.
+    pub has_tls: bool,
+}
+
+pub async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Response<Body> {
+    if !served.http {
+        let text = "This URL serves only gRPC. Use one of --listen-client-http-urls.\n";
+        return plain::text(StatusCode::NOT_FOUND, plain::PLAIN, text.to_owned());
+    }
+    let host = host(&request);
+    if !served.has_tls && !is_listed(&api.web.hosts, host) {
+        tracing::warn!(target: "node", host, "rejecting HTTP request to prevent DNS rebinding attacks");
+        let text = format!(
+            "The Host header {host:?} is not allowed, because a web site could use it to reach this member through a browser \
+             (CVE-2018-5702). Add the name to --host-whitelist.\n"
+        );
+        return plain::text(StatusCode::MISDIRECTED_REQUEST, plain::PLAIN, text);
+    }
+    let is_for_gateway = api.web.has_gateway && gateway::has(request.uri().path());
+    if is_for_gateway && api.certificate_name.is_some() && api.overview.auth().is_enabled() {
+        // As in etcd. A browser would show its certificate for any web site that sends a request.
+        let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
+        return plain::text(StatusCode::BAD_REQUEST, plain::PLAIN, text.to_owned());
+    }
+    let origin = match request.headers().get(ORIGIN) {
+        // With TLS a browser speaks HTTP/2. It would call gRPC for a web site if it were allowed any other path.
+        _ if !is_for_gateway && !plain::has(request.uri().path()) => None,
+        _ if is_listed(&api.web.origins, "*") => Some(HeaderValue::from_static("*")),
+        Some(origin) if origin.to_str().is_ok_and(|origin| is_listed(&api.web.origins, origin)) => Some(origin.clone()),
+        _ => None,
+    };
+    let mut response = if request.method() == Method::OPTIONS {
+        Response::new(Body::empty())
+    } else if is_for_gateway {
+        gateway::respond(api, request).await
+    } else {
+        plain::respond(&api.pages, &request).await
+    };
+    if let Some(origin) = origin {
+        let mut allow = |name: HeaderName, value| response.headers_mut().insert(name, value);
+        allow(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"));
+        allow(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("accept, content-type, authorization"));
+        allow(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+    }
+    response
+}
+
+/// The name or address by which the client knows this member, without the port.
+fn host<B>(request: &Request<B>) -> &str {
+    let header = request.headers().get(HOST).and_then(|host| host.to_str().ok());
+    let host = header.or_else(|| Some(request.uri().authority()?.as_str())).unwrap_or_default();
+    match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name.trim_matches(['[', ']']),
+        _ => host,
+    }
+}
+
+/// See [`WebAccess`](crate::config::WebAccess).
+fn is_listed(allowed: &[String], name: &str) -> bool {
+    allowed.is_empty() || allowed.iter().any(|allowed| allowed == "*" || allowed == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_host_is_compared_without_its_port() {
+        for (header, expected) in
+            [("a.example:2379", "a.example"), ("a.example", "a.example"), ("[::1]:2379", "::1"), ("", "")]
+        {
+            assert_eq!(host(&Request::builder().header(HOST, header).body(()).unwrap()), expected);
+        }
+        assert_eq!(host(&Request::builder().uri("http://b.example:80/v3").body(()).unwrap()), "b.example");
+    }
+}

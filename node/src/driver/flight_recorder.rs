@@ -1,0 +1,89 @@
+//! The flight recorder: gives each input of a replica to a [`Tape`], from which any thread can take a recording.
+use std::{sync::Arc, time::Duration};
+
+use detcd_core::{
+    flight::{Bounds, Cause, Excerpt, Tape},
+    image::Mask,
+    replica::{Input, Output, Replica, Status, Work},
+    state_machine::StateMachine,
+};
+use parking_lot::Mutex;
+
+use crate::{driver::Step, long_work::background, runtime::host::Clock};
+
+/// The driver has the tape only between steps. If it has it for longer, it has panicked there.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Clones share one tape.
+#[derive(Clone)]
+pub struct FlightRecorder {
+    /// `None` until the member has read its files.
+    tape: Arc<Mutex<Option<Tape>>>,
+    bounds: Bounds,
+    mask: Option<Mask>,
+    clock: Arc<dyn Clock>,
+}
+
+impl FlightRecorder {
+    /// With a `mask`, values are left out.
+    pub fn new(bounds: Bounds, mask: Option<Mask>, clock: Arc<dyn Clock>) -> FlightRecorder {
+        FlightRecorder { tape: Arc::default(), bounds, mask, clock }
+    }
+
+    /// Begins to record a replica that has not taken a step.
+    pub fn wrap(&self, replica: Replica) -> Recorded {
+        *self.tape.lock() = Some(Tape::new(&replica, self.bounds, self.mask.clone()));
+        Recorded { replica, recorder: self.clone() }
+    }
+
+    /// See [`Tape::reserve`]. To be called after [`FlightRecorder::wrap`].
+    pub fn reserve(&self) {
+        self.with_tape(Tape::reserve);
+    }
+
+    /// What the tape has now. `cause` is told whether a step is under way. `None` if the member has not started, or if the tape stays locked.
+    pub fn excerpt(&self, cause: impl FnOnce(bool) -> Cause) -> Option<Excerpt> {
+        let origin = self.clock.wall().saturating_sub(self.clock.now());
+        let tape = self.tape.try_lock().or_else(|| self.tape.try_lock_for(LOCK_TIMEOUT))?;
+        tape.as_ref().map(|tape| tape.excerpt(cause(tape.is_in_step()), origin))
+    }
+
+    fn with_tape<T>(&self, work: impl FnOnce(&mut Tape) -> T) -> T {
+        work(self.tape.lock().as_mut().expect("`wrap` has made the tape"))
+    }
+}
+
+pub struct Recorded {
+    replica: Replica,
+    recorder: FlightRecorder,
+}
+
+impl Recorded {
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+}
+
+impl Step for Recorded {
+    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
+        let Recorded { replica, recorder } = self;
+        if let Some(dropped) = recorder.with_tape(|tape| tape.before_step(replica, &input, || recorder.clock.now())) {
+            background::discard(dropped);
+        }
+        let before = out.len();
+        replica.step(input, out);
+        recorder.with_tape(|tape| tape.after_step(replica, &out[before..]));
+    }
+
+    fn state_machine(&self) -> &StateMachine {
+        self.replica.state_machine()
+    }
+
+    fn status(&self) -> Status {
+        self.replica.status()
+    }
+
+    fn unfinished(&self) -> Option<Work> {
+        self.replica.unfinished()
+    }
+}

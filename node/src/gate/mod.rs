@@ -1,0 +1,286 @@
+//! The only way from a client's request to the driver.
+//!
+//! The services have a [`Gate`] and no [`Handle`]; only the pages of plain HTTP and the comparison of data have their own. Each method
+//! that reads or changes data takes the client's [`Credentials`] and what it wants to do, or a value that only such a method makes.
+//! [`Auth::permit`] decides.
+//!
+//! | request | decided by |
+//! |---|---|
+//! | a read | the users and roles of the state that is read |
+//! | the keys of a lease | the cluster's present ones, in the state that has these keys |
+//! | a revocation | the cluster's present ones; then those at its place in the log |
+//! | another write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
+//! | what only root may change | the cluster's present ones; `admit` has the exceptions for a member that has never seen a user |
+//! | a new watch, the renewal of a lease | this member's |
+mod credentials;
+mod leases;
+mod long_writes;
+mod refusals;
+#[cfg(test)]
+mod tests;
+mod watches;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use detcd_core::{
+    error::RequestError,
+    lease::Leases,
+    limits::STEP_WORK_MAX,
+    replica::Answer,
+    state_machine::{
+        alarms::{Alarm, AlarmKind},
+        auth::{Action, Auth},
+        command::{Caller, Command},
+        membership::{ConfChange, Membership},
+    },
+    types::{MemberId, TraceId},
+};
+
+pub use self::{
+    credentials::Credentials,
+    leases::{AdmittedCall, ListedLease},
+    long_writes::DecodeTurn,
+    watches::Watches,
+};
+use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
+use crate::{
+    runtime::host::{Clock, Host, Threads},
+    shared::inbox::{Handle, View},
+};
+
+/// Interval between two checks whether the log was applied, after the start.
+const REPLAY_CHECK: Duration = Duration::from_millis(10);
+
+#[derive(Clone)]
+pub struct Gate {
+    handle: Handle,
+    clock: Arc<dyn Clock>,
+    threads: Arc<dyn Threads>,
+    last_signed: Arc<LastSigned>,
+    refusals: Arc<Refusals>,
+    write_turns: WriteTurns,
+}
+
+/// A command that its caller may propose.
+pub struct Admitted {
+    caller: Caller,
+    command: Command,
+}
+
+impl Admitted {
+    pub fn command(&self) -> &Command {
+        &self.command
+    }
+}
+
+/// Proves that the caller has the role `root`, or that authentication is off.
+pub struct Root(());
+
+impl Gate {
+    pub fn new(handle: Handle, host: &Host) -> Gate {
+        Gate {
+            handle,
+            clock: host.clock.clone(),
+            threads: host.threads.clone(),
+            last_signed: Arc::default(),
+            refusals: Arc::default(),
+            write_turns: WriteTurns::default(),
+        }
+    }
+
+    pub fn for_connection(&self, address: Option<SocketAddr>) -> Gate {
+        Gate { last_signed: Arc::default(), refusals: Arc::new(self.refusals.for_connection(address)), ..self.clone() }
+    }
+
+    #[cfg(test)]
+    pub fn handle(&self) -> &Handle {
+        &self.handle
+    }
+
+    fn decide(&self, auth: &Auth, leases: &Leases, who: &Credentials, action: Action) -> Result<Caller, RequestError> {
+        let caller = self.identify(auth, who).map_err(|error| self.refuse("", error))?;
+        auth.permit(leases, &caller, action).map_err(|error| self.refuse(&caller.user, error))?;
+        Ok(caller)
+    }
+
+    /// Logs the error and returns it.
+    pub fn refuse(&self, user: &str, error: RequestError) -> RequestError {
+        self.refusals.log(self.clock.now(), user, error);
+        error
+    }
+
+    /// A view that includes every write which any member acknowledged before this call. Only what the action names may be read from it.
+    pub async fn read(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        let view = self.handle.read_for(action).await?;
+        self.decide(&view.auth, &view.leases, who, action)?;
+        Ok(view)
+    }
+
+    /// A view of this member's own state, which may lag behind the leader's. It is limited to the action, too.
+    pub async fn view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        let view = self.own_view(who, action).await?;
+        self.decide(&view.auth, &view.leases, who, action)?;
+        Ok(view)
+    }
+
+    /// The same before the decision. It is new enough to know the client's token.
+    async fn own_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        // Operators may watch how a member catches up.
+        if !matches!(action, Action::Inspect) {
+            self.ready().await?;
+        }
+        let view = self.handle.view_for(action).await?;
+        if view.auth.is_enabled() && self.is_ahead(who, view.applied()) {
+            drop(view);
+            return Box::pin(self.handle.read_for(action)).await;
+        }
+        Ok(view)
+    }
+
+    /// For an action that may name a lease. In a preview that may have keys which it has lost, so a denial waits for the whole state.
+    async fn decide_with_leases(
+        &self,
+        mut view: View,
+        who: &Credentials,
+        action: Action<'_>,
+    ) -> Result<Caller, RequestError> {
+        if let Ok(caller) = self.identify(&view.auth, who) {
+            match view.auth.permit(&view.leases, &caller, action) {
+                Ok(()) => return Ok(caller),
+                Err(RequestError::PermissionDenied) => view = self.handle.view().await?,
+                Err(_) => {}
+            }
+        }
+        self.decide(&view.auth, &view.leases, who, action)
+    }
+
+    /// Waits until this member's own state may decide. After its start it goes through old states, in which other rights held, and it may
+    /// not know that the last entries are committed.
+    async fn ready(&self) -> Result<(), RequestError> {
+        if self.handle.has_caught_up() {
+            return Ok(());
+        }
+        while self.handle.is_replaying() {
+            self.clock.sleep(REPLAY_CHECK).await;
+        }
+        if self.handle.auth().is_used() || self.handle.is_new() && self.handle.has_known_leader() {
+            Box::pin(self.present()).await?;
+        }
+        Ok(())
+    }
+
+    /// A linearizable read of the rights, and of no keys, for a call that outlasts a change of the leader.
+    async fn present(&self) -> Result<View, RequestError> {
+        self.present_for(Action::Inspect).await
+    }
+
+    /// The same, with the rights to the lease that the action renews or revokes. A preview has these only if it is asked for them.
+    async fn present_for(&self, action: Action<'_>) -> Result<View, RequestError> {
+        let read = match action {
+            Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
+            _ => Action::Inspect,
+        };
+        self.read_across_elections(read).await
+    }
+
+    /// A linearizable read of what the action names. Nothing is decided yet.
+    async fn read_across_elections(&self, read: Action<'_>) -> Result<View, RequestError> {
+        let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
+        loop {
+            match self.handle.read_for(read).await {
+                Err(RequestError::LeaderChanged) if self.clock.now() < end => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The cluster's present users and roles.
+    pub async fn present_auth(&self) -> Result<Arc<Auth>, RequestError> {
+        Ok(self.present().await?.auth.clone())
+    }
+
+    pub async fn admit(&self, who: &Credentials, command: Command) -> Result<Admitted, RequestError> {
+        use Command::*;
+        let own_state_suffices = match command {
+            // These are decided again when they are applied.
+            Put(_) | Delete(_) | Txn(_) | LogIn { .. } => true,
+            LeaseGrant { .. } => self.handle.has_caught_up(),
+            // While a revocation and a grant of its id are in the log, a lease does not expire. So that needs the right to the lease.
+            LeaseRevoke { .. } => self.handle.has_caught_up() && !self.handle.auth().is_enabled(),
+            // Programs compact regularly, so a cluster without users does not pay for a second round.
+            Compact { .. } => self.handle.has_caught_up() && !self.handle.auth().is_used(),
+            _ => self.decides_for_root(),
+        };
+        let caller = self.decide_change(who, Action::Propose(&command), own_state_suffices).await?;
+        Ok(Admitted { caller, command })
+    }
+
+    /// For a change that is no command.
+    pub async fn admit_root(&self, who: &Credentials) -> Result<Root, RequestError> {
+        self.decide_change(who, Action::Administer, self.decides_for_root()).await.map(|_| Root(()))
+    }
+
+    /// Whether this member permits what only root may change without asking the leader. It does if it has never seen a user, and
+    /// knows no other leader. So an operator who has lost the quorum gets the reason at once.
+    fn decides_for_root(&self) -> bool {
+        let has_other_leader = ![MemberId(0), self.handle.member].contains(&self.handle.status().leader);
+        !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
+    }
+
+    /// This member may lag, so it refuses nothing before it has caught up with the leader.
+    async fn decide_change(
+        &self,
+        who: &Credentials,
+        action: Action<'_>,
+        own_state_suffices: bool,
+    ) -> Result<Caller, RequestError> {
+        let auth = self.handle.auth();
+        if own_state_suffices
+            && let Ok(caller) = self.identify(&auth, who)
+            && auth.permit(&Leases::default(), &caller, action).is_ok()
+        {
+            return Ok(caller);
+        }
+        let is_large =
+            matches!(action, Action::Propose(command @ Command::Txn(_)) if command.operations() > STEP_WORK_MAX);
+        match Box::pin(self.present_for(action)).await {
+            // It may name 100,000 leases. Another thread checks the rights to these when it is applied.
+            Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
+            Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
+            Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
+            // After a timeout the client could not know that nothing was proposed.
+            Err(_) => Err(RequestError::NoLeader),
+        }
+    }
+
+    pub async fn propose(
+        &self,
+        admitted: Admitted,
+        decode_turn: Option<DecodeTurn>,
+        trace: TraceId,
+    ) -> Result<Answer, RequestError> {
+        if let Some(turn) = self.turn_of(&admitted.command, decode_turn.is_some()).await? {
+            return Box::pin(self.propose_in_turn(turn, admitted, decode_turn, trace)).await;
+        }
+        self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
+    }
+
+    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or could not be.
+    pub async fn raise_no_space(&self, _: &Admitted) -> Result<bool, RequestError> {
+        let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: self.handle.member };
+        let is_new = !self.handle.view_for(Action::Inspect).await?.alarms.iter().any(|raised| raised == alarm);
+        // Without the alarm the next request finds out again.
+        let raise = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0));
+        Ok(is_new && raise.await.is_ok_and(|answer| answer.result.is_ok()))
+    }
+
+    /// Changes the membership and returns the new one.
+    pub async fn change(&self, _: &Root, change: ConfChange, trace: TraceId) -> Result<Arc<Membership>, RequestError> {
+        self.handle.change(change, trace).await
+    }
+
+    /// Transfers leadership. Returns once the target is the leader.
+    pub async fn transfer(&self, _: &Root, to: MemberId) -> Result<(), RequestError> {
+        self.handle.transfer(to).await
+    }
+}

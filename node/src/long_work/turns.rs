@@ -1,0 +1,194 @@
+//! Limits how long work for thousands of clients keeps a thread from everything else. This work is to send large answers and the
+//! events of watches, to write much to sockets, and to begin and end watch streams and connections.
+//!
+//! One thread serves many connections, and each task there runs until it has to wait. If a thousand clients each received
+//! 64 KiB, all others would wait for a thousand such tasks. So only a limited number of bytes is sent in a round, in the order
+//! in which the tasks asked. Work that sends nothing counts as many bytes as could be sent in its time. The next round begins
+//! when everything else that was ready has run, and the runtime has looked for I/O.
+//!
+//! If several threads serve connections, each has rounds of its own. Answers, watch events and new connections have separate
+//! [`Turns`], so that they do not wait for each other.
+//!
+//! If the thread had to wait for a processor during a round, other threads or processes need it, too. Then the next round begins
+//! after a pause. The kernel prefers threads that have slept, so what arrives meanwhile is handled sooner. The driver also pauses
+//! in this way between steps that only watches wait for.
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+    thread::{self, ThreadId},
+    time::Duration,
+};
+
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
+
+use crate::runtime::{host::Clock, tasks};
+
+/// Bytes that have their turn in one round. To encode, encrypt and write them takes about a millisecond.
+const ROUND_BYTES: usize = 128 << 10;
+/// Added to the bytes of each request, because short messages also cost time.
+const REQUEST_BYTES: u64 = 2 << 10;
+/// Rounds are measured together until they have taken this long. Only then may a pause follow.
+const SHORT_ROUNDS: Duration = Duration::from_micros(500);
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+#[derive(Clone)]
+pub struct Turns {
+    threads: Arc<Mutex<Vec<(ThreadId, Rounds)>>>,
+    clock: Arc<dyn Clock>,
+}
+
+/// The rounds of one thread.
+#[derive(Default)]
+struct Rounds {
+    /// All bytes that tasks have asked for.
+    asked: u64,
+    /// Requests whose first byte is before this one may go on.
+    allowed: u64,
+    /// The tasks that wait, by the first byte of each.
+    waiting: BTreeMap<u64, Waker>,
+    /// Whether there is a task that begins the next round.
+    is_running: bool,
+}
+
+/// The place of a task's next message among all bytes, if it has asked for one.
+#[derive(Default)]
+pub struct Place(Option<u64>);
+
+impl Turns {
+    pub fn new(clock: Arc<dyn Clock>) -> Turns {
+        Turns { threads: Arc::default(), clock }
+    }
+
+    /// The rounds of the present thread. No task moves to another one.
+    fn rounds(&self) -> MappedMutexGuard<'_, Rounds> {
+        let thread = thread::current().id();
+        MutexGuard::map(self.threads.lock(), |threads| {
+            let known = threads.iter().position(|(id, _)| *id == thread);
+            let at = known.unwrap_or_else(|| {
+                threads.push((thread, Rounds::default()));
+                threads.len() - 1
+            });
+            &mut threads[at].1
+        })
+    }
+
+    /// Waits for the turn of this many bytes.
+    pub fn poll(&self, place: &mut Place, bytes: usize, cx: &mut Context<'_>) -> Poll<()> {
+        let mut rounds = self.rounds();
+        let first = *place.0.get_or_insert_with(|| {
+            let first = rounds.asked;
+            rounds.asked += REQUEST_BYTES + bytes as u64;
+            first
+        });
+        if !rounds.is_running {
+            rounds.is_running = true;
+            rounds.allowed = rounds.allowed.max(first + ROUND_BYTES as u64);
+            let turns = self.clone();
+            tasks::spawn(async move { turns.run().await });
+        }
+        if first < rounds.allowed {
+            place.0 = None;
+            return Poll::Ready(());
+        }
+        rounds.waiting.insert(first, cx.waker().clone());
+        Poll::Pending
+    }
+
+    /// Waits for the turn of something that takes as much time as sending this many bytes.
+    pub async fn wait(&self, bytes: usize) {
+        let mut place = Place::default();
+        poll_fn(|cx| self.poll(&mut place, bytes, cx)).await;
+    }
+
+    /// Begins a round after the other, until nothing waits.
+    async fn run(self) {
+        // When the measured rounds began, and the processor time that the thread had used until then. The first round is not
+        // measured, because most often no other follows.
+        let mut begun: Option<(Duration, Duration)> = None;
+        loop {
+            tasks::yield_now().await;
+            let now = self.clock.now();
+            if let Some((began, used)) = begun.take_if(|(began, _)| now - *began > SHORT_ROUNDS) {
+                let running = self.clock.thread_time().unwrap_or_default().saturating_sub(used);
+                let waiting = self.rounds().waiting.len();
+                if let Some(pause) = pause(now - began, running, waiting) {
+                    self.clock.sleep(pause).await;
+                }
+            }
+            let mut rounds = self.rounds();
+            let Some((first, _)) = rounds.waiting.first_key_value() else {
+                rounds.is_running = false;
+                return;
+            };
+            let allowed = first + ROUND_BYTES as u64;
+            rounds.allowed = allowed;
+            let later = rounds.waiting.split_off(&allowed);
+            std::mem::replace(&mut rounds.waiting, later).into_values().for_each(Waker::wake);
+            drop(rounds);
+            begun = begun.or_else(|| self.clock.thread_time().map(|used| (self.clock.now(), used)));
+        }
+    }
+}
+
+/// The pause after rounds that took `time`, while their thread had a processor for `running`. There is none if no other thread
+/// wanted the processor. Otherwise the rounds take at least a quarter of the time, and other work gets the rest.
+///
+/// There is also none if a single task is waiting, such as a snapshot for one client: the pauses would only make it slower.
+fn pause(time: Duration, running: Duration, waiting: usize) -> Option<Duration> {
+    (waiting > 1 && running < time.mul_f64(0.9)).then_some((time * 3).min(PAUSE_MAX))
+}
+
+#[cfg(test)]
+impl Default for Turns {
+    fn default() -> Turns {
+        Turns::new(Arc::new(crate::shared::testing::Nowhere))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+    use super::*;
+
+    #[test]
+    fn a_round_that_waited_for_a_processor_is_followed_by_a_pause() {
+        let long = Duration::from_millis(4);
+        assert_eq!(pause(long, long / 2, 2), Some(3 * long));
+        assert_eq!(pause(long, long, 2), None);
+        assert_eq!(pause(long, long / 2, 1), None, "a single client is not slowed down");
+        assert_eq!(pause(Duration::from_secs(30), long, 2), Some(PAUSE_MAX), "the process was stopped");
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_between_the_rounds() {
+        let (turns, sent) = (Turns::default(), Arc::<AtomicU64>::default());
+        let senders: Vec<_> = (0..100)
+            .map(|_| {
+                let (turns, sent) = (turns.clone(), sent.clone());
+                tokio::spawn(async move {
+                    for _ in 0..3 {
+                        turns.wait(60_000).await;
+                        sent.fetch_add(60_000, Relaxed);
+                    }
+                })
+            })
+            .collect();
+        let other = tokio::spawn(async move {
+            let (mut before, mut rounds) = (0, 0);
+            while before < 300 * 60_000 {
+                tasks::yield_now().await;
+                let now = sent.load(Relaxed);
+                assert!(now - before <= 2 * ROUND_BYTES as u64 + 60_000, "{} bytes at once", now - before);
+                (before, rounds) = (now, rounds + 1);
+                assert!(rounds < 1_000, "a sender waits forever");
+            }
+        });
+        other.await.unwrap();
+        for sender in senders {
+            sender.await.unwrap();
+        }
+    }
+}

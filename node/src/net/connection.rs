@@ -1,0 +1,168 @@
+//! The byte stream of a client's connection.
+use std::{
+    future::{Future, poll_fn},
+    io,
+    pin::{Pin, pin},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll, ready},
+};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::idle_timeout::NotSilent;
+use crate::{
+    long_work::turns::{Place, Turns},
+    metrics::Metrics,
+};
+
+/// Writes of up to so many bytes do not wait for their turn.
+pub const SHORT_BYTES_MAX: usize = 8 << 10;
+/// The end of a connection counts as this many bytes, because it takes some 50 us to close a socket.
+const END_BYTES: usize = 32 << 10;
+/// A new connection takes about this many polls until its first request is answered.
+const FIRST_POLLS: usize = 8;
+/// Each of them counts as this many bytes.
+const FIRST_POLL_BYTES: usize = 24 << 10;
+
+/// Serves a connection. At first it takes turns with other new ones, because thousands of clients may connect at once.
+pub async fn begin_in_turns<C: Future>(connection: C, turns: Turns) -> C::Output {
+    let (mut connection, mut place, mut polls) = (pin!(connection), Place::default(), 0);
+    poll_fn(|cx| {
+        if polls < FIRST_POLLS {
+            ready!(turns.poll(&mut place, FIRST_POLL_BYTES, cx));
+            polls += 1;
+        }
+        connection.as_mut().poll(cx)
+    })
+    .await
+}
+
+/// A client's connection. Long writes take turns. Otherwise hyper would send everything that a client has room for, while all others wait. The ends
+/// of connections take turns, too, because thousands may end at once.
+pub struct Connection {
+    io: NotSilent,
+    turns: Turns,
+    /// For the next write.
+    place: Place,
+    /// For the end of what the client sends.
+    end: Place,
+    /// Whether the next write has had its turn already. The socket had no room then.
+    has_turn: bool,
+    metrics: Arc<Metrics>,
+}
+
+impl Connection {
+    pub fn new(io: NotSilent, turns: Turns, metrics: Arc<Metrics>) -> Connection {
+        Connection { io, turns, place: Place::default(), end: Place::default(), has_turn: false, metrics }
+    }
+
+    /// Writes so many bytes with `write`, once it is their turn.
+    fn poll_in_turn(
+        &mut self,
+        bytes: usize,
+        cx: &mut Context<'_>,
+        write: impl FnOnce(Pin<&mut NotSilent>, &mut Context<'_>) -> Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if bytes > SHORT_BYTES_MAX && !self.has_turn {
+            ready!(self.turns.poll(&mut self.place, bytes, cx));
+            self.has_turn = true;
+        }
+        let written = ready!(write(Pin::new(&mut self.io), cx));
+        self.has_turn = false;
+        if let Ok(bytes) = written {
+            self.metrics.client_sent_bytes.fetch_add(bytes as u64, Relaxed);
+        }
+        Poll::Ready(written)
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let read = Pin::new(&mut self.io).poll_read(cx, buf);
+        self.metrics.client_received_bytes.fetch_add((buf.filled().len() - before) as u64, Relaxed);
+        let has_ended = matches!(read, Poll::Ready(Ok(()))) && buf.filled().len() == before;
+        if has_ended {
+            let this = &mut *self;
+            ready!(this.turns.poll(&mut this.end, END_BYTES, cx));
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_in_turn(bytes.len(), cx, |io, cx| io.poll_write(cx, bytes))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.io).poll_shutdown(cx)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let bytes = slices.iter().map(|slice| slice.len()).sum();
+        self.poll_in_turn(bytes, cx, |io, cx| io.poll_write_vectored(cx, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, duplex};
+
+    use super::*;
+
+    fn connection(io: tokio::io::DuplexStream, turns: Turns) -> Connection {
+        Connection::new(NotSilent::new(Box::new(io), Box::pin(std::future::pending())), turns, Arc::default())
+    }
+
+    /// Two such writes begin in the first round. Without a yield no further round begins, so the second write succeeds only if it
+    /// needs no new turn.
+    #[tokio::test]
+    async fn a_write_that_found_no_room_keeps_its_turn() {
+        let (mut client, server) = duplex(1);
+        let mut server = connection(server, Turns::default());
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        let bytes = vec![0; 100 << 10];
+        let mut write = || Pin::new(&mut server).poll_write(&mut cx, &bytes);
+        assert!(matches!(write(), Poll::Ready(Ok(1))));
+        for _ in 0..5 {
+            assert!(write().is_pending());
+        }
+        client.read_exact(&mut [0]).await.unwrap();
+        assert!(matches!(write(), Poll::Ready(Ok(1))));
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_waits_for_its_turn() {
+        let (turns, mut cx) = (Turns::default(), Context::from_waker(std::task::Waker::noop()));
+        assert!(turns.poll(&mut Place::default(), 10 << 20, &mut cx).is_ready(), "this takes the whole round");
+        let mut connection = pin!(begin_in_turns(std::future::ready(7), turns));
+        assert!(connection.as_mut().poll(&mut cx).is_pending());
+        assert_eq!(connection.await, 7);
+    }
+
+    #[tokio::test]
+    async fn the_end_of_a_connection_waits_for_its_turn() {
+        let (turns, mut place) = (Turns::default(), Place::default());
+        let mut cx = Context::from_waker(std::task::Waker::noop());
+        assert!(turns.poll(&mut place, 10 << 20, &mut cx).is_ready(), "this takes the whole round");
+        let (client, server) = duplex(1);
+        drop(client);
+        let mut server = connection(server, turns);
+        let mut buffer = [0; 1];
+        assert!(Pin::new(&mut server).poll_read(&mut cx, &mut ReadBuf::new(&mut buffer)).is_pending());
+        assert_eq!(server.read(&mut buffer).await.unwrap(), 0);
+    }
+}

@@ -1,0 +1,298 @@
+//! Lets a client send any `:authority`.
+//!
+//! etcd ignores this header. Some of its clients send one that no URL may have: the path of a Unix socket, or
+//! `#initially=[http://127.0.0.1:2379]` in release 3.5.0 of etcd's library. h2 rejects such requests. So this byte stream reads the first
+//! request of a connection before h2 does. If its authority is invalid, it replaces that of all requests. Otherwise it only passes on bytes.
+use std::{
+    io, mem,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use bytes::{Buf, BytesMut};
+use http::uri::Authority;
+use loona_hpack::{Decoder, Encoder};
+use tokio::io::{AsyncRead, ReadBuf};
+
+use crate::net::idle_timeout::PREFACE;
+
+const VALID: &[u8] = b"localhost";
+/// Bytes of a frame before its payload.
+pub const HEAD_BYTES: usize = 9;
+/// The largest payload of a frame that h2 accepts by default, in bytes.
+pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+/// The largest sum of names and values of a request's headers, in bytes.
+const HEADERS_BYTES_MAX: usize = 64 << 10;
+
+const HEADERS: u8 = 1;
+const CONTINUATION: u8 = 9;
+pub const END_STREAM: u8 = 0x1;
+const END_HEADERS: u8 = 0x4;
+const PADDED: u8 = 0x8;
+const PRIORITY: u8 = 0x20;
+
+/// What a client sends, as h2 reads it.
+pub struct AnyAuthority<T> {
+    io: T,
+    /// `None` once bytes are only passed on.
+    requests: Option<Requests>,
+    /// For h2.
+    output: BytesMut,
+}
+
+#[derive(Default)]
+struct Requests {
+    /// Received, and not yet in a complete frame.
+    input: BytesMut,
+    has_preface: bool,
+    decoder: Decoder<'static>,
+    /// Present once the first authority was invalid.
+    encoder: Option<Encoder<'static>>,
+    /// The header block that is being received: the head of its first frame, its frames as they came, and the block itself.
+    block: Option<(Head, BytesMut, BytesMut)>,
+}
+
+/// What a frame begins with.
+#[derive(Clone, Copy)]
+pub struct Head {
+    pub payload_bytes: usize,
+    pub kind: u8,
+    pub flags: u8,
+    pub stream: [u8; 4],
+}
+
+impl Head {
+    pub fn read(bytes: &[u8]) -> Option<Head> {
+        let head = bytes.get(..HEAD_BYTES)?;
+        let payload_bytes = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
+        Some(Head { payload_bytes, kind: head[3], flags: head[4], stream: [head[5], head[6], head[7], head[8]] })
+    }
+}
+
+impl<T> AnyAuthority<T> {
+    pub fn new(io: T) -> AnyAuthority<T> {
+        AnyAuthority { io, requests: Some(Requests::default()), output: BytesMut::new() }
+    }
+}
+
+impl Requests {
+    /// Moves what is complete from `input` to `output`. Returns whether the rest of the connection can be passed on as it is.
+    fn advance(&mut self, output: &mut BytesMut) -> io::Result<bool> {
+        if !self.has_preface {
+            let len = self.input.len().min(PREFACE.len());
+            if self.input[..len] != PREFACE[..len] {
+                return Ok(true); // HTTP/1
+            }
+            if len < PREFACE.len() {
+                return Ok(false);
+            }
+            output.extend_from_slice(&self.input.split_to(len));
+            self.has_preface = true;
+        }
+        while let Some(head) = Head::read(&self.input) {
+            if head.payload_bytes > PAYLOAD_BYTES_MAX {
+                return Err(malformed("a frame is too long"));
+            }
+            if self.input.len() < HEAD_BYTES + head.payload_bytes {
+                break;
+            }
+            let frame = self.input.split_to(HEAD_BYTES + head.payload_bytes);
+            if ![HEADERS, CONTINUATION].contains(&head.kind) {
+                output.extend_from_slice(&frame);
+            } else if self.add_to_block(head, &frame)? && self.end_block(output)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the header block is complete.
+    fn add_to_block(&mut self, head: Head, frame: &[u8]) -> io::Result<bool> {
+        let (_, frames, block) = self.block.get_or_insert_with(|| (head, BytesMut::new(), BytesMut::new()));
+        frames.extend_from_slice(frame);
+        let mut payload = &frame[HEAD_BYTES..];
+        if head.kind == HEADERS {
+            let padding = if head.flags & PADDED != 0 { payload.try_get_u8().map_err(malformed)? } else { 0 };
+            let priority = if head.flags & PRIORITY != 0 { 5 } else { 0 };
+            let end = payload.len().checked_sub(padding.into()).filter(|end| *end >= priority);
+            payload = &payload[priority..end.ok_or_else(|| malformed("padding"))?];
+        }
+        block.extend_from_slice(payload);
+        // Empty frames and padding add nothing to the block.
+        if block.len() > HEADERS_BYTES_MAX || frames.len() > 2 * HEADERS_BYTES_MAX {
+            return Err(malformed("too many headers"));
+        }
+        Ok(head.flags & END_HEADERS != 0)
+    }
+
+    /// Returns whether the rest of the connection can be passed on as it is.
+    fn end_block(&mut self, output: &mut BytesMut) -> io::Result<bool> {
+        let Some((head, frames, block)) = self.block.take() else { return Ok(false) };
+        let (mut headers, mut bytes) = (Vec::new(), 0);
+        let decoded = self.decoder.decode_with_cb(&block, |name, value| {
+            bytes += name.len() + value.len();
+            if bytes <= HEADERS_BYTES_MAX {
+                headers.push((name.into_owned(), value.into_owned()));
+            }
+        });
+        if decoded.is_err() || bytes > HEADERS_BYTES_MAX {
+            return Err(malformed("headers"));
+        }
+        let authority = headers.iter_mut().find(|(name, _)| name == b":authority");
+        let is_valid = authority.as_ref().is_none_or(|(_, value)| Authority::try_from(value.as_slice()).is_ok());
+        if is_valid && self.encoder.is_none() {
+            output.extend_from_slice(&frames);
+            return Ok(true);
+        }
+        if let Some((_, value)) = authority {
+            *value = VALID.to_vec();
+        }
+        let encoder = self.encoder.get_or_insert_default();
+        let block = encoder.encode(headers.iter().map(|(name, value)| (name.as_slice(), value.as_slice())));
+        write_block(head, &block, output);
+        Ok(false)
+    }
+}
+
+fn write_block(head: Head, block: &[u8], output: &mut BytesMut) {
+    let (mut kind, mut flags) = (HEADERS, head.flags & END_STREAM);
+    let count = block.len().div_ceil(PAYLOAD_BYTES_MAX);
+    for (number, payload) in block.chunks(PAYLOAD_BYTES_MAX).enumerate() {
+        flags |= if number + 1 == count { END_HEADERS } else { 0 };
+        output.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
+        output.extend_from_slice(&[kind, flags]);
+        output.extend_from_slice(&head.stream);
+        output.extend_from_slice(payload);
+        (kind, flags) = (CONTINUATION, 0);
+    }
+}
+
+fn malformed(why: impl std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("malformed HTTP/2 request: {why}"))
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        loop {
+            if !this.output.is_empty() {
+                let len = this.output.len().min(buf.remaining());
+                buf.put_slice(&this.output.split_to(len));
+                if this.output.is_empty() {
+                    this.output = BytesMut::new();
+                }
+                return Poll::Ready(Ok(()));
+            }
+            let Some(requests) = &mut this.requests else { return Pin::new(&mut this.io).poll_read(cx, buf) };
+            let mut space = [0; 4 << 10];
+            let mut received = ReadBuf::new(&mut space);
+            ready!(Pin::new(&mut this.io).poll_read(cx, &mut received))?;
+            requests.input.extend_from_slice(received.filled());
+            if received.filled().is_empty() || requests.advance(&mut this.output)? {
+                this.output.unsplit(mem::take(&mut requests.input));
+                this.requests = None;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    fn headers(authority: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
+        let headers =
+            [(":method", "POST"), (":path", "/etcdserverpb.KV/Put"), (":authority", authority), ("te", "trailers")];
+        headers.map(|(name, value)| (name.into(), value.into())).to_vec()
+    }
+
+    /// A header block with padding and a priority, in frames of ten bytes.
+    fn request(encoder: &mut Encoder, authority: &str) -> Vec<u8> {
+        let headers = headers(authority);
+        let block = encoder.encode(headers.iter().map(|(name, value)| (name.as_slice(), value.as_slice())));
+        let mut bytes = Vec::new();
+        for (number, part) in block.chunks(10).enumerate() {
+            let is_last = (number + 1) * 10 >= block.len();
+            let end = if is_last { END_HEADERS } else { 0 };
+            match number {
+                0 => {
+                    bytes.extend([0, 0, part.len() as u8 + 9, HEADERS, end | PADDED | PRIORITY, 0, 0, 0, 1]);
+                    bytes.extend([3, 0, 0, 0, 0, 16]);
+                    bytes.extend(part);
+                    bytes.extend([0; 3]);
+                }
+                _ => {
+                    bytes.extend([0, 0, part.len() as u8, CONTINUATION, end, 0, 0, 0, 1]);
+                    bytes.extend(part);
+                }
+            }
+        }
+        bytes
+    }
+
+    const DATA: &[u8] = &[0, 0, 2, 0, END_STREAM, 0, 0, 0, 1, 7, 7];
+
+    /// What h2 reads if the client sends `bytes` in pieces of this length.
+    async fn pass(bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
+        let (mut client, server) = duplex(piece);
+        let sending = async move {
+            let _ = client.write_all(bytes).await; // it fails if the server rejects the connection
+        };
+        let receiving = async move {
+            let mut received = Vec::new();
+            AnyAuthority::new(server).read_to_end(&mut received).await.map(|_| received)
+        };
+        tokio::join!(sending, receiving).1
+    }
+
+    #[tokio::test]
+    async fn an_invalid_authority_is_replaced_in_every_request() {
+        for authority in ["/run/etcd.sock", "#initially=[http://127.0.0.1:2379]"] {
+            let mut encoder = Encoder::new();
+            let requests = [request(&mut encoder, authority), DATA.into(), request(&mut encoder, authority)];
+            for piece in [1, 50, 10_000] {
+                let received = pass(&[PREFACE, &requests.concat()].concat(), piece).await.unwrap();
+                let (mut rest, mut decoder) = (received.strip_prefix(PREFACE).unwrap(), Decoder::new());
+                let mut frames = Vec::new();
+                while let Some(head) = Head::read(rest) {
+                    let (payload, after) = rest[HEAD_BYTES..].split_at(head.payload_bytes);
+                    frames.push((head.kind, payload));
+                    rest = after;
+                }
+                let [(HEADERS, first), (0, [7, 7]), (HEADERS, second)] = frames[..] else { panic!("{frames:?}") };
+                for block in [first, second] {
+                    assert_eq!(decoder.decode(block).unwrap(), headers("localhost"));
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn everything_else_is_passed_on_as_it_is() {
+        let request = request(&mut Encoder::new(), "127.0.0.1:2379");
+        let http2 = [PREFACE, &request, DATA, &request].concat();
+        for bytes in [http2.as_slice(), PREFACE, b"GET / HTTP/1.1\r\n\r\n", b"P", b""] {
+            for piece in [1, 50, 10_000] {
+                assert_eq!(pass(bytes, piece).await.unwrap(), bytes);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn headers_that_are_too_long_are_rejected() {
+        // Each byte 0xbe repeats the first header of the dynamic table, which has 4,000 bytes.
+        let mut block = Encoder::new().encode([(b"x".as_slice(), [b'x'; 4_000].as_slice())]);
+        block.extend([0xbe; 1_000]);
+        let mut frame = (block.len() as u32).to_be_bytes()[1..].to_vec();
+        frame.extend([HEADERS, END_HEADERS, 0, 0, 0, 1]);
+        // This request never ends, and has no headers.
+        let empty = [0, 0, 0, CONTINUATION, 0, 0, 0, 0, 1].repeat(20_000);
+        let endless = [&[0, 0, 0, HEADERS, 0, 0, 0, 0, 1], empty.as_slice()].concat();
+        for request in [[frame, block].concat(), endless] {
+            let failure = pass(&[PREFACE, &request].concat(), 10_000).await.unwrap_err();
+            assert_eq!(failure.kind(), io::ErrorKind::InvalidData);
+        }
+    }
+}

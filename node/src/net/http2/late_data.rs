@@ -1,0 +1,116 @@
+//! Reads what clients send after their calls were answered.
+//!
+//! A member may answer a call before it has the whole request: a learner rejects most calls, and a stream of renewals ends when the leader is
+//! lost. If the request was dropped then, h2 would reset its stream and count every frame that was on its way against the connection. After some
+//! thousand of them, however long that takes, it would end the connection. So the rest is read until the client ends the stream, as it does when
+//! it gets the answer.
+use std::{
+    future::{pending, poll_fn},
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::{StreamExt, future::select, stream::FuturesUnordered, task::AtomicWaker};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use parking_lot::Mutex;
+
+use crate::{
+    net::drain::ShutdownSignal,
+    runtime::host::{Clock, Sleep},
+};
+
+/// Time that a client has to end a stream after the answer. Then the stream is reset.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The requests of one connection that were answered and have not ended.
+pub struct LateData {
+    /// Those that are not read yet. `None` if the connection is about to end.
+    new: Mutex<Option<Vec<Incoming>>>,
+    waker: AtomicWaker,
+}
+
+impl Default for LateData {
+    fn default() -> LateData {
+        LateData { new: Mutex::new(Some(Vec::new())), waker: AtomicWaker::new() }
+    }
+}
+
+impl LateData {
+    /// Reads all of them, until the member is about to stop. Never returns.
+    pub async fn read(&self, clock: &dyn Clock, shutdown: &ShutdownSignal) {
+        // Most connections need no memory for it.
+        let mut requests = None;
+        let reading = poll_fn(|cx| {
+            self.waker.register(cx.waker());
+            let new = self.new.lock().as_mut().map(std::mem::take).unwrap_or_default();
+            if !new.is_empty() {
+                let requests = requests.get_or_insert_with(FuturesUnordered::new);
+                requests.extend(new.into_iter().map(|request| read(request, clock.sleep(TIMEOUT))));
+            }
+            while let Some(requests) = &mut requests
+                && let Poll::Ready(Some(())) = requests.poll_next_unpin(cx)
+            {}
+            Poll::<()>::Pending
+        });
+        select(reading, pin!(shutdown.sent())).await;
+        // The connection ends when none of its streams is open.
+        drop(requests);
+        *self.new.lock() = None;
+        pending().await
+    }
+}
+
+async fn read(mut request: Incoming, timeout: Sleep) {
+    let reading = async { while let Some(Ok(_)) = request.frame().await {} };
+    select(pin!(reading), timeout).await;
+}
+
+/// The body of a request. If it is dropped before its end, the rest is read.
+pub struct Request {
+    /// `None` after its end.
+    body: Option<Incoming>,
+    late: Arc<LateData>,
+}
+
+impl Request {
+    pub fn new(body: Incoming, late: Arc<LateData>) -> Request {
+        Request { body: Some(body), late }
+    }
+}
+
+impl Body for Request {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        let Some(body) = &mut self.body else { return Poll::Ready(None) };
+        let frame = Pin::new(body).poll_frame(cx);
+        if let Poll::Ready(None | Some(Err(_))) = frame {
+            self.body = None;
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.as_ref().is_none_or(Body::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.as_ref().map_or_else(|| SizeHint::with_exact(0), Body::size_hint)
+    }
+}
+
+impl Drop for Request {
+    fn drop(&mut self) {
+        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else { return };
+        if let Some(new) = &mut *self.late.new.lock() {
+            new.push(body);
+            self.late.waker.wake();
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! Joins a client's small DATA frames before h2 reads them.
+//!
+//! h2 ends a connection on which some thousand small frames wait for their calls, although the client keeps to its windows. etcd's clients
+//! come that far. They renew all leases that are due at the same time, each in a frame of its own, and again if the answers take long. HTTP/2
+//! gives the borders between the DATA frames of a stream no meaning, so those that arrive together become one.
+//!
+//! A client may also make thousands of calls at once, whose frames have nothing in common. So h2 gets a limited number of frames, and then the
+//! calls take theirs.
+use std::{
+    future::Future,
+    io,
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use tokio::{
+    io::{AsyncRead, ReadBuf},
+    sync::oneshot,
+};
+
+use super::authority::{END_STREAM, HEAD_BYTES, Head, PAYLOAD_BYTES_MAX};
+use crate::{net::idle_timeout::PREFACE, runtime::tasks};
+
+const DATA: u8 = 0;
+/// Frames that h2 gets before the calls take theirs. h2 allows thousands of small ones. `serve.rs` sets its limit for new streams that are reset already to the same number.
+pub const FRAMES_AT_ONCE: usize = 1_000;
+
+/// What a client sends, as h2 reads it.
+pub struct SmallFrames<T> {
+    io: T,
+    /// `None` for HTTP/1.
+    frames: Option<Frames>,
+    /// It ends when the other tasks have run.
+    pause: Option<oneshot::Receiver<()>>,
+}
+
+/// The place of the received bytes in the frames of a connection.
+#[derive(Default)]
+struct Frames {
+    preface_bytes: usize,
+    /// The beginning of a head of which the rest has not arrived.
+    head: Vec<u8>,
+    /// Bytes of the last payload that have not arrived.
+    payload_left: usize,
+    /// Frames that h2 got since the last pause.
+    passed: usize,
+}
+
+impl<T> SmallFrames<T> {
+    pub fn new(io: T) -> SmallFrames<T> {
+        SmallFrames { io, frames: Some(Frames::default()), pause: None }
+    }
+}
+
+impl Frames {
+    /// Returns whether the connection may still be one of HTTP/2, and how many bytes belong to the preface.
+    fn skip_preface(&mut self, bytes: &[u8]) -> (bool, usize) {
+        let expected = &PREFACE[self.preface_bytes..];
+        let len = bytes.len().min(expected.len());
+        self.preface_bytes += len;
+        (bytes[..len] == expected[..len], len)
+    }
+
+    /// Joins frames in `bytes`, which follow those of the last call. Returns their new length.
+    fn join(&mut self, bytes: &mut [u8]) -> usize {
+        let mut from = self.end_frame(bytes);
+        let mut to = from;
+        // The last frame and where it begins, if more data may be added to it.
+        let mut open: Option<(usize, Head)> = None;
+        while let Some(head) = Head::read(&bytes[from..]) {
+            let (payload, end) = (from + HEAD_BYTES, from + HEAD_BYTES + head.payload_bytes);
+            if end > bytes.len() {
+                break;
+            }
+            let is_open = head.kind == DATA && head.flags == 0;
+            let is_data = is_open || head.kind == DATA && head.flags == END_STREAM;
+            let before = open.filter(|(_, before)| {
+                is_data
+                    && before.stream == head.stream
+                    && before.payload_bytes + head.payload_bytes <= PAYLOAD_BYTES_MAX
+            });
+            if let Some((start, before)) = before {
+                bytes.copy_within(payload..end, to);
+                to += head.payload_bytes;
+                let joined = Head { payload_bytes: before.payload_bytes + head.payload_bytes, ..head };
+                bytes[start..start + 3].copy_from_slice(&(joined.payload_bytes as u32).to_be_bytes()[1..]);
+                bytes[start + 4] = joined.flags;
+                open = is_open.then_some((start, joined));
+            } else if !is_open || head.payload_bytes > 0 {
+                if from != to {
+                    bytes.copy_within(from..end, to);
+                }
+                open = is_open.then_some((to, head));
+                to += end - from;
+                self.passed += 1;
+            }
+            from = end;
+        }
+        self.begin_frame(&bytes[from..]);
+        bytes.copy_within(from.., to);
+        to + bytes.len() - from
+    }
+
+    /// Returns how many bytes belong to a frame that began earlier.
+    fn end_frame(&mut self, bytes: &[u8]) -> usize {
+        let mut len = 0;
+        if !self.head.is_empty() {
+            len = bytes.len().min(HEAD_BYTES - self.head.len());
+            self.head.extend_from_slice(&bytes[..len]);
+            let Some(head) = Head::read(&self.head) else { return len };
+            (self.head, self.payload_left) = (Vec::new(), head.payload_bytes);
+        }
+        let payload = self.payload_left.min(bytes.len() - len);
+        self.payload_left -= payload;
+        len + payload
+    }
+
+    /// `bytes`: the beginning of a frame, or nothing.
+    fn begin_frame(&mut self, bytes: &[u8]) {
+        self.passed += usize::from(!bytes.is_empty());
+        match Head::read(bytes) {
+            Some(head) => self.payload_left = HEAD_BYTES + head.payload_bytes - bytes.len(),
+            None => self.head.extend_from_slice(bytes),
+        }
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for SmallFrames<T> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        let before = buf.filled().len();
+        loop {
+            if let Some(pause) = &mut this.pause {
+                // An error means that the runtime stops.
+                let _ = ready!(Pin::new(pause).poll(cx));
+                this.pause = None;
+            }
+            ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
+            let Some(frames) = &mut this.frames else { return Poll::Ready(Ok(())) };
+            let received = &mut buf.filled_mut()[before..];
+            let (is_http2, preface) = frames.skip_preface(received);
+            if received.is_empty() || !is_http2 {
+                this.frames = None;
+                return Poll::Ready(Ok(()));
+            }
+            let len = preface + frames.join(&mut received[preface..]);
+            buf.set_filled(before + len);
+            if frames.passed >= FRAMES_AT_ONCE {
+                frames.passed = 0;
+                this.pause = Some(tasks::spawn_for(tasks::yield_now()));
+            }
+            // No bytes would mean that the client has left.
+            if len > 0 {
+                return Poll::Ready(Ok(()));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    const HEADERS: u8 = 1;
+    const PADDED: u8 = 0x8;
+
+    fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+        let len = (payload.len() as u32).to_be_bytes();
+        [&len[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
+    }
+
+    /// What h2 reads if the client sends `bytes` in pieces of this length.
+    async fn pass(bytes: &[u8], piece: usize) -> Vec<u8> {
+        let (mut client, server) = duplex(piece);
+        let sending = async move { client.write_all(bytes).await.unwrap() };
+        let receiving = async move {
+            let mut received = Vec::new();
+            SmallFrames::new(server).read_to_end(&mut received).await.unwrap();
+            received
+        };
+        tokio::join!(sending, receiving).1
+    }
+
+    /// What belongs to each stream: its headers, its data and the last flags.
+    fn streams(bytes: &[u8]) -> Vec<(u8, u8, Vec<u8>)> {
+        let (mut rest, mut streams) = (bytes.strip_prefix(PREFACE).unwrap(), Vec::<(u8, u8, Vec<u8>)>::new());
+        while let Some(head) = Head::read(rest) {
+            let (payload, after) = rest[HEAD_BYTES..].split_at(head.payload_bytes);
+            match streams.iter_mut().find(|(stream, ..)| *stream == head.stream[3]) {
+                Some((_, flags, data)) => {
+                    *flags = head.flags;
+                    data.extend_from_slice(payload);
+                }
+                None => streams.push((head.stream[3], head.flags, payload.to_vec())),
+            }
+            rest = after;
+        }
+        assert!(rest.is_empty());
+        streams
+    }
+
+    #[tokio::test]
+    async fn data_frames_of_a_stream_that_arrive_together_become_one() {
+        let sent = [
+            frame(HEADERS, 0x4, 1, b"head"),
+            frame(DATA, 0, 1, b"a"),
+            frame(DATA, 0, 1, b"bc"),
+            frame(DATA, 0, 3, b"other"),
+            frame(DATA, 0, 1, b""),
+            frame(DATA, 0, 1, b"d"),
+            frame(DATA, END_STREAM, 1, b""),
+            frame(DATA, PADDED, 3, b"\x01x\0"),
+            frame(DATA, END_STREAM, 3, b"end"),
+        ];
+        let expected = [
+            frame(HEADERS, 0x4, 1, b"head"),
+            frame(DATA, 0, 1, b"abc"),
+            frame(DATA, 0, 3, b"other"),
+            frame(DATA, END_STREAM, 1, b"d"),
+            frame(DATA, PADDED, 3, b"\x01x\0"),
+            frame(DATA, END_STREAM, 3, b"end"),
+        ];
+        let received = pass(&[PREFACE, &sent.concat()].concat(), 1_000).await;
+        assert_eq!(received, [PREFACE, &expected.concat()].concat());
+    }
+
+    #[tokio::test]
+    async fn nothing_is_lost_however_the_bytes_arrive() {
+        let long = vec![7; PAYLOAD_BYTES_MAX];
+        let mut sent = PREFACE.to_vec();
+        for number in 0..200 {
+            let stream = 1 + number / 3 % 2;
+            sent.extend(frame(DATA, 0, stream, &long[..usize::from(number) % 60]));
+        }
+        sent.extend([frame(DATA, 0, 1, &long), frame(DATA, 0, 1, &long), frame(DATA, END_STREAM, 2, b"end")].concat());
+        for piece in [1, 8, 50, 1_000, 100_000] {
+            let received = pass(&sent, piece).await;
+            assert_eq!(streams(&received), streams(&sent), "in pieces of {piece} bytes");
+        }
+    }
+
+    #[tokio::test]
+    async fn other_protocols_are_passed_on_as_they_are() {
+        for bytes in [&b"GET / HTTP/1.1\r\n\r\n\0\0\0\0\0\0\0\0\0"[..], b"PRI", b""] {
+            for piece in [1, 1_000] {
+                assert_eq!(pass(bytes, piece).await, bytes);
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn after_many_frames_the_calls_take_theirs() {
+        let frames: Vec<_> =
+            (0..3 * FRAMES_AT_ONCE).flat_map(|number| frame(DATA, 0, (number % 2) as u8, b"x")).collect();
+        let (mut client, server) = duplex(1 << 20);
+        client.write_all(&[PREFACE, &frames].concat()).await.unwrap();
+        let (mut server, mut cx, mut received) =
+            (SmallFrames::new(server), Context::from_waker(std::task::Waker::noop()), 0);
+        let mut buffer = [0; 1 << 10];
+        let mut polls = 0;
+        while received < PREFACE.len() + frames.len() {
+            let before = received;
+            loop {
+                let mut buffer = ReadBuf::new(&mut buffer);
+                if Pin::new(&mut server).poll_read(&mut cx, &mut buffer).is_pending() {
+                    break;
+                }
+                received += buffer.filled().len();
+            }
+            assert!(received - before < (FRAMES_AT_ONCE + 200) * (HEAD_BYTES + 1));
+            polls += 1;
+            tokio::task::yield_now().await;
+        }
+        assert!(polls >= 3);
+    }
+}

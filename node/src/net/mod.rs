@@ -1,0 +1,10 @@
+//! Connections, below the protocols of clients and peers: how they begin, write and end.
+//!
+//! May use `runtime` and `long_work`.
+pub(crate) mod accept;
+pub(crate) mod batched_writes;
+pub(crate) mod connection;
+pub(crate) mod drain;
+pub mod happy_eyeballs;
+pub(crate) mod http2;
+pub(crate) mod idle_timeout;

@@ -1,0 +1,72 @@
+//! Asks the leader to promote a learner, on behalf of a client of this member: only the leader knows whether the
+//! learner has caught up.
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd_core::{
+    error::RequestError,
+    state_machine::membership::Member,
+    types::{ClusterId, MemberId},
+};
+use http::{HeaderMap, Request, StatusCode, header::AUTHORIZATION};
+use http_body_util::Empty;
+
+use crate::{
+    config::parse_url,
+    gate::Credentials,
+    peers::{Leader, client},
+    runtime::host::Host,
+};
+
+/// The name in the certificate of the client. etcd passes on only tokens.
+const CERTIFICATE_NAME: &str = "X-Detcd-Certificate-Name";
+/// Errors of the leader that only their texts tell apart.
+const TOLD_BY_TEXT: [RequestError; 7] = {
+    use RequestError::*;
+    [NotEnoughStarted, Timeout, TimeoutLeaderFailed, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
+};
+
+/// Those of the client on whose behalf a member asks.
+pub fn credentials(headers: &HeaderMap, trusts_name: bool) -> Credentials {
+    let name = headers.get(CERTIFICATE_NAME).filter(|_| trusts_name);
+    let name = name.and_then(|name| str::from_utf8(name.as_bytes()).ok()).map(Into::into);
+    Credentials::new(headers, name.as_ref())
+}
+
+/// Returns the members after the promotion. The error is the leader's; `None` if it could not be asked or does not lead.
+pub async fn ask_to_promote(
+    host: &Host,
+    cluster: ClusterId,
+    leader: &Leader,
+    who: &Credentials,
+    learner: MemberId,
+    within: Duration,
+) -> Result<Vec<Member>, Option<RequestError>> {
+    let dialling = async { Ok(client::dial(host, &leader.urls).await?) };
+    let (url, _) = client::in_time(host, within, dialling).await.map_err(|_| None)?;
+    let (address, _) = parse_url(url).ok_or(None)?;
+    let request = Request::post(format!("/members/promote/{}", learner.0)).header("Host", address);
+    let request = match (&who.token, &who.certificate_name) {
+        (Some(token), _) => request.header(AUTHORIZATION, token),
+        (None, Some(name)) => {
+            request.header(CERTIFICATE_NAME, name.as_bytes()).header("X-Etcd-Cluster-ID", cluster.to_string())
+        }
+        (None, None) => request,
+    };
+    let request = request.body(Empty::<Bytes>::new()).map_err(|_| None)?;
+    let answer = client::ask(host, url, request, within).await.map_err(|_| None)?;
+    match answer.status() {
+        StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| None),
+        StatusCode::NOT_FOUND => Err(Some(RequestError::MemberNotFound)),
+        StatusCode::PRECONDITION_FAILED => {
+            // etcd answers both errors with this status. Only their texts differ.
+            let text = String::from_utf8_lossy(answer.body());
+            let ready = !text.contains(&RequestError::LearnerNotReady.to_string());
+            Err(Some(if ready { RequestError::NotLearner } else { RequestError::LearnerNotReady }))
+        }
+        _ => {
+            let text = String::from_utf8_lossy(answer.body());
+            Err(TOLD_BY_TEXT.into_iter().find(|error| text.trim() == format!("etcdserver: {error}")))
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! What other members can do: `GET /version` and `GET /downgrade/enabled`, as in etcd.
+use std::time::Duration;
+
+use bytes::Bytes;
+use detcd_core::{state_machine::version::MinorVersion, types::MemberId};
+use futures::{FutureExt, future::join_all};
+use http::{Request, StatusCode};
+use http_body_util::Empty;
+use serde::Deserialize;
+
+use crate::{
+    config::{ETCD_VERSION, parse_url},
+    peers::{RUN_HEADER, client, client::AskError},
+    runtime::host::Host,
+    shared::{inbox::Handle, status::Overview},
+};
+
+pub const VERSION_PATH: &str = "/version";
+/// The text is "true" or "false". Members of earlier releases know neither this path nor entries about downgrades.
+pub const DOWNGRADE_PATH: &str = "/downgrade/enabled";
+/// The answer is empty. Members of earlier releases know neither this path nor entries about users and roles. etcd knows only
+/// the entries.
+pub const USERS_PATH: &str = "/detcd/users";
+const USERS_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Deserialize)]
+struct Version {
+    etcdserver: String,
+    #[serde(default)]
+    etcdcluster: String,
+}
+
+/// What a member says of its versions.
+pub struct Told {
+    pub server: String,
+    pub cluster: String,
+    pub is_detcd: bool,
+}
+
+/// Asks the member at these peer URLs. The error says why there is no answer.
+pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told, String> {
+    let asked = async {
+        let (url, _) = client::in_time(host, within, async { Ok(client::dial(host, urls).await?) }).await?;
+        let (address, _) = parse_url(url).unwrap_or_default();
+        let request = Request::get(VERSION_PATH).header("Host", address).body(Empty::<Bytes>::new());
+        client::ask(host, url, request.map_err(|error| AskError::Answer(error.to_string()))?, within).await
+    };
+    let answer = asked.await.map_err(|error| error.to_string())?;
+    let version = serde_json::from_slice(answer.body());
+    let Version { etcdserver, etcdcluster } =
+        version.map_err(|_| AskError::rejected(answer.status(), answer.body()).to_string())?;
+    Ok(Told { server: etcdserver, cluster: etcdcluster, is_detcd: answer.headers().contains_key(RUN_HEADER) })
+}
+
+/// As which version of etcd a member can behave, by its answer to [`VERSION_PATH`].
+pub fn parse(answer: &Bytes) -> Option<MinorVersion> {
+    serde_json::from_slice::<Version>(answer).ok()?.etcdserver.parse().ok()
+}
+
+/// Asks every other member, at its peer URLs. `None` if one of them has no answer.
+pub async fn ask_others(host: &Host, overview: &Overview, path: &str) -> Option<Vec<Bytes>> {
+    let within = Duration::from_millis(overview.limits.request_timeout_ms);
+    answers(host, overview, path, within).await.into_iter().map(|(_, answer)| answer.ok()).collect()
+}
+
+/// A member that runs a release without users and roles. One that does not answer soon is given the benefit of the doubt, so that no
+/// change has to wait for it.
+pub async fn member_without_users(host: &Host, overview: &Overview) -> Option<MemberId> {
+    let answers = answers(host, overview, USERS_PATH, USERS_WAIT).await;
+    answers.into_iter().find(|(_, answer)| *answer == Err(Some(StatusCode::NOT_FOUND))).map(|(member, _)| member)
+}
+
+/// The error is the status of the response, if a member of detcd has sent one.
+type Answer = Result<Bytes, Option<StatusCode>>;
+
+async fn answers(host: &Host, overview: &Overview, path: &str, within: Duration) -> Vec<(MemberId, Answer)> {
+    let membership = overview.membership();
+    let others = membership.members().filter(|member| member.id != overview.member);
+    join_all(others.map(|other| ask(host, &other.peer_urls, path, within).map(|answer| (other.id, answer)))).await
+}
+
+async fn ask(host: &Host, urls: &[String], path: &str, within: Duration) -> Answer {
+    let mut status = None;
+    for url in urls {
+        let (address, _) = parse_url(url).ok_or(None)?;
+        let request = Request::get(path).header("Host", address).body(Empty::<Bytes>::new()).map_err(|_| None)?;
+        match client::ask(host, url, request, within).await {
+            Ok(answer) if answer.status() == StatusCode::OK => return Ok(answer.into_body()),
+            Ok(answer) => {
+                status = Some(answer.status()).filter(|_| answer.headers().contains_key(RUN_HEADER));
+                tracing::debug!(target: "peers", url, path, status = %answer.status(), "a member has no answer")
+            }
+            Err(error) => tracing::debug!(target: "peers", url, path, %error, "cannot ask a member"),
+        }
+    }
+    Err(status)
+}
+
+pub fn version_json(handle: &Handle) -> String {
+    let cluster = handle.cluster_version();
+    let cluster = cluster.as_deref().unwrap_or("not_decided");
+    serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": cluster, "storage": cluster }).to_string()
+}

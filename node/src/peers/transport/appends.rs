@@ -1,0 +1,33 @@
+//! The second stream that a member of etcd dials, for appends in a shorter encoding: `GET /raft/stream/msgapp/ID`.
+//!
+//! This member sends its appends on the first stream, as etcd allows. But without the second one, etcd counts this member as
+//! inactive, and rejects conf changes. So this member serves the stream, but sends only keep-alives on it.
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::stream;
+use http_body::Frame;
+use http_body_util::{BodyExt, StreamBody};
+
+use super::snapshot::StreamedBody;
+use crate::{peers::Peer, runtime::host::Clock};
+
+pub const PATH: &str = "/raft/stream/msgapp/";
+const KEEP_ALIVE: &[u8] = &[0];
+/// etcd gives a stream up after 5 s of silence.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Lasts as long as the peer is a member.
+pub fn stream(clock: Arc<dyn Clock>, peer: Arc<Peer>) -> StreamedBody {
+    let keep_alives = stream::unfold(Duration::ZERO, move |pause| {
+        let (paused, peer) = (clock.sleep(pause), peer.clone());
+        async move {
+            paused.await;
+            (!peer.gone.load(Relaxed)).then(|| (Ok(Frame::data(Bytes::from_static(KEEP_ALIVE))), INTERVAL))
+        }
+    });
+    StreamBody::new(keep_alives).boxed_unsync()
+}

@@ -1,0 +1,9 @@
+//! Carries raft's messages and snapshots between members.
+//!
+//! May use `client` and `identity`.
+pub mod appends;
+pub mod dial;
+pub mod outgoing;
+pub mod requests;
+pub mod snapshot;
+pub mod snapshot_slot;

@@ -1,0 +1,205 @@
+//! The messages that wait for one peer, already framed for the stream: the length in bytes as a big-endian u64, then
+//! the message.
+use std::{
+    collections::VecDeque,
+    convert::Infallible,
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use detcd_core::{
+    consensus::Message,
+    rare::{self, Rare},
+};
+use futures::task::AtomicWaker;
+use http_body::Frame;
+use parking_lot::Mutex;
+
+use crate::peers::Peer;
+
+#[derive(Default)]
+pub struct Outgoing {
+    queue: Mutex<Queue>,
+    waker: AtomicWaker,
+}
+
+/// Bytes of data from which on a message is not copied.
+const LARGE_BYTES: usize = 32 << 10;
+
+#[derive(Default)]
+struct Queue {
+    /// The older part of what waits. It is sent as it is.
+    parts: VecDeque<Bytes>,
+    /// The bytes in `parts`.
+    parts_bytes: usize,
+    /// Whether `parts` may begin within a message.
+    is_within_parts: bool,
+    /// The newer part. Small messages are appended here.
+    bytes: Vec<u8>,
+    /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
+    connection: u64,
+    connections: u64,
+    /// Whether, since the last tick, the peer took something or a message entered the empty queue. Messages that enter a
+    /// waiting queue do not count, so that a peer which takes nothing is noticed.
+    active: bool,
+    quiet_ticks: u64,
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.parts.is_empty() && self.bytes.is_empty()
+    }
+
+    fn clear(&mut self) {
+        self.clear_parts();
+        self.bytes = Vec::new();
+    }
+
+    fn clear_parts(&mut self) {
+        (self.parts, self.parts_bytes, self.is_within_parts) = Default::default();
+    }
+
+    fn push(&mut self, message: &Message) {
+        if message.data_bytes() < LARGE_BYTES {
+            let start = self.bytes.len();
+            self.bytes.extend_from_slice(&[0; 8]);
+            message.encode(&mut self.bytes);
+            let length = (self.bytes.len() - start - 8) as u64;
+            self.bytes[start..start + 8].copy_from_slice(&length.to_be_bytes());
+            return;
+        }
+        let parts = message.encode_in_parts();
+        let length = parts.iter().map(Bytes::len).sum::<usize>();
+        self.bytes.extend_from_slice(&(length as u64).to_be_bytes());
+        let before = Bytes::from(std::mem::take(&mut self.bytes));
+        self.parts_bytes += before.len() + length;
+        self.parts.push_back(before);
+        self.parts.extend(parts);
+    }
+
+    fn pop(&mut self) -> Option<Bytes> {
+        if let Some(part) = self.parts.pop_front() {
+            self.parts_bytes -= part.len();
+            self.is_within_parts = !self.parts.is_empty();
+            return Some(part);
+        }
+        (!self.bytes.is_empty()).then(|| std::mem::take(&mut self.bytes).into())
+    }
+}
+
+impl Outgoing {
+    /// Queues the message. Returns `false` if it was dropped, because there is no connection or more than `bytes_max`
+    /// bytes wait.
+    pub fn push(&self, message: &Message, bytes_max: usize) -> bool {
+        let mut queue = self.queue.lock();
+        if queue.connection == 0 {
+            return false;
+        }
+        if queue.parts_bytes + queue.bytes.len() > bytes_max {
+            rare::reached(Rare::PeerQueueFull);
+            return false;
+        }
+        let was_empty = queue.is_empty();
+        queue.push(message);
+        queue.active |= was_empty;
+        drop(queue);
+        if was_empty {
+            self.waker.wake();
+        }
+        true
+    }
+
+    /// Starts a new connection to this peer. The one before ends, and the new one sends what it has left, except for large messages of which
+    /// it has begun one.
+    pub fn attach(peer: &Arc<Peer>) -> Body {
+        let outgoing = &peer.outgoing;
+        let connection = {
+            let mut queue = outgoing.queue.lock();
+            queue.connections += 1;
+            queue.connection = queue.connections;
+            if queue.is_within_parts {
+                queue.clear_parts();
+            }
+            queue.quiet_ticks = 0;
+            queue.connection
+        };
+        outgoing.waker.wake();
+        Body { peer: peer.clone(), connection }
+    }
+
+    /// The number of connections so far. `None` while there is one.
+    pub fn connections_if_none_is_open(&self) -> Option<u64> {
+        let queue = self.queue.lock();
+        (queue.connection == 0).then_some(queue.connections)
+    }
+
+    /// Ends the connection.
+    pub fn close(&self) {
+        {
+            let mut queue = self.queue.lock();
+            queue.connection = 0;
+            queue.clear();
+        }
+        self.waker.wake();
+    }
+
+    /// Sends a keep-alive after a third of `silence_ticks` without a message. Ends the connection if the peer has taken
+    /// nothing for all of `silence_ticks`.
+    pub fn tick(&self, silence_ticks: u64) {
+        let mut queue = self.queue.lock();
+        if queue.connection == 0 {
+            return;
+        }
+        if std::mem::take(&mut queue.active) {
+            queue.quiet_ticks = 0;
+            return;
+        }
+        queue.quiet_ticks += 1;
+        let stuck = !queue.is_empty();
+        let quiet = queue.quiet_ticks;
+        drop(queue);
+        if stuck && quiet >= silence_ticks {
+            rare::reached(Rare::PeerStreamStuck);
+            self.close();
+        } else if !stuck && quiet >= silence_ticks / 3 {
+            self.push(&Message::keep_alive(), usize::MAX);
+        }
+    }
+}
+
+/// What the connection takes from the queue: the body of the endless answer to a peer's GET.
+pub struct Body {
+    peer: Arc<Peer>,
+    connection: u64,
+}
+
+impl http_body::Body for Body {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let outgoing = &self.peer.outgoing;
+        let mut queue = outgoing.queue.lock();
+        if queue.connection != self.connection {
+            return Poll::Ready(None);
+        }
+        // Only the current connection registers. A replaced one would be woken in its place.
+        outgoing.waker.register(cx.waker());
+        let Some(bytes) = queue.pop() else { return Poll::Pending };
+        queue.active = true;
+        self.peer.traffic.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        Poll::Ready(Some(Ok(Frame::data(bytes))))
+    }
+}
+
+impl Drop for Body {
+    fn drop(&mut self) {
+        let mut queue = self.peer.outgoing.queue.lock();
+        if queue.connection == self.connection {
+            queue.connection = 0;
+            queue.clear();
+        }
+    }
+}

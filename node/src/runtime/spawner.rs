@@ -1,0 +1,27 @@
+//! Spawns hyper's tasks.
+use std::{
+    future::Future,
+    task::{Context, Waker},
+};
+
+use futures::FutureExt;
+
+use super::tasks;
+
+/// A future that can end at once needs no task.
+#[derive(Clone, Copy)]
+pub struct Spawner;
+
+impl<F> hyper::rt::Executor<F> for Spawner
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    fn execute(&self, future: F) {
+        let mut future = Box::pin(future);
+        // The task polls the future again, with a waker that works.
+        if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            tasks::spawn(future.map(drop));
+        }
+    }
+}

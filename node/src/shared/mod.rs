@@ -1,0 +1,13 @@
+//! What the driver shares with the other tasks of its member: the inbox through which they reach it, and what it publishes.
+//!
+//! May use `storage` and the parts below it.
+mod compaction_hashes;
+pub mod inbox;
+pub mod lease_keys;
+mod published_view;
+pub mod repair_order;
+pub mod status;
+#[cfg(test)]
+pub mod testing;
+pub mod tokens;
+pub mod watch_queue;

@@ -1,0 +1,167 @@
+//! What every task may know of its member without asking the driver. It has no keys and no values, and reading it takes no lock.
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicBool, AtomicU64, Ordering},
+};
+
+use arc_swap::ArcSwap;
+use detcd_core::{
+    format::wal::Metadata,
+    limits::Limits,
+    replica::Status,
+    state_machine::{Downgrade, StateMachine, auth::Auth, membership::Membership, version::MinorVersion},
+    types::{ClusterId, Index, MemberId, Term},
+};
+
+use super::{compaction_hashes::CompactionHashes, tokens::Issuer};
+use crate::long_work::turns::Turns;
+
+/// As of the driver's last iteration.
+struct Published {
+    status: Status,
+    cluster_version: Option<Arc<str>>,
+    downgrade: Option<Downgrade>,
+    membership: Arc<Membership>,
+}
+
+impl Published {
+    fn new(status: Status, state: &StateMachine) -> Published {
+        Published {
+            status,
+            cluster_version: state.cluster_version.clone(),
+            downgrade: state.downgrade,
+            membership: state.membership.clone(),
+        }
+    }
+}
+
+struct Shared {
+    published: ArcSwap<Published>,
+    /// As of the driver's last step.
+    auth: ArcSwap<Auth>,
+    /// Set when the first linearizable read after the start has succeeded.
+    auth_when_caught_up: OnceLock<Arc<Auth>>,
+    next_number: AtomicU64,
+    has_known_leader: AtomicBool,
+    at_start: Status,
+}
+
+#[derive(Clone)]
+pub struct Overview {
+    shared: Arc<Shared>,
+    pub limits: Limits,
+    pub member: MemberId,
+    pub cluster: ClusterId,
+    pub compaction_hashes: CompactionHashes,
+    pub issuer: Arc<Issuer>,
+    /// The watch streams and the driver's work for watches take turns with each other. Otherwise the driver would make events much faster
+    /// than the streams send them, if one thread runs both.
+    pub watch_turns: Turns,
+}
+
+impl Overview {
+    pub fn new(
+        ids: Metadata,
+        status: Status,
+        state: &StateMachine,
+        limits: Limits,
+        issuer: Issuer,
+        watch_turns: Turns,
+    ) -> Overview {
+        let shared = Shared {
+            published: ArcSwap::from_pointee(Published::new(status, state)),
+            auth: ArcSwap::new(state.auth.clone()),
+            auth_when_caught_up: OnceLock::new(),
+            next_number: AtomicU64::new(1),
+            has_known_leader: AtomicBool::new(false),
+            at_start: status,
+        };
+        Overview {
+            shared: Arc::new(shared),
+            limits,
+            member: ids.member,
+            cluster: ids.cluster,
+            compaction_hashes: CompactionHashes::default(),
+            issuer: Arc::new(issuer),
+            watch_turns,
+        }
+    }
+
+    pub fn status(&self) -> Status {
+        self.shared.published.load().status
+    }
+
+    /// The cluster version, once the members have agreed on one.
+    pub fn cluster_version(&self) -> Option<Arc<str>> {
+        self.shared.published.load().cluster_version.clone()
+    }
+
+    /// The version to which an operator lowers the cluster.
+    pub fn downgrade_target(&self) -> Option<MinorVersion> {
+        self.shared.published.load().downgrade?.target
+    }
+
+    pub fn membership(&self) -> Arc<Membership> {
+        self.shared.published.load().membership.clone()
+    }
+
+    /// It is at least as new as any answer or event that this member has sent.
+    pub fn auth(&self) -> Arc<Auth> {
+        self.shared.auth.load_full()
+    }
+
+    pub(crate) fn publish_auth(&self, auth: Arc<Auth>) {
+        let is_enabled = auth.is_enabled();
+        let before = self.shared.auth.swap(auth);
+        if before.is_enabled() != is_enabled {
+            tracing::info!(target: "auth", "{} authentication", if is_enabled { "enabled" } else { "disabled" });
+        }
+    }
+
+    pub(crate) fn publish(&self, status: Status, state: &StateMachine) {
+        if status.leader != MemberId(0) {
+            self.shared.has_known_leader.store(true, Ordering::Relaxed);
+        }
+        // Everything else changes only together with the applied index.
+        if status != self.status() {
+            self.shared.published.store(Arc::new(Published::new(status, state)));
+        }
+    }
+
+    /// Whether this member has known a leader since its start.
+    pub fn has_known_leader(&self) -> bool {
+        self.shared.has_known_leader.load(Ordering::Relaxed)
+    }
+
+    /// Whether this member has not yet applied all that it knew to be committed at its start.
+    pub fn is_replaying(&self) -> bool {
+        !self.has_caught_up() && self.status().applied < self.committed_at_start()
+    }
+
+    pub fn committed_at_start(&self) -> Index {
+        self.shared.at_start.committed
+    }
+
+    /// Whether this member has been up to date at some time since its start.
+    pub fn has_caught_up(&self) -> bool {
+        self.auth_when_caught_up().is_some()
+    }
+
+    pub fn auth_when_caught_up(&self) -> Option<&Arc<Auth>> {
+        self.shared.auth_when_caught_up.get()
+    }
+
+    pub(crate) fn set_caught_up(&self) {
+        self.shared.auth_when_caught_up.get_or_init(|| self.auth());
+    }
+
+    /// Whether this member started without having seen an election, and has not caught up since. Its store may be empty.
+    pub fn is_new(&self) -> bool {
+        self.shared.at_start.term <= Term(1) && !self.has_caught_up()
+    }
+
+    /// A number that this node has not used since its start.
+    pub fn next_number(&self) -> u64 {
+        self.shared.next_number.fetch_add(1, Ordering::Relaxed)
+    }
+}

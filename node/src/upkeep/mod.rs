@@ -1,0 +1,9 @@
+//! What a member does without a client's request: compactions, checks of its data, repairs, alarms and the cluster version.
+//!
+//! May use `peers` and the parts below it.
+pub(crate) mod cluster_version;
+pub(crate) mod compactor;
+pub(crate) mod corruption;
+pub mod move_check;
+pub(crate) mod repair;
+pub(crate) mod space_alarm;

@@ -1,0 +1,138 @@
+//! Replaces a member's data by that of its peers, before the member starts.
+//!
+//! A running member that is to be repaired leaves an order in its directory, stops, and starts again. So nothing in memory survives
+//! that was made from the wrong data. The log stays, because it has the member's votes and promises.
+use std::time::Duration;
+
+use detcd_core::{
+    event::NodeEvent,
+    format::wal::Metadata,
+    replica::{Recovered, Snapshot},
+    types::{Index, MemberId, Revision},
+};
+
+use super::corruption::{ask_others, comparison::Comparison};
+use crate::{
+    config::Config,
+    error::Failure,
+    long_work::background,
+    peers::{PeerHash, calls::copy},
+    runtime::host::Host,
+    shared::repair_order::RepairOrder,
+    storage::{
+        Storage,
+        directory_id::{Beginning, DirectoryId},
+        repair,
+        repair::Patient,
+        snapshots::Download,
+    },
+};
+
+/// Time between two rounds of questions.
+const RETRY: Duration = Duration::from_millis(500);
+/// A member that differs again so soon after a repair has a fault that an operator must see.
+const AUTOMATIC_PAUSE: Duration = Duration::from_secs(3_600);
+
+/// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and the operator allows it.
+///
+/// If it gets no such data in time, the member goes on as it would without a repair. Otherwise the cluster could lack a quorum
+/// for good.
+pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Recovered), Failure> {
+    if !repair::is_ordered(config, &*host.disk).await? {
+        match Storage::open(config, host.disk.clone()).await {
+            Err(failure) if config.auto_repair && repair::could_mend(&failure) => {
+                tracing::error!(target: "repair", %failure, "the data cannot be used; --auto-repair tries a repair first");
+            }
+            opened => return opened,
+        }
+    }
+    let mut patient = Patient::open(config, host.disk.clone()).await?;
+    if !config.force_new_cluster {
+        replace_data(config, host, &mut patient).await?;
+    }
+    patient.finish(host.clock.wall()).await?;
+    Storage::open(config, host.disk.clone()).await
+}
+
+/// Says who may order the next repair of a member that starts.
+pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
+    if config.force_new_cluster {
+        order.forbid();
+    } else if config.auto_repair {
+        let last = repair::last_attempt(config, &*host.disk).await;
+        let ago = last.map_or(AUTOMATIC_PAUSE, |last| host.clock.wall().saturating_sub(last));
+        order.allow_checks(host.clock.now() + AUTOMATIC_PAUSE.saturating_sub(ago));
+    }
+}
+
+async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Result<(), Failure> {
+    tracing::warn!(target: "repair", "repairing this member: asking its peers for their data");
+    let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, Beginning::FromEtcd).await?;
+    let (source, download) = match fetch(config, host, patient, &directory).await {
+        Ok(found) => found,
+        Err(reasons) => {
+            tracing::error!(target: "repair", reasons, "the repair has failed, because it has no data that a quorum confirms; nothing was changed");
+            return Ok(());
+        }
+    };
+    let state = &download.snapshot.0;
+    let (index, term, revision) = (state.applied(), state.applied_term(), state.store.revision());
+    host.probe.note(NodeEvent::Repairing { index, term });
+    let copied = directory.take_copy(index).await;
+    copied.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
+    let kept = patient.install(&download).await?;
+    background::discard(download.snapshot);
+    tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
+    Ok(())
+}
+
+/// A peer's snapshot, and the peer. The error has the reasons of the last round.
+async fn fetch(
+    config: &Config,
+    host: &Host,
+    patient: &Patient,
+    directory: &DirectoryId,
+) -> Result<(MemberId, Download), String> {
+    let mut urls = patient.peer_urls();
+    urls.extend(config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()));
+    urls.retain(|url| !config.advertise_peer_urls.contains(url));
+    let asker = copy::Asker { host, config, ids: patient.metadata(), directory };
+    let deadline = host.clock.now() + Duration::from_millis(config.limits.join_timeout_ms);
+    loop {
+        let mut reasons = Vec::new();
+        for url in &urls {
+            let fetched = asker.fetch(url, patient.log_start().max(Index(1)), patient.snapshots()).await;
+            match fetched {
+                Ok((source, download)) if is_trusted(&asker, source, &download.snapshot).await => {
+                    return Ok((source, download));
+                }
+                Ok((_, download)) => {
+                    download.discard(patient.snapshots()).await;
+                    reasons.push(format!("{url}: no quorum of the other members confirms its data"));
+                }
+                Err(reason) => reasons.push(format!("{url}: {reason}")),
+            }
+        }
+        if urls.is_empty() {
+            return Err("this member knows no other one".to_owned());
+        }
+        if host.clock.now() >= deadline {
+            return Err(reasons.join("; "));
+        }
+        host.clock.sleep(RETRY).await;
+    }
+}
+
+/// Whether a quorum has the same data as the source, or all other voters. Otherwise wrong data could gain a quorum.
+async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapshot) -> bool {
+    let copy::Asker { host, config, ids, .. } = asker;
+    let (store, membership) = (snapshot.0.store.clone(), &snapshot.0.membership);
+    let Some(Ok(hash)) = background::read(&*host.threads, move || store.hash(Revision(0))).await else { return false };
+    let within = Duration::from_millis(config.limits.request_timeout_ms);
+    let others = membership.members().filter(|member| ![source, ids.member].contains(&member.id));
+    let answers = ask_others(host, ids.cluster, others, hash, within).await;
+    let own = PeerHash { hash, present: hash.revision, run: None, is_confirmed: false };
+    let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
+    let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));
+    comparison.is_same(source) && (all_agree || comparison.can_spare(membership, ids.member))
+}

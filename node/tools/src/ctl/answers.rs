@@ -1,0 +1,66 @@
+//! The parts that the answers of several commands have in common.
+use detcd_node::proto::{etcdserverpb::ResponseHeader, mvccpb::KeyValue};
+
+use super::calls::Response;
+use crate::{
+    json,
+    output::{Answer, Printer, Text},
+};
+
+/// An answer whose JSON and protobuf are the message as it is.
+pub fn of(printer: Printer, response: &impl Response) -> Answer {
+    printer.answer().json(|| to_json(response)).protobuf(response)
+}
+
+/// The same, and its fields are the header and what `fields` adds.
+pub fn with_fields(printer: Printer, response: &impl Response, fields: impl FnOnce(&mut Text)) -> Answer {
+    of(printer, response).fields(|text| {
+        header(text, response.header());
+        fields(text);
+    })
+}
+
+pub fn to_json<R: Response>(response: &R) -> String {
+    json::message(&format!("etcdserverpb.{}", R::NAME.replace("Kv", "KV")), response)
+}
+
+pub fn header_json(header: ResponseHeader) -> String {
+    json::message("etcdserverpb.ResponseHeader", &header)
+}
+
+pub fn header(text: &mut Text, header: ResponseHeader) {
+    id(text, "ClusterID", header.cluster_id);
+    id(text, "MemberID", header.member_id);
+    if header.revision > 0 {
+        text.field("Revision", header.revision);
+    }
+    text.field("RaftTerm", header.raft_term);
+}
+
+/// Of a member or a cluster.
+pub fn id(text: &mut Text, name: &str, id: u64) {
+    text.field(name, if text.hex { format!("{id:x}") } else { id.to_string() });
+}
+
+pub fn lease(text: &mut Text, name: &str, id: i64) {
+    text.field(name, if text.hex { lease_in_hex(id) } else { id.to_string() });
+}
+
+pub fn lease_in_hex(id: i64) -> String {
+    if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
+}
+
+pub fn key_and_value(text: &mut Text, kv: &KeyValue) {
+    text.data(&kv.key);
+    text.data(&kv.value);
+}
+
+/// `prefix` begins each name.
+pub fn key_fields(text: &mut Text, prefix: &str, kv: &KeyValue) {
+    text.quoted(&format!("{prefix}Key"), &kv.key);
+    text.field(&format!("{prefix}CreateRevision"), kv.create_revision);
+    text.field(&format!("{prefix}ModRevision"), kv.mod_revision);
+    text.field(&format!("{prefix}Version"), kv.version);
+    text.quoted(&format!("{prefix}Value"), &kv.value);
+    lease(text, &format!("{prefix}Lease"), kv.lease);
+}

@@ -1,0 +1,16 @@
+//! The commands of `etcdctl`, one family a file.
+//!
+//! May use all other parts of `ctl`.
+pub mod access;
+pub mod check;
+pub mod contest;
+pub mod endpoint;
+pub mod kv;
+pub mod lease;
+pub mod maintenance;
+pub mod member;
+pub mod mirror;
+mod repair;
+pub mod snapshot;
+pub mod txn;
+pub mod watch;

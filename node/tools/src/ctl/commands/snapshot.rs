@@ -1,0 +1,117 @@
+//! `snapshot save`. A file gets its name only when it is whole, checked and durable.
+use std::{fs, io::Write, path::Path, process};
+
+use detcd_node::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
+use sha2::{Digest, Sha256};
+
+use crate::{
+    command::{Args, Command, command, group},
+    ctl::{
+        calls::Retry,
+        client::{Client, Opening, decode, discover},
+        options::FOREVER,
+        runtime::{block_on, interruption},
+        status,
+        status::TIMED_OUT,
+    },
+    error::{Error, INTERRUPTED, Result},
+    files,
+    output::say,
+    progress::Progress,
+    utl,
+};
+
+const HASH_BYTES: usize = 32;
+
+pub const SNAPSHOT: Command = group(
+    "snapshot",
+    "backups",
+    &[
+        command("save", "FILE", "write a snapshot of one member's data to a file", |args| block_on(save(args))),
+        // etcdctl had these up to 3.5.
+        utl::STATUS,
+        utl::RESTORE,
+    ],
+);
+
+async fn save(args: &Args) -> Result<()> {
+    let path = args.only_file("snapshot save expects one argument <filename>")?;
+    if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        return Err(
+            Error::new(INTERRUPTED, format!("{} is a directory", path.display())).advise("name the file to write")
+        );
+    }
+    let options = discover(args).await?;
+    if options.endpoints.len() != 1 {
+        let text =
+            format!("snapshot must be requested to one selected node, not multiple [{}]", options.endpoints.join(" "));
+        return Err(Error::new(INTERRUPTED, text).advise("name one member in --endpoints"));
+    }
+    // A large snapshot takes long, so the default limit holds only for its first bytes.
+    let time = if args.is_given("command-timeout") { options.command_timeout } else { FOREVER };
+    let client = Client::new(options).await.map_err(|error| error.with_code(INTERRUPTED))?;
+    // Two jobs may save to the same name at once.
+    let part = files::with_suffix(&path, &format!(".{}.part", process::id()));
+    let saved = tokio::select! {
+        biased;
+        error = interruption() => Err(error),
+        received = receive(&client, &part) => received,
+        () = tokio::time::sleep(time) => Err(Error::failed(TIMED_OUT).advise("the snapshot needs a longer --command-timeout")),
+    };
+    let saved = saved.and_then(|version| files::rename(&part, &path).map(|()| version));
+    let version = saved.map_err(|error| {
+        // It may never have been created.
+        let _ = fs::remove_file(&part);
+        error.with_code(INTERRUPTED)
+    })?;
+    say(format_args!("Snapshot saved at {}", path.display()))?;
+    if version.is_empty() { Ok(()) } else { say(format_args!("Server version {version}")) }
+}
+
+/// Returns the version of the file's format.
+async fn receive(client: &Client, path: &Path) -> Result<String> {
+    let mut file = files::create_temporary(path)?;
+    let opening = Opening::new("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}, Retry::Repeat);
+    let mut opened = client.open(&opening, client.deadline()).await?;
+    let mut piece: SnapshotResponse = decode(opened.first)?;
+    let version = piece.version.clone();
+    let mut hash = TrailingHash::default();
+    let mut progress = Progress::new("saving");
+    loop {
+        file.write_all(&piece.blob).map_err(|error| Error::file("write", path, &error))?;
+        hash.add(&piece.blob);
+        progress.show(hash.bytes, hash.bytes.saturating_add(piece.remaining_bytes));
+        match opened.rest.message().await.map_err(|status| status::error(&status))? {
+            Some(message) => piece = decode(message)?,
+            None => break,
+        }
+    }
+    if !hash.matches() {
+        return Err(
+            Error::failed("the snapshot does not end with its SHA-256").advise("it was damaged on the way; try again")
+        );
+    }
+    file.sync_all().map_err(|error| Error::file("sync", path, &error))?;
+    Ok(version)
+}
+
+/// Checks bytes that end with their own hash.
+#[derive(Default)]
+struct TrailingHash {
+    hash: Sha256,
+    /// The last bytes, which are not in the hash yet.
+    tail: Vec<u8>,
+    bytes: u64,
+}
+
+impl TrailingHash {
+    fn add(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len() as u64;
+        self.tail.extend_from_slice(bytes);
+        self.hash.update(self.tail.drain(..self.tail.len().saturating_sub(HASH_BYTES)));
+    }
+
+    fn matches(self) -> bool {
+        self.hash.finalize()[..] == self.tail
+    }
+}

@@ -1,0 +1,52 @@
+//! `etcdctl`: the list of its commands. Each runs on one thread.
+mod answers;
+mod calls;
+mod child;
+mod client;
+mod commands;
+mod connection;
+mod discovery;
+mod lines;
+mod member_id;
+mod options;
+mod password;
+mod runtime;
+mod status;
+mod watcher;
+
+use self::commands::{access, check, contest, endpoint, kv, lease, maintenance, member, mirror, snapshot, txn, watch};
+use crate::{
+    command::{Command, group},
+    completion, help,
+};
+
+pub static ETCDCTL: Command = group(
+    "etcdctl",
+    "The client for detcd and etcd.\n\nA variable can replace each flag of all commands: ETCDCTL_ENDPOINTS is --endpoints.",
+    &[
+        kv::GET,
+        kv::PUT,
+        kv::DEL,
+        txn::TXN,
+        watch::WATCH,
+        lease::LEASE,
+        contest::LOCK,
+        contest::ELECT,
+        member::MEMBER,
+        member::MOVE_LEADER,
+        endpoint::ENDPOINT,
+        endpoint::DEFRAG,
+        snapshot::SNAPSHOT,
+        maintenance::COMPACTION,
+        maintenance::ALARM,
+        maintenance::DOWNGRADE,
+        access::AUTH,
+        access::USER,
+        access::ROLE,
+        mirror::MAKE_MIRROR,
+        check::CHECK,
+        completion::COMPLETION,
+        help::VERSION,
+    ],
+)
+.with(options::FLAGS);

@@ -1,0 +1,130 @@
+//! A cluster that has lost its quorum acknowledges nothing.
+//!
+//! How it checks: it runs only in scenarios that expect such an outage. So many voters have stopped because of their
+//! disks that the others are no quorum. From then on, no new call may be acknowledged, except serializable reads. If
+//! the scenario expects that members stop, the outage must happen at some time. If it expects that members refuse to
+//! start, the outage must last until the end. Otherwise the checker is undecided, because the run proves nothing.
+//!
+//! What it does not see: calls that began before the outage. They may still be acknowledged. So may a renewal of a lease, or the
+//! question for its time, during one election timeout: the leader answers these by itself for so long, and `leases` checks that.
+use std::collections::BTreeSet;
+
+use detcd_core::event::NodeEvent;
+
+use super::shared::{
+    finding::{CHECKED, Checker, Counts, Finding, NOTHING, Stop, Violation},
+    latest_config::LatestConfig,
+    per_node::PerNode,
+};
+use crate::history::{
+    Event, ExitKind, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped, outcome::ExpectedOutcome,
+};
+
+pub struct ExpectedOutage {
+    expected_outcome: ExpectedOutcome,
+    latest_config: LatestConfig,
+    /// Why each node's process ended by itself; `None` while it runs.
+    exits: PerNode<Option<ExitKind>>,
+    /// During an outage: the calls that began since then.
+    calls: Option<BTreeSet<OpId>>,
+    /// When the last outage began.
+    since: Nanos,
+    election_ms: u64,
+    /// Whether the outage happened as the scenario expects it.
+    happened: bool,
+}
+
+impl ExpectedOutage {
+    pub fn new(expected_outcome: ExpectedOutcome, election_ms: u64) -> ExpectedOutage {
+        let (latest_config, exits) = (LatestConfig::default(), PerNode::default());
+        ExpectedOutage {
+            expected_outcome,
+            latest_config,
+            exits,
+            calls: None,
+            since: Nanos(0),
+            election_ms,
+            happened: false,
+        }
+    }
+
+    fn has_exited(&self, node: NodeNumber) -> bool {
+        let is_expected = |kind: ExitKind| match kind {
+            ExitKind::DiskAtStart | ExitKind::Disk | ExitKind::SnapshotDisk => true,
+            ExitKind::Damage | ExitKind::Halted => self.expected_outcome != ExpectedOutcome::Stops,
+            _ => false,
+        };
+        self.exits[node].is_some_and(is_expected)
+    }
+
+    /// A process started or ended, or the membership changed: is there a quorum?
+    fn update(&mut self, now: Nanos) -> Counts {
+        let voters = self.latest_config.voters();
+        // No member has applied its first conf change yet.
+        if voters.len() == 0 {
+            return NOTHING;
+        }
+        let quorum = voters.len() / 2 + 1;
+        let left = voters.filter(|voter| !voter.is_some_and(|node| self.has_exited(node))).count();
+        if left >= quorum {
+            self.calls = None;
+        } else if self.calls.is_none() {
+            self.calls = Some(BTreeSet::new());
+            self.since = now;
+            self.happened |= self.expected_outcome == ExpectedOutcome::Stops;
+            return CHECKED;
+        }
+        NOTHING
+    }
+
+    fn returned(&mut self, op: OpId, outcome: &Outcome) -> Finding {
+        if !self.calls.as_mut().is_some_and(|calls| calls.remove(&op)) {
+            return Ok(NOTHING);
+        }
+        if let Outcome::Ok(answer) = outcome {
+            let expected = "no acknowledgement, as too many voters have stopped because of their disks";
+            let got = format!("member {:x} acknowledged it", answer.member);
+            return Violation::new(format!("call {op}"), expected, got).about_call(op).report();
+        }
+        Ok(CHECKED)
+    }
+}
+
+impl Checker for ExpectedOutage {
+    fn observe(&mut self, event: &Stamped) -> Finding {
+        self.latest_config.observe(event);
+        match &event.event {
+            Event::Started { node, .. } => {
+                self.exits[*node] = None;
+                return Ok(self.update(event.at));
+            }
+            Event::Exited { node, kind } => {
+                self.exits[*node] = Some(*kind);
+                return Ok(self.update(event.at));
+            }
+            Event::Node { event: NodeEvent::ConfChangeApplied { .. }, .. } => return Ok(self.update(event.at)),
+            Event::Call { op, request, .. } if !request.is_serializable() => {
+                let is_leaders_own = matches!(request, Request::Renew(_) | Request::TimeToLive(_))
+                    && event.at.0 - self.since.0 <= self.election_ms * 1_000_000;
+                if let Some(calls) = self.calls.as_mut().filter(|_| !is_leaders_own) {
+                    calls.insert(*op);
+                }
+            }
+            Event::Return { op, outcome } => return self.returned(*op, outcome),
+            Event::Phase(Phase::Over) => self.happened |= self.calls.is_some(),
+            _ => {}
+        }
+        Ok(NOTHING)
+    }
+
+    fn finish(&mut self) -> Finding {
+        if self.happened {
+            return Ok(NOTHING);
+        }
+        let why = match self.expected_outcome {
+            ExpectedOutcome::Stops => "the scenario expects that disks stop a quorum, but a quorum was always left",
+            _ => "the scenario expects that members refuse to start, but at the end a quorum was running",
+        };
+        Err(Stop::Undecided(why.into()))
+    }
+}

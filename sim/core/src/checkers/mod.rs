@@ -1,0 +1,241 @@
+//! The checkers: each one checks a guarantee of the store against the history of a run.
+//!
+//! Each file here is one checker and has its name. `shared/` has what several checkers need: what a checker is and what
+//! it can find, the replay of the log on the model, the logs of the members, the current membership.
+//!
+//! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
+//!   `contests`, `answers`, `access`.
+//! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
+//!   `log_matching`, `election_safety`, `raft_rules`, `membership`, `own_writes`.
+//! - Against what other clients were told, if the members are real processes: `revisions`.
+//! - Against what is tried beside the cluster: `trials`, `copies`.
+//! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
+//!
+//! Checkers share no logic with the node, so that a bug there cannot hide itself. The tests prove of each checker that
+//! it can fail: they change one event of a good history and expect a violation.
+mod access;
+mod answers;
+mod availability;
+mod bounded_latency;
+mod contests;
+mod copies;
+mod durability;
+pub mod election_safety;
+mod expected_outage;
+mod failed_calls;
+mod key_linearizability;
+mod leases;
+mod log_matching;
+mod membership;
+mod own_writes;
+mod raft_rules;
+mod recovery;
+mod revisions;
+mod serializable_reads;
+mod shared;
+mod state_machine_safety;
+mod strict_serializability;
+#[cfg(test)]
+mod tests;
+mod trials;
+mod watch;
+
+use detcd_node::config::Retention;
+
+use self::shared::finding::{Counts, Stop};
+pub use self::shared::{
+    finding::{CHECKED, Checker, Finding, NOTHING, Verdict, Violation},
+    log_replay::{AppliedEntry, AppliedWrite, LogReplay},
+};
+use crate::{
+    history::{Stamped, outcome::ExpectedOutcome},
+    model::Model,
+};
+
+/// What checkers must know of a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CheckerConfig {
+    /// Initial members of the cluster. All are voters.
+    pub nodes: usize,
+    /// The cluster must recover within so many simulated milliseconds after the faults end.
+    pub recovery_bound_ms: u64,
+    /// Without faults, a call must return within so many simulated milliseconds.
+    pub latency_bound_ms: u64,
+    /// How many calls may fail; `None` if that does not matter.
+    pub failed_calls_max: Option<u64>,
+    /// How long a request may wait for consensus, beside two election timeouts.
+    pub request_timeout_ms: u64,
+    /// The silence after which a member opens the stream of a peer again.
+    pub peer_read_timeout_ms: u64,
+    /// The time after which it gives up an attempt to connect, beside an election timeout.
+    pub peer_connect_timeout_ms: u64,
+    pub election_ms: u64,
+    pub heartbeat_ms: u64,
+    /// How much history the leader keeps, if it compacts.
+    pub retention: Option<Retention>,
+    /// Whether the data may reach the quota.
+    pub has_quota: bool,
+    /// Whether the scenario makes queues so short that a healthy member rejects requests.
+    pub has_short_queues: bool,
+    /// Whether clients take locks, or campaign.
+    pub has_contests: bool,
+    /// Whether the scenario starts copies of members' disks.
+    pub has_copies: bool,
+    /// Whether clients turn access control on.
+    pub has_users: bool,
+    /// Whether tokens are JWTs.
+    pub signs_tokens: bool,
+    /// How the scenario expects the run to end.
+    pub expected_outcome: ExpectedOutcome,
+}
+
+impl CheckerConfig {
+    /// The longest that a member waits on a silent connection to a peer.
+    fn peer_silence_ms(&self) -> u64 {
+        self.peer_read_timeout_ms.max(self.peer_connect_timeout_ms + self.election_ms)
+    }
+
+    fn model(&self) -> Model {
+        Model::new(self.heartbeat_ms, self.election_ms)
+    }
+}
+
+/// Makes a checker, or `None` if the scenario does not expect its guarantee to hold.
+type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
+
+/// Every checker by its name. Reports, rows of sweeps and `docs/guarantees.md` use these names, so they do not change.
+///
+/// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
+/// correct store returns. Contradictions in the log, which only an expert can judge, come later.
+pub const CHECKERS: [(&str, Make); 22] = [
+    ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
+    ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
+    ("serializable_reads", |_| make(serializable_reads::SerializableReads::default())),
+    ("leases", |config| {
+        let recovers = config.expected_outcome == ExpectedOutcome::Converges;
+        make(leases::Leases::new(config.model(), config.election_ms, recovers))
+    }),
+    ("watch", |config| make(watch::Watch::new(config.latency_bound_ms))),
+    ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
+    ("answers", |config| make(answers::Answers::new(config))),
+    ("access", |config| make(access::Access::new(config)).filter(|_| config.has_users)),
+    ("own_writes", |config| make(own_writes::OwnWrites::new(config))),
+    ("trials", |_| make(trials::Trials)),
+    ("copies", |config| make(copies::Copies::new(config)).filter(|_| config.has_copies)),
+    ("durability", |_| make(durability::Durability::default())),
+    ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
+    ("log_matching", |_| make(log_matching::LogMatching::default())),
+    ("election_safety", |_| make(election_safety::ElectionSafety::default())),
+    ("raft_rules", |config| make(raft_rules::RaftRules::new(config.election_ms))),
+    ("membership", |_| make(membership::Membership::default())),
+    ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
+    ("availability", |config| match config.expected_outcome {
+        ExpectedOutcome::Converges => make(availability::Availability::new(config)),
+        _ => None,
+    }),
+    ("recovery", |config| match config.expected_outcome {
+        ExpectedOutcome::Refuses => None,
+        _ => make(recovery::Recovery::new(config.nodes, config.recovery_bound_ms)),
+    }),
+    ("failed_calls", |config| make(failed_calls::FailedCalls::new(config.failed_calls_max?))),
+    ("expected_outage", |config| match config.expected_outcome {
+        ExpectedOutcome::Converges => None,
+        outcome => make(expected_outage::ExpectedOutage::new(outcome, config.election_ms)),
+    }),
+];
+
+/// Checkers that see only what some faults record. Whether these must take effect is up to the scenario, so such a checker is
+/// left out of the results if it had nothing to check.
+const OF_FAULTS: [&str; 2] = ["trials", "copies"];
+
+fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
+    Some(Box::new(checker))
+}
+
+/// The checkers for such a run, before its first event.
+pub fn all(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
+    CHECKERS.iter().filter_map(|(name, make)| Some((*name, make(config)?))).collect()
+}
+
+/// Those that need not know what clients call.
+pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
+    const NAMES: [&str; 7] =
+        ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
+    all(config).into_iter().filter(|(name, _)| NAMES.contains(name)).collect()
+}
+
+/// Those that need only what clients see.
+pub fn of_clients() -> Vec<(&'static str, Box<dyn Checker>)> {
+    vec![
+        ("key_linearizability", Box::new(key_linearizability::KeyLinearizability::blind())),
+        ("revisions", Box::<revisions::Revisions>::default()),
+    ]
+}
+
+/// The one that needs no history from the first entry on.
+pub fn election_safety() -> (&'static str, Box<dyn Checker>) {
+    ("election_safety", Box::<election_safety::ElectionSafety>::default())
+}
+
+/// Passes the events of a run to its checkers and keeps what they find.
+pub struct Checkers {
+    checkers: Vec<Running>,
+}
+
+struct Running {
+    name: &'static str,
+    checker: Box<dyn Checker>,
+    counts: Counts,
+    /// Invariant: a checker that has stopped is not called again.
+    stopped: Option<Stop>,
+}
+
+impl Checkers {
+    pub fn new(checkers: Vec<(&'static str, Box<dyn Checker>)>) -> Checkers {
+        let running = |(name, checker)| Running { name, checker, counts: NOTHING, stopped: None };
+        Checkers { checkers: checkers.into_iter().map(running).collect() }
+    }
+
+    pub fn observe(&mut self, event: &Stamped) {
+        self.checkers.iter_mut().for_each(|running| running.run(Some(event.sequence), |it| it.observe(event)));
+    }
+
+    /// What each checker has found until now, by its name.
+    pub fn so_far(&self) -> Vec<(&'static str, Verdict)> {
+        let is_idle = |(name, verdict): &(&str, Verdict)| {
+            OF_FAULTS.contains(name) && matches!(verdict, Verdict::Holds { checked: 0, .. })
+        };
+        self.checkers.iter().map(|running| (running.name, running.verdict())).filter(|row| !is_idle(row)).collect()
+    }
+
+    /// Ends the run. Returns what each checker found, by its name.
+    pub fn finish(&mut self) -> Vec<(&'static str, Verdict)> {
+        self.checkers.iter_mut().for_each(|running| running.run(None, |checker| checker.finish()));
+        self.so_far()
+    }
+}
+
+impl Running {
+    /// Calls the checker, unless it has stopped. `event` is the event at hand.
+    fn run(&mut self, event: Option<u64>, call: impl FnOnce(&mut dyn Checker) -> Finding) {
+        if self.stopped.is_some() {
+            return;
+        }
+        match call(&mut *self.checker) {
+            Ok(counts) => self.counts += counts,
+            Err(Stop::Violation(violation)) => {
+                let event = violation.event.or(event);
+                self.stopped = Some(Stop::Violation(Box::new(Violation { event, ..*violation })));
+            }
+            Err(undecided) => self.stopped = Some(undecided),
+        }
+    }
+
+    fn verdict(&self) -> Verdict {
+        match self.stopped.clone() {
+            None => Verdict::Holds { checked: self.counts.checked, undecided: self.counts.undecided },
+            Some(Stop::Violation(violation)) => Verdict::Violated(*violation),
+            Some(Stop::Undecided(why)) => Verdict::Undecided { why },
+        }
+    }
+}

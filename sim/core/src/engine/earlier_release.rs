@@ -1,0 +1,17 @@
+//! An earlier release of the node in the same cluster. `tests/two-versions` builds a simulator that contains one.
+//!
+//! There, the seed decides with which version each machine begins, and each further start of its process takes the other one. So every
+//! fault that restarts a member is also an upgrade, or the way back.
+use std::sync::OnceLock;
+
+use detcd_node::{Stop, config::Config, runtime::host::Host};
+use futures::future::LocalBoxFuture;
+
+pub use crate::monitor::store_observer::Witness;
+use crate::world::observer::ExitKind;
+
+/// Runs a node of the release. Returns how it has ended, and why.
+pub type Run = fn(Config, Host, Stop, Witness) -> LocalBoxFuture<'static, (ExitKind, String)>;
+
+/// To be set before the first run.
+pub static LINKED: OnceLock<Run> = OnceLock::new();

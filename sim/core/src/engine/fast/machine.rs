@@ -1,0 +1,372 @@
+//! A machine with its disk and its process, which gives the inputs to a replica and starts the outputs.
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem::take,
+    time::Duration,
+};
+
+use detcd_core::{
+    event::NodeEvent,
+    replica::{Config, Input, Output, Persist, Recovered, Replica, Snapshot, Status, bootstrap_log},
+    state_machine::membership::Member,
+    types::{Index, MemberId, Millis, PersistId},
+};
+use detcd_node::{config::CLUSTER_VERSION, driver::Step};
+
+use super::{Due, Process, World, disk_bugs::DiskBug};
+use crate::{
+    engine::batch_disk::{BatchDisk, Survivors},
+    history::{Event, ExitKind, NodeNumber, OpId},
+    injected_bugs::InjectedBug,
+    scenario::Scenario,
+    world::{
+        addresses::{client_url, peer_url},
+        clock::Delay,
+        seed::Seed,
+    },
+};
+
+/// What an entry is taken to add to a log on disk.
+const ENTRY_BYTES: u64 = 100;
+const MILLION: i64 = 1_000_000;
+
+pub struct Machine {
+    pub member: MemberId,
+    pub disk: BatchDisk,
+    disk_bug: DiskBug,
+    pub process: Option<Running>,
+    starts: u64,
+    /// The faults that keep its process from starting, from running, and its disk from ending an fsync.
+    pub start_blocks: u32,
+    pub pauses: u32,
+    pub stalls: u32,
+    /// What faults add to each fsync.
+    pub sync_delay: Duration,
+    /// The microseconds that its clock gains in a second.
+    pub drift_ppm: i64,
+}
+
+pub struct Running {
+    pub replica: Box<dyn Step>,
+    inbox: VecDeque<Work>,
+    outputs: Vec<Output>,
+    busy_until: Duration,
+    /// Whether a [`Due::Turn`] is in the queue, and a [`Due::Synced`].
+    has_turn: bool,
+    is_syncing: bool,
+    /// The time on its clock, as of this true time.
+    clock: (Duration, Duration),
+    /// Snapshots from a leader that are neither installed nor dropped.
+    pub received: BTreeMap<Index, Snapshot>,
+    /// One that waits until the disk knows its entries to be committed.
+    checkpoint: Option<Snapshot>,
+}
+
+pub enum Work {
+    Tick,
+    Input(Input),
+    Call(OpId),
+}
+
+pub fn described(node: NodeNumber, token: &str) -> Member {
+    Member::initial(&node.to_string(), vec![peer_url(node)], token)
+}
+
+impl Machine {
+    pub fn of_new_cluster(scenario: &Scenario, seed: Seed, bug: Option<InjectedBug>) -> Vec<Machine> {
+        let members: Vec<_> = (1..=scenario.cluster.nodes).map(|node| described(NodeNumber(node), "")).collect();
+        let drift_max = u64::from(scenario.clock.drift_ppm_max);
+        let machine = |member: &Member| Machine {
+            member: member.id,
+            disk: BatchDisk::new(bootstrap_log(&members)),
+            disk_bug: DiskBug::new(bug),
+            process: None,
+            starts: 0,
+            start_blocks: 0,
+            pauses: 0,
+            stalls: 0,
+            sync_delay: Duration::ZERO,
+            drift_ppm: seed.child("drift", member.id.0).draws().between(0, 2 * drift_max) as i64 - drift_max as i64,
+        };
+        members.iter().map(machine).collect()
+    }
+
+    /// Gives it to a new member, or to none. No process may run on it.
+    pub fn wipe(&mut self, member: MemberId) {
+        (self.member, self.disk) = (member, BatchDisk::new(Recovered::default()));
+        self.disk_bug.wipe();
+    }
+
+    pub fn works(&self) -> bool {
+        self.process.is_some() && self.pauses == 0
+    }
+
+    /// Drifts add up. A tick is planned only once, so a clock that almost stood still would not tick again.
+    fn rate_ppm(&self) -> i64 {
+        (MILLION + self.drift_ppm).max(MILLION / 2)
+    }
+
+    /// Its clock's part of this true time.
+    fn local(&self, time: Duration) -> Duration {
+        Duration::from_nanos((time.as_nanos() as i128 * i128::from(self.rate_ppm()) / i128::from(MILLION)) as u64)
+    }
+}
+
+impl World {
+    pub(super) fn machine(&mut self, node: NodeNumber) -> &mut Machine {
+        &mut self.machines[node.0 - 1]
+    }
+
+    pub(super) fn process(&self, node: NodeNumber) -> Option<Process> {
+        let machine = &self.machines[node.0 - 1];
+        machine.process.as_ref().map(|_| Process { node, number: machine.starts })
+    }
+
+    pub(super) fn running(&mut self, process: Process) -> Option<&mut Running> {
+        let machine = self.machine(process.node);
+        machine.process.as_mut().filter(|_| machine.starts == process.number)
+    }
+
+    pub(super) fn status(&self, node: NodeNumber) -> Option<Status> {
+        self.machines[node.0 - 1].process.as_ref().map(|running| running.replica.status())
+    }
+
+    pub(super) fn node_of(&self, member: MemberId) -> Option<NodeNumber> {
+        self.nodes().find(|node| self.machines[node.0 - 1].member == member && member != MemberId(0))
+    }
+
+    fn note(&self, node: NodeNumber, event: NodeEvent) {
+        self.recorder.record(Event::Node { node, event });
+    }
+
+    /// Starts a process, if the machine has a member, and nothing keeps it down.
+    pub(super) fn start(&mut self, node: NodeNumber) {
+        let machine = self.machine(node);
+        if machine.process.is_some() || machine.start_blocks > 0 || machine.member == MemberId(0) {
+            return;
+        }
+        machine.starts += 1;
+        let (id, number, recovered) = (machine.member, machine.starts, machine.disk.durable.clone());
+        self.recorder.record(Event::Started { node, member: id.0 });
+        self.note(node, recovered.event());
+        let cluster = &self.scenario.cluster;
+        let config = Config {
+            id,
+            name: node.to_string(),
+            client_urls: vec![client_url(node)],
+            cluster_version: CLUSTER_VERSION.into(),
+            heartbeat_ms: cluster.heartbeat_ms,
+            election_ms: cluster.election_ms,
+            request_bytes_max: cluster.request_bytes_max,
+            limits: cluster.limits,
+            watch_progress_ms: cluster.watch_progress_ms,
+            lease_checkpoint_ms: Some(2 * cluster.election_ms),
+            strict_reconfig_check: true,
+            seed: self.seed.child("node", node.0 as u64).child("start", number).0,
+        };
+        self.machine(node).process = Some(Running {
+            replica: (self.wrap)(node, Replica::new(config, recovered)),
+            inbox: VecDeque::new(),
+            outputs: Vec::new(),
+            busy_until: self.now,
+            has_turn: false,
+            is_syncing: false,
+            clock: (Duration::ZERO, self.now),
+            received: BTreeMap::new(),
+            checkpoint: None,
+        });
+        let process = Process { node, number };
+        let first_tick = Duration::from_micros(self.below(self.scenario.cluster.heartbeat_ms * 1_000));
+        self.after(first_tick, Due::Tick(process));
+        self.iterate(process);
+    }
+
+    /// `is_torn`: whether the disk may keep some of what is not durable.
+    pub(super) fn kill(&mut self, node: NodeNumber, power_loss: bool, is_torn: bool) {
+        if self.process(node).is_some() {
+            let outcomes = self.machine(node).disk.outcomes();
+            let kept =
+                if is_torn { outcomes[self.below(outcomes.len() as u64) as usize] } else { Survivors::default() };
+            self.recorder.record(Event::Killed { node, power_loss });
+            self.end_process(node, kept);
+            if power_loss {
+                let Machine { disk, disk_bug, .. } = self.machine(node);
+                disk_bug.lose_power(&mut disk.durable);
+            }
+        }
+    }
+
+    fn exit(&mut self, node: NodeNumber, kind: ExitKind, reason: String) {
+        self.note(node, NodeEvent::Stopped { reason: reason.clone() });
+        self.recorder.record(Event::Exited { node, kind });
+        let all = self.machine(node).disk.outcomes().pop().expect("a crash may keep everything");
+        self.end_process(node, all);
+        if kind == ExitKind::Halted {
+            self.machine(node).start_blocks += 1;
+            self.troubles.exits.push((node, reason));
+        }
+    }
+
+    fn end_process(&mut self, node: NodeNumber, kept: Survivors) {
+        let machine = self.machine(node);
+        machine.process = None;
+        machine.disk.crash(kept);
+        self.break_calls(node);
+        self.break_watches(node);
+    }
+
+    pub(super) fn tick(&mut self, process: Process) {
+        let Some(running) = self.running(process) else { return };
+        // After a pause there is one tick, not one for each interval that was missed.
+        let is_due = !running.inbox.iter().any(|work| matches!(work, Work::Tick));
+        let interval_ns = self.scenario.cluster.heartbeat_ms as i64 * MILLION;
+        let interval = interval_ns * MILLION / self.machine(process.node).rate_ppm();
+        self.after(Duration::from_nanos(interval as u64), Due::Tick(process));
+        if is_due {
+            self.push(process, Work::Tick);
+        }
+    }
+
+    pub(super) fn give(&mut self, process: Process, input: Input) {
+        self.push(process, Work::Input(input));
+    }
+
+    pub(super) fn push(&mut self, process: Process, work: Work) {
+        let now = self.now;
+        let Some(running) = self.running(process) else { return };
+        running.inbox.push_back(work);
+        if running.busy_until > now {
+            self.plan_turn(process);
+        } else if !running.has_turn {
+            self.iterate(process);
+        }
+    }
+
+    pub(super) fn plan_turn(&mut self, process: Process) {
+        let now = self.now;
+        let Some(running) = self.running(process) else { return };
+        if !std::mem::replace(&mut running.has_turn, true) {
+            let wait = running.busy_until.saturating_sub(now);
+            self.after(wait, Due::Turn(process));
+        }
+    }
+
+    pub(super) fn turn(&mut self, process: Process) {
+        let Some(running) = self.running(process) else { return };
+        running.has_turn = false;
+        self.iterate(process);
+    }
+
+    /// Handles all that is in the inbox. What arrives meanwhile waits for the next turn.
+    fn iterate(&mut self, process: Process) {
+        if self.machine(process.node).pauses > 0 {
+            return;
+        }
+        let busy_until =
+            self.now + self.draw(Delay::new(0, self.scenario.cluster.turn_us_mean)) + Duration::from_nanos(1);
+        let Some(running) = self.running(process) else { return };
+        running.busy_until = busy_until;
+        for _ in 0..running.inbox.len() {
+            match self.running(process).and_then(|running| running.inbox.pop_front()) {
+                Some(Work::Tick) => self.step_tick(process),
+                Some(Work::Input(input)) => self.step(process, input),
+                Some(Work::Call(op)) => self.serve(process, op),
+                None => return,
+            }
+        }
+        self.step(process, Input::InboxEmpty);
+        self.begin_sync(process);
+        if self.running(process).is_some_and(|running| running.replica.unfinished().is_some()) {
+            self.plan_turn(process);
+        }
+    }
+
+    /// The time on the process's clock.
+    pub(super) fn clock(&mut self, process: Process) -> Millis {
+        let (now, machine) = (self.now, self.machine(process.node));
+        let (local, then) = machine.process.as_ref().expect("the process runs").clock;
+        let local = local + machine.local(now - then);
+        machine.process.as_mut().expect("the process runs").clock = (local, now);
+        Millis(local.as_millis() as u64)
+    }
+
+    fn step_tick(&mut self, process: Process) {
+        let (now, entries_max) = (self.clock(process), self.scenario.cluster.checkpoint_bytes / ENTRY_BYTES);
+        let Machine { disk, disk_bug, process: Some(running), .. } = self.machine(process.node) else { return };
+        let before = disk.durable.before.0;
+        running.checkpoint.take_if(|snapshot| snapshot.0.applied() <= before || disk_bug.checkpoint(disk, snapshot));
+        if running.checkpoint.is_none() && disk.durable.entries.len() as u64 > entries_max {
+            running.checkpoint = Some(Snapshot(Box::new(running.replica.state_machine().clone())));
+        }
+        self.step(process, Input::Tick { now });
+    }
+
+    pub(super) fn step(&mut self, process: Process, input: Input) {
+        let event = match &input {
+            Input::Message(message) => Some(message.received()),
+            Input::Persisted(persist) => Some(NodeEvent::Persisted { persist: *persist }),
+            _ => None,
+        };
+        event.into_iter().for_each(|event| self.note(process.node, event));
+        let Some(running) = self.running(process) else { return };
+        let mut outputs = take(&mut running.outputs);
+        running.replica.step(input, &mut outputs);
+        outputs.drain(..).for_each(|output| self.start_output(process, output));
+        if let Some(running) = self.running(process) {
+            running.outputs = outputs;
+        }
+    }
+
+    fn start_output(&mut self, process: Process, output: Output) {
+        let node = process.node;
+        match output {
+            Output::Note(event) => self.note(node, event),
+            Output::Send(message) => {
+                self.note(node, message.sent());
+                self.send(process, message);
+            }
+            Output::SendSnapshot { message, snapshot } => self.send_snapshot(process, message, snapshot),
+            Output::DropSnapshot { index } => drop(self.running(process).map(|it| it.received.remove(&index))),
+            Output::Persist(batch) => self.write(process, batch),
+            Output::Apply(command) => {
+                let takes = Duration::from_micros(self.scenario.cluster.computation_us);
+                self.after(takes, Due::Applied(process, Box::new(command)));
+            }
+            Output::Respond { ticket, answer } => self.respond(process, ticket, answer),
+            Output::ReadReady { ticket, result } => self.read_is_ready(process, ticket, result),
+            Output::Notify(update) => self.notify(process, update),
+            Output::Halt(halt) => self.exit(node, ExitKind::Halted, halt.to_string()),
+            Output::Removed => self.exit(node, ExitKind::Removed, "removed".into()),
+            Output::Stopped => self.exit(node, ExitKind::Stopped, "asked to".into()),
+            Output::Preview(_) => unreachable!("this world makes no previews"),
+            Output::Discard(_) | Output::Compacted { .. } | Output::LoggedIn(_) => {}
+        }
+    }
+
+    fn write(&mut self, process: Process, batch: Persist) {
+        let Machine { disk, process: Some(running), .. } = self.machine(process.node) else { return };
+        let snapshot = batch.snapshot.as_ref().and_then(|record| running.received.remove(&record.index));
+        disk.begin(batch, snapshot);
+    }
+
+    /// One fsync covers all batches that have gathered.
+    pub(super) fn begin_sync(&mut self, process: Process) {
+        let Machine { disk, process: Some(running), sync_delay, stalls: 0, .. } = self.machine(process.node) else {
+            return;
+        };
+        let Some(last) = disk.awaited().next_back().filter(|_| !running.is_syncing) else { return };
+        running.is_syncing = true;
+        let delay = *sync_delay;
+        let takes = self.draw(Delay::new(self.scenario.disk.sync_us_min, self.scenario.disk.sync_us_mean));
+        self.after(takes + delay, Due::Synced(process, last));
+    }
+
+    pub(super) fn synced(&mut self, process: Process, batch: PersistId) {
+        let Some(running) = self.running(process) else { return };
+        running.is_syncing = false;
+        let Machine { disk, disk_bug, .. } = self.machine(process.node);
+        disk_bug.sync(&disk.durable);
+        disk.complete(batch);
+        self.give(process, Input::Persisted(batch));
+    }
+}

@@ -1,0 +1,90 @@
+//! Carries messages and snapshots between members. Nothing that is lost is sent again.
+use std::{collections::BTreeMap, time::Duration};
+
+use detcd_core::{
+    consensus::Message,
+    replica::{Input, Snapshot},
+};
+
+use super::{Due, Process, World};
+use crate::{
+    history::NodeNumber,
+    monitor::target::NODES_MAX,
+    scenario::Link,
+    world::clock::{Delay, happens},
+};
+
+/// The second copy of a message is late by up to so many election timeouts.
+const COPY_ELECTIONS_MAX: u64 = 3;
+
+/// What faults do to the links. Nodes are counted from 1.
+#[derive(Default)]
+pub struct Network {
+    /// By sender and receiver: the number of faults that cut the link.
+    pub cuts: BTreeMap<(NodeNumber, NodeNumber), u32>,
+    pub latency: [Duration; NODES_MAX + 1],
+    pub loss_ppm: [u32; NODES_MAX + 1],
+    /// The messages from and to each node that a fault has lost or delayed.
+    pub disturbed: [u64; NODES_MAX + 1],
+}
+
+impl World {
+    /// How long a message takes. `None` if it is lost.
+    fn travel(&mut self, from: NodeNumber, to: NodeNumber) -> Option<Duration> {
+        let Link { latency_us_min, latency_us_mean, .. } = self.scenario.network.nodes;
+        let latency = self.draw(Delay::new(latency_us_min, latency_us_mean));
+        let network = &mut self.network;
+        let (extra, loss_ppm) =
+            (network.latency[from.0] + network.latency[to.0], network.loss_ppm[from.0] + network.loss_ppm[to.0]);
+        let is_lost = network.cuts.contains_key(&(from, to)) || loss_ppm > 0 && happens(loss_ppm, &mut self.random);
+        if is_lost || !extra.is_zero() {
+            [from, to].into_iter().for_each(|node| network.disturbed[node.0] += 1);
+        }
+        (!is_lost).then_some(latency + extra)
+    }
+
+    pub(super) fn send(&mut self, sender: Process, message: Message) {
+        let Some(to) = self.node_of(message.to()).filter(|to| self.process(*to).is_some()) else {
+            return self.after(Duration::ZERO, Due::Input(sender, Box::new(Input::Unreachable(message.to()))));
+        };
+        let Some(takes) = self.travel(sender.node, to) else { return };
+        // A second copy of a proposal would be applied twice.
+        if happens(self.scenario.network.doubled_ppm, &mut self.random) && !message.is_proposal() {
+            let late = Duration::from_micros(self.below(COPY_ELECTIONS_MAX * self.election.as_micros() as u64));
+            self.after(takes + late, Due::Message(Box::new(message.clone())));
+        }
+        self.after(takes, Due::Message(Box::new(message)));
+    }
+
+    fn receiver(&self, message: &Message) -> Option<Process> {
+        self.process(self.node_of(message.to())?)
+    }
+
+    pub(super) fn deliver(&mut self, message: Message) {
+        if let Some(receiver) = self.receiver(&message) {
+            self.give(receiver, Input::Message(message));
+        }
+    }
+
+    pub(super) fn send_snapshot(&mut self, sender: Process, message: Message, snapshot: Snapshot) {
+        let to = message.to();
+        match self.node_of(to).and_then(|to| self.travel(sender.node, to)) {
+            Some(takes) => self.after(takes, Due::Snapshot(sender, Box::new((message, snapshot)))),
+            None => {
+                self.after(self.election, Due::Input(sender, Box::new(Input::SnapshotSent { to, delivered: false })))
+            }
+        }
+    }
+
+    pub(super) fn deliver_snapshot(&mut self, sender: Process, message: Message, snapshot: Snapshot) {
+        let (to, index) = (message.to(), snapshot.0.applied());
+        let receiver = self.receiver(&message);
+        let files = receiver.and_then(|receiver| self.running(receiver)).map(|running| &mut running.received);
+        let delivered =
+            files.filter(|files| !files.contains_key(&index)).map(|files| files.insert(index, snapshot.clone()));
+        if let Some(receiver) = receiver.filter(|_| delivered.is_some()) {
+            self.give(receiver, Input::Snapshot { message, snapshot });
+        }
+        self.give(sender, Input::SnapshotSent { to, delivered: delivered.is_some() });
+    }
+}

@@ -1,0 +1,476 @@
+//! The injector: injects every fault of a schedule at its time, and counts its effects.
+//!
+//! The nodes that a target stands for are chosen when the fault is injected. A fault is tried again until its time is
+//! over if there is no target, if no quorum would remain although the scenario wants one, or if another fault moves the
+//! members of the target.
+//!
+//! Invariants:
+//! - Every fault that was injected ends, at the latest when all faults do.
+//! - Faults that overlap are independent: none ends another one, and each counts its own effects.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+pub use crate::faults::context::Injected;
+use crate::{
+    faults::context::{Context, EarlyEnds, Injection, State, change_count},
+    history::{Event, NodeNumber, Text, outcome::ExpectedOutcome},
+    monitor::{
+        recorder::Recorder,
+        target::{Candidates, Order, Target},
+    },
+    scenario::schedule::{PlannedFault, Schedule, Start},
+    workload::Operator,
+    world::{cluster::Cluster, executor, executor::SimTime, seed::Seed},
+};
+
+/// How long a fault that cannot be injected waits before it is tried again.
+pub const RETRY: Duration = Duration::from_millis(50);
+/// How long a fault that was added during the run is tried.
+pub const PATIENCE: Duration = Duration::from_secs(5);
+
+/// What became of one entry of a scenario's faults.
+#[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct FaultStats {
+    pub name: String,
+    pub kind: String,
+    pub planned: u64,
+    pub injected: u64,
+    /// Injected faults of which an effect was seen.
+    pub effective: u64,
+    /// All effects together: kills, bytes held back, connections reset, and so on, as the kind counts them.
+    pub effects: u64,
+    /// Why the others were not injected, and how many for each reason.
+    #[serde(default)]
+    pub obstacles: BTreeMap<String, u64>,
+}
+
+/// By the name of the entry. It grows during the run.
+pub type FaultStatsMap = Arc<Mutex<BTreeMap<String, FaultStats>>>;
+
+/// The statistics so far, also of a run that was aborted.
+pub fn fault_stats(fault_stats: &FaultStatsMap) -> Vec<FaultStats> {
+    fault_stats.lock().values().cloned().collect()
+}
+
+#[derive(Clone)]
+pub struct Injector {
+    pub fault_stats: FaultStatsMap,
+    context: Arc<Context>,
+    expected_outcome: ExpectedOutcome,
+    /// See [`Schedule::lasting`].
+    lasting: Vec<PlannedFault>,
+    /// Set if a fault may change the membership: the order in which members are asked to restore it.
+    membership_order: Option<Order>,
+}
+
+/// What the injector needs of a run.
+pub struct InjectorOptions {
+    /// How many members the cluster is bootstrapped with.
+    pub initial_members: usize,
+    pub seed: Seed,
+    pub operator: Operator,
+    /// Addresses of clients.
+    pub clients: Vec<IpAddr>,
+    /// The cluster's election timeout.
+    pub election: Duration,
+    /// When all faults end.
+    pub end: Duration,
+    pub expected_outcome: ExpectedOutcome,
+}
+
+impl Injector {
+    pub fn start(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
+        let InjectorOptions { initial_members, seed, operator, clients, election, end, expected_outcome } = options;
+        let context = Context {
+            cluster: cluster.clone(),
+            recorder: recorder.clone(),
+            time: SimTime::current(),
+            operator,
+            seed: seed.child("faults", 0),
+            initial_members,
+            clients,
+            election,
+            end,
+            state: Mutex::default(),
+        };
+        let changes_membership = |planned: &&PlannedFault| planned.fault.properties().changes_membership;
+        let injector = Injector {
+            fault_stats: Arc::new(Mutex::new(count_planned(schedule))),
+            context: Arc::new(context),
+            expected_outcome,
+            lasting: schedule.lasting.clone(),
+            membership_order: schedule.faults.iter().find(changes_membership).map(|planned| planned.order),
+        };
+        injector.context.record_healthy();
+        executor::spawn(injector.clone().inject_all(schedule.faults.clone()));
+        injector
+    }
+
+    /// Lets faults be added and told to end during the run, and clients change the membership.
+    pub fn open(mut self) -> Injector {
+        self.context.state.lock().early_ends = Some(EarlyEnds::default());
+        self.membership_order = self.membership_order.or(Some(Order(0)));
+        self
+    }
+
+    /// What became of this fault, if it was injected.
+    pub fn find(&self, id: &str) -> Option<Injected> {
+        self.context.state.lock().injected.get(id).cloned()
+    }
+
+    /// What became of the faults that were injected so far, by their ids.
+    pub fn injected(&self) -> BTreeMap<String, Injected> {
+        self.context.state.lock().injected.clone()
+    }
+
+    /// Tells a fault to end. It ends as soon as it has repaired what it did. If it still waits, it is not injected.
+    pub fn end(&self, id: &str) {
+        let mut state = self.context.state.lock();
+        state.early_ends.as_mut().expect("the injector is open").ids.insert(id.to_owned());
+    }
+
+    /// Tells all faults to end. No other one begins.
+    pub fn end_all(&self) {
+        self.context.state.lock().early_ends.as_mut().expect("the injector is open").all = true;
+    }
+
+    /// Starts a task for each fault when its time has come, and one for all faults of an entry that wait for a trigger. So a
+    /// fault changes nothing that is before its time, not even the order in which other tasks run.
+    async fn inject_all(self, faults: Vec<PlannedFault>) {
+        let mut triggered: BTreeMap<String, Vec<PlannedFault>> = BTreeMap::new();
+        for planned in faults.iter().filter(|planned| matches!(planned.start, Start::When { .. })) {
+            triggered.entry(planned.id.name.clone()).or_default().push(planned.clone());
+        }
+        for planned in faults {
+            self.context.time.sleep_until(planned.start.earliest()).await;
+            let injector = self.clone();
+            match planned.start {
+                Start::At(start) => {
+                    executor::spawn(async move { injector.inject_in_time(&planned, start).await });
+                }
+                Start::When { .. } => {
+                    let Some(all) = triggered.remove(&planned.id.name) else { continue };
+                    executor::spawn(async move {
+                        for planned in all {
+                            injector.inject_when_triggered(&planned).await;
+                        }
+                    });
+                }
+            }
+        }
+    }
+
+    /// Injects the faults of another schedule, one after another. One that cannot be injected at its time is tried again until
+    /// [`PATIENCE`] has passed. The future ends when the last one is over.
+    pub fn inject_also(&self, schedule: Schedule) -> impl Future<Output = ()> + use<> {
+        let (injector, mut faults) = (self.clone(), schedule.faults);
+        for planned in &mut faults {
+            planned.id.number = injector.plan(planned);
+        }
+        async move {
+            for planned in faults {
+                match planned.start {
+                    Start::At(at) => {
+                        injector.context.time.sleep_until(at).await;
+                        injector.inject_soon(&planned).await;
+                    }
+                    Start::When { .. } => injector.inject_when_triggered(&planned).await,
+                }
+            }
+        }
+    }
+
+    /// Cuts links, each (from, to), until [`Injector::reconnect`]. Faults that cut them, too, do not end this, nor are they ended.
+    pub fn cut(&self, links: &[(IpAddr, IpAddr)]) {
+        self.context.cut(links);
+    }
+
+    pub fn reconnect(&self, links: &[(IpAddr, IpAddr)]) {
+        self.context.reconnect(links);
+    }
+
+    /// Counts one more fault as planned. Returns its number among those with its name.
+    fn plan(&self, planned: &PlannedFault) -> u64 {
+        let (name, kind) = (planned.id.name.clone(), planned.fault.kind().to_owned());
+        let mut all = self.fault_stats.lock();
+        let stats = all.entry(name.clone()).or_insert(FaultStats { name, kind, ..FaultStats::default() });
+        stats.planned += 1;
+        stats.planned
+    }
+
+    /// Waits until every fault has ended, and repairs what is left of them. From then on no process may end by itself.
+    ///
+    /// Returns the machines that should run a member and do not, or should not and do. If the scenario expects that
+    /// members refuse to start for good, the membership cannot be restored, and the result is empty.
+    pub async fn heal(&self) -> Vec<NodeNumber> {
+        let context = &*self.context;
+        let Context { cluster, state, .. } = context;
+        self.wait_for_end().await;
+        cluster.net.remove_faults();
+        for number in cluster.numbers() {
+            let machine = &cluster.node(number).machine;
+            machine.disk.remove_faults();
+            machine.clock.remove_faults();
+        }
+        context.wait_for_detection().await;
+        for number in cluster.numbers() {
+            let is_usable = !state.lock().unusable.contains(&number);
+            if is_usable && (self.membership_order.is_none() || context.is_member(number)) {
+                cluster.restart_exited(number);
+                cluster.restart(number);
+            }
+        }
+        if let Some(order) = self.membership_order.filter(|_| state.lock().early_ends.is_some()) {
+            context.remove_strangers(order).await;
+        }
+        let incomplete = match self.membership_order {
+            Some(order) if self.expected_outcome != ExpectedOutcome::Refuses => context.restore_membership(order).await,
+            _ => Vec::new(),
+        };
+        cluster.numbers().for_each(|number| cluster.forbid_exits(number));
+        context.record_healthy();
+        incomplete
+    }
+
+    /// Injects the faults that last until this time, when the run is over.
+    pub fn inject_lasting(&self, end: Duration) {
+        let now = self.context.time.now();
+        for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
+            let targets = planned.target.choose(&self.candidates(planned), planned.order);
+            if self.obstacle(planned, &targets).is_none() {
+                let (injector, planned, name) = (self.clone(), planned.clone(), self.begin(planned, &targets));
+                executor::spawn(async move { injector.inject_until(&planned, &targets, &name, end).await });
+            }
+        }
+    }
+
+    /// Waits until every fault has ended.
+    pub async fn wait_for_end(&self) {
+        while !self.context.state.lock().active.is_empty() {
+            self.context.sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    async fn inject_in_time(&self, planned: &PlannedFault, start: Duration) {
+        let end = (start + planned.lasts).min(self.context.end);
+        if let Some(targets) = self.wait_for_target(planned, end).await {
+            self.inject(planned, &targets, end).await;
+        }
+    }
+
+    /// Injects the fault as soon as it can be. It lasts as long as planned from then on.
+    async fn inject_soon(&self, planned: &PlannedFault) {
+        let time = &self.context.time;
+        if let Some(targets) = self.wait_for_target(planned, time.now() + PATIENCE).await {
+            self.inject(planned, &targets, time.now() + planned.lasts).await;
+        }
+    }
+
+    /// Tries again until the fault can be injected. Returns none if it cannot be until then.
+    async fn wait_for_target(&self, planned: &PlannedFault, until: Duration) -> Option<Vec<NodeNumber>> {
+        let time = &self.context.time;
+        loop {
+            if time.now() >= planned.dropped_at {
+                return None;
+            }
+            let targets = planned.target.choose(&self.candidates(planned), planned.order);
+            let Some(obstacle) = self.obstacle(planned, &targets) else { return Some(targets) };
+            let next = time.now() + RETRY;
+            if next >= until {
+                self.give_up(planned, obstacle);
+                return None;
+            }
+            time.sleep_until(next).await;
+        }
+    }
+
+    /// Injects the fault at the moment at which a node does what the fault waits for. If it cannot be injected then, it
+    /// waits for the next such moment.
+    async fn inject_when_triggered(&self, planned: &PlannedFault) {
+        let Start::When { trigger, by, from, until } = planned.start else { unreachable!("it has a time") };
+        let Context { time, recorder, .. } = &*self.context;
+        let mut obstacle = format!("no node did what it waits for ({trigger})");
+        time.sleep_until(from).await;
+        loop {
+            let left = until.saturating_sub(time.now());
+            let triggered = recorder.wait_for(trigger, by.unwrap_or(planned.target));
+            let Some(Ok(node)) = executor::timeout(left, triggered).await else {
+                return self.give_up(planned, obstacle);
+            };
+            if time.now() >= planned.dropped_at {
+                return;
+            }
+            let targets = match by {
+                None if planned.target != Target::All => vec![node],
+                _ => planned.target.choose(&self.candidates(planned), planned.order),
+            };
+            let is_down = targets.iter().any(|target| !self.context.works(*target));
+            let down = is_down.then(|| "its target was down".to_owned());
+            match down.or_else(|| self.obstacle(planned, &targets)) {
+                Some(found) => obstacle = found,
+                None => {
+                    let end = (time.now() + planned.lasts).min(self.context.end);
+                    return self.inject(planned, &targets, end).await;
+                }
+            }
+        }
+    }
+
+    async fn inject(&self, planned: &PlannedFault, targets: &[NodeNumber], end: Duration) {
+        let name = self.begin(planned, targets);
+        self.inject_until(planned, targets, &name, end).await;
+    }
+
+    /// Injects a fault that has begun.
+    async fn inject_until(&self, planned: &PlannedFault, targets: &[NodeNumber], name: &Text, end: Duration) {
+        let (order, seed, dropped_at) = (planned.order, planned.seed, planned.dropped_at);
+        let id = &planned.id.to_string();
+        let injection = Injection { context: &self.context, id, targets, end, dropped_at, order, seed };
+        let effects = planned.fault.inject(&injection).await;
+        self.finish(planned, targets, name, effects);
+    }
+
+    /// The nodes among which this fault may choose its target.
+    fn candidates(&self, planned: &PlannedFault) -> Candidates {
+        let Context { cluster, recorder, state, .. } = &*self.context;
+        let moving =
+            if planned.fault.properties().moves_members { state.lock().moving.clone() } else { BTreeSet::new() };
+        let (leader, all) = (recorder.leader(), cluster.numbers().filter(|number| !moving.contains(number)));
+        let (running, idle): (Vec<_>, Vec<_>) = all.partition(|number| self.context.works(*number));
+        Candidates {
+            leader,
+            learners: running.iter().copied().filter(|number| recorder.is_learner(*number)).collect(),
+            running,
+            spares: idle.into_iter().filter(|number| number.0 > self.context.initial_members).collect(),
+        }
+    }
+
+    /// Why the fault cannot be injected now, if it cannot.
+    fn obstacle(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> Option<String> {
+        let moves_members = planned.fault.properties().moves_members;
+        let is_moving = |target: &NodeNumber| self.context.state.lock().moving.contains(target);
+        if self.context.state.lock().is_told_to_end(&planned.id.to_string()) {
+            return Some("it was told to end".into());
+        }
+        if targets.is_empty() {
+            return Some(format!("there was no target (on = {})", planned.target));
+        }
+        if moves_members && targets.iter().any(is_moving) {
+            return Some("another fault moved its target".into());
+        }
+        let costs_quorum = planned.keep_quorum && !self.context.can_spare(&*planned.fault, targets, planned.order);
+        costs_quorum.then(|| "no quorum would have remained".into())
+    }
+
+    /// The time of the fault is over.
+    fn give_up(&self, planned: &PlannedFault, obstacle: String) {
+        self.count(planned, |stats| *stats.obstacles.entry(obstacle).or_default() += 1);
+    }
+
+    /// Counts and records the fault. Returns its name in the history.
+    fn begin(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> Text {
+        let name: Text = Arc::from(name(planned, targets));
+        let properties = planned.fault.properties();
+        let mut state = self.context.state.lock();
+        state.active.insert(name.clone());
+        let began_at = self.context.time.now();
+        let injected = Injected { name: name.clone(), targets: targets.to_vec(), began_at, ended: None };
+        state.injected.insert(planned.id.to_string(), injected);
+        if properties.moves_members {
+            state.moving.extend(targets);
+        }
+        if properties.disables_target {
+            targets.iter().for_each(|target| change_count(&mut state.disabled, *target, 1));
+        }
+        self.affect(planned, targets, &mut state, 1);
+        drop(state);
+        self.count(planned, |stats| stats.injected += 1);
+        self.context.recorder.record(Event::Fault {
+            fault: name.clone(),
+            on: true,
+            is_harmless: properties.is_harmless,
+        });
+        self.context.record_healthy();
+        name
+    }
+
+    /// The fault begins (1) or ceases (-1) to affect its targets.
+    fn affect(&self, planned: &PlannedFault, targets: &[NodeNumber], state: &mut State, change: i32) {
+        let properties = planned.fault.properties();
+        if properties.is_harmless {
+            return;
+        }
+        if properties.reconfigures {
+            state.reconfigurations = state.reconfigurations.saturating_add_signed(change);
+            return;
+        }
+        match planned.fault.cut().filter(|cut| !cut.links.clients() && planned.fault.is_steady()) {
+            Some(cut) => {
+                let nodes = self.context.cluster.nodes.len();
+                let links = cut.between_nodes(targets, nodes, planned.order);
+                links.into_iter().for_each(|link| change_count(&mut state.divided, link, change));
+            }
+            None => targets.iter().for_each(|target| change_count(&mut state.affected, *target, change)),
+        }
+    }
+
+    fn finish(&self, planned: &PlannedFault, targets: &[NodeNumber], name: &Text, effects: u64) {
+        let properties = planned.fault.properties();
+        let mut state = self.context.state.lock();
+        state.active.remove(name);
+        if let Some(injected) = state.injected.get_mut(&planned.id.to_string()) {
+            injected.ended = Some((self.context.time.now(), effects));
+        }
+        if properties.moves_members {
+            state.moving.retain(|number| !targets.contains(number));
+        }
+        if properties.disables_target {
+            targets.iter().for_each(|target| change_count(&mut state.disabled, *target, -1));
+        }
+        self.affect(planned, targets, &mut state, -1);
+        drop(state);
+        self.count(planned, |stats| {
+            stats.effective += u64::from(effects > 0);
+            stats.effects += effects;
+        });
+        // Data that is lost for good stays lost, so that this fault never ends.
+        if self.expected_outcome != ExpectedOutcome::Refuses || !properties.may_destroy_data {
+            self.context.recorder.record(Event::Fault {
+                fault: name.clone(),
+                on: false,
+                is_harmless: properties.is_harmless,
+            });
+        }
+        self.context.record_healthy();
+    }
+
+    fn count(&self, planned: &PlannedFault, count: impl FnOnce(&mut FaultStats)) {
+        count(self.fault_stats.lock().get_mut(&planned.id.name).expect("every planned fault is counted"));
+    }
+}
+
+pub fn count_planned(schedule: &Schedule) -> BTreeMap<String, FaultStats> {
+    let mut all = BTreeMap::new();
+    for planned in schedule.faults.iter().chain(&schedule.lasting) {
+        let (name, kind) = (planned.id.name.clone(), planned.fault.kind().to_owned());
+        let none = FaultStats { name: name.clone(), kind, ..FaultStats::default() };
+        all.entry(name).or_insert(none).planned += 1;
+    }
+    all
+}
+
+/// `power_loss/3 on n2 (torn = true)`, or `f2/3 power_loss on n2 (torn = true)` if its entry has another name than its kind.
+pub fn name(planned: &PlannedFault, targets: &[NodeNumber]) -> String {
+    let targets: Vec<_> = targets.iter().map(NodeNumber::to_string).collect();
+    let details = planned.fault.details();
+    let details = if details.is_empty() { details } else { format!(" ({details})") };
+    let kind = planned.fault.kind();
+    let kind = if planned.id.name == kind { String::new() } else { format!(" {kind}") };
+    format!("{}{kind} on {}{details}", planned.id, targets.join(" "))
+}

@@ -1,0 +1,8 @@
+//! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` does so with whole nodes, `fast` with their cores.
+//!
+//! May use every part but `report`.
+pub mod batch_disk;
+pub mod earlier_release;
+mod fast;
+pub mod injector;
+pub mod runner;

@@ -1,0 +1,531 @@
+//! One run: starts the cluster and its clients, injects the faults, ends them, lets the cluster recover, and collects
+//! what the checkers found.
+use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+
+use detcd_core::limits::Limits;
+use futures::future::LocalBoxFuture;
+use parking_lot::Mutex;
+
+use super::{
+    earlier_release, fast, injector,
+    injector::{FaultStats, FaultStatsMap, Injector, InjectorOptions},
+};
+use crate::{
+    checkers,
+    checkers::{CheckerConfig, Checkers, Verdict},
+    history::{Event, NodeNumber, Outcome, Phase, Request, Stamped, WATCH_CLIENTS_FROM},
+    injected_bugs::InjectedBug,
+    model::is_refusal,
+    monitor::{
+        coverage::Coverage,
+        recorder::Recorder,
+        replay_check::ProvenRecorder,
+        store_observer, watchdog,
+        watchdog::{Abort, Ended},
+    },
+    scenario::{Link, Network, Recovers, Scenario, World, schedule::Schedule},
+    workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient},
+    world::{
+        addresses::client_ip,
+        clock::Delay,
+        cluster::{Cluster, ClusterOptions, Wrap},
+        disk::DiskTiming,
+        executor,
+        executor::SimTime,
+        net::{LinkParams, NetParams},
+        seed::Seed,
+    },
+};
+
+/// How long to wait for the lock on the history. A simulation that hangs may hold it.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The operator's client number, which gives it an address.
+const OPERATOR_NUMBER: u64 = 200;
+/// How many machines the programs of a test may have. Their client numbers are below this.
+pub const PROGRAMS_MAX: u64 = OPERATOR_NUMBER;
+
+/// What to run.
+#[derive(Clone)]
+pub struct Plan {
+    pub scenario: Arc<Scenario>,
+    pub seed: u64,
+    /// Decides nothing but the order in which tasks run that are ready at the same time.
+    pub interleaving: u64,
+    /// A bug to inject into the nodes.
+    pub bug: Option<InjectedBug>,
+    /// A file that gets a line for every event in the run's hash.
+    pub trace: Option<PathBuf>,
+    pub fork: Option<Fork>,
+    pub recording: Recording,
+    /// Runs in place of the scenario's clients. The run is over when it ends.
+    pub program: Option<Program>,
+}
+
+/// Makes the program of a run.
+pub type Program = Arc<dyn Fn(Inside) -> LocalBoxFuture<'static, ()> + Send + Sync>;
+
+/// What a program can reach of its run.
+#[derive(Clone)]
+pub struct Inside {
+    pub cluster: Cluster,
+    pub recorder: Recorder,
+    pub injector: Injector,
+    pub scenario: Arc<Scenario>,
+    pub seed: Seed,
+}
+
+/// What is done with the events of a run. This changes nothing in the run itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Recording {
+    /// They are kept and checked
+    Checked,
+    /// They are kept
+    Kept,
+    /// They are neither kept nor checked
+    None,
+}
+
+/// From a moment on, a run differs from the one with the same plan and without the fork.
+#[derive(Debug, Clone)]
+pub struct Fork {
+    pub at: Duration,
+    /// The ids of faults that end then, or are not injected any more.
+    pub without: Vec<String>,
+    /// Decides how long messages take from then on. With 0 they take the same times until a fault is missing.
+    pub latencies: u64,
+}
+
+impl Plan {
+    /// With the interleaving and the injected bug of the scenario's file.
+    pub fn new(scenario: Scenario, seed: u64) -> Plan {
+        let (interleaving, bug) = (scenario.interleaving(), scenario.bug());
+        let scenario = Arc::new(scenario.of_seed(seed));
+        Plan {
+            scenario,
+            seed,
+            interleaving,
+            bug,
+            trace: None,
+            fork: None,
+            recording: Recording::Checked,
+            program: None,
+        }
+    }
+
+    /// What is around each node's replica: the flight recorder, and the bug.
+    pub fn wrap(&self) -> Wrap {
+        let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
+        Arc::new(move |node, replica| match recorded_bytes {
+            0 => InjectedBug::wrap(bug, replica, node, seed),
+            bytes => InjectedBug::wrap(bug, ProvenRecorder::new(replica, bytes, node), node, seed),
+        })
+    }
+
+    fn schedule(&self) -> Schedule {
+        let mut schedule = Schedule::new(&self.scenario, Seed(self.seed));
+        if let Some(fork) = &self.fork {
+            schedule.drop_faults(&fork.without, fork.at);
+        }
+        schedule
+    }
+
+    fn executor_seed(&self) -> u64 {
+        match self.interleaving {
+            0 => self.seed,
+            number => Seed(self.seed).child("interleaving", number).0,
+        }
+    }
+}
+
+/// The results of a run.
+pub struct Run {
+    /// Equal hashes mean that two runs did the same.
+    pub hash: u64,
+    /// How many events are in the hash.
+    pub events: u64,
+    pub simulated: Duration,
+    pub history: Vec<Stamped>,
+    pub faults: Vec<FaultStats>,
+    pub checkers: Vec<(&'static str, Verdict)>,
+    pub ops: Ops,
+    pub coverage: Coverage,
+    /// Why the run failed apart from the checkers.
+    pub abort: Option<Abort>,
+}
+
+impl Run {
+    /// Whether the simulation's thread still runs. Then only the end of the process can stop it.
+    pub fn is_thread_lost(&self) -> bool {
+        self.abort.as_ref().is_some_and(Abort::is_thread_lost)
+    }
+}
+
+/// The clients' calls by outcome.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Ops {
+    pub acknowledged: u64,
+    /// Those of `acknowledged` that returned while a fault was active.
+    pub under_fault: u64,
+    /// Requests that every store refuses, such as reads of a future revision.
+    #[serde(default)]
+    pub refused: u64,
+    pub failed: u64,
+    pub unknown: u64,
+}
+
+impl Ops {
+    fn count(history: &[Stamped]) -> Ops {
+        let (mut ops, mut active_faults) = (Ops::default(), 0u64);
+        for stamped in history {
+            match &stamped.event {
+                Event::Fault { is_harmless: true, .. } => {}
+                Event::Fault { on: true, .. } => active_faults += 1,
+                Event::Fault { on: false, .. } => active_faults = active_faults.saturating_sub(1),
+                Event::Return { outcome: Outcome::Ok(_), .. } => {
+                    ops.acknowledged += 1;
+                    ops.under_fault += u64::from(active_faults > 0);
+                }
+                Event::Return { outcome: Outcome::Failed(error), .. } if is_refusal(error) => ops.refused += 1,
+                Event::Return { outcome: Outcome::Failed(_), .. } => ops.failed += 1,
+                Event::Return { outcome: Outcome::Unknown(_), .. } => ops.unknown += 1,
+                _ => {}
+            }
+        }
+        ops
+    }
+}
+
+/// What the simulation's thread shares, so that it is available even if the thread does not end.
+#[derive(Default)]
+pub struct Shared {
+    pub recorder: Option<Recorder>,
+    pub faults: FaultStatsMap,
+    pub exits: Vec<(NodeNumber, String)>,
+    /// Machines on which a change of the membership was not completed after the faults.
+    pub incomplete: Vec<NodeNumber>,
+}
+
+/// Executes a run. `progress` gets the simulated time now and then.
+pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
+    match plan.scenario.world {
+        World::Full => execute(plan, progress, simulate),
+        World::Fast => execute(plan, progress, simulate_fast),
+    }
+}
+
+/// As [`run`], with a simulation that does something else with the plan.
+pub fn execute<F: Future<Output = ()>>(
+    plan: &Plan,
+    progress: &dyn Fn(Duration),
+    simulate: impl FnOnce(Plan, Arc<Mutex<Shared>>) -> F + Send + 'static,
+) -> Run {
+    let shared = Arc::new(Mutex::new(Shared::default()));
+    let (simulated, own) = (plan.clone(), shared.clone());
+    let ended = watchdog::simulate(plan.executor_seed(), move || simulate(simulated, own), progress);
+    collect(&shared.lock(), ended)
+}
+
+fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
+    let recorder = shared.recorder.as_ref();
+    if abort.is_none()
+        && let Some((node, reason)) = shared.exits.first()
+    {
+        abort = Some(Abort { kind: "exit", text: format!("the process of {node} ended by itself: {reason}") });
+    }
+    if abort.is_none() && !shared.incomplete.is_empty() {
+        let machines = shared.incomplete.iter().map(NodeNumber::to_string).collect::<Vec<_>>().join(" ");
+        let text = format!("after the faults, these machines did not join or leave the cluster as planned: {machines}");
+        abort = Some(Abort { kind: "incomplete", text });
+    }
+    // A simulation that hangs may hold the lock. Then the report has only the abort.
+    let results = recorder.and_then(|recorder| {
+        recorder.try_with(LOCK_TIMEOUT, |record| {
+            let history = std::mem::take(&mut record.history);
+            (record.hash(), history, record.checkers.finish())
+        })
+    });
+    let ((hash, events), history, checkers) = results.unwrap_or_default();
+    Run {
+        hash,
+        events,
+        simulated,
+        ops: Ops::count(&history),
+        coverage: Coverage::of(&history),
+        history,
+        faults: injector::fault_stats(&shared.faults),
+        checkers,
+        abort,
+    }
+}
+
+/// The whole run, in simulated time.
+async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
+    let time = SimTime::current();
+    let (scenario, seed) = (plan.scenario.clone(), Seed(plan.seed));
+    let recorder = recorder(&plan, &time);
+    shared.lock().recorder = Some(recorder.clone());
+    recorder.record(Event::Phase(Phase::Safety));
+    let cluster = start_cluster(&plan, &recorder);
+    let clients = client_addresses(&plan);
+    let operator = client_ip(OPERATOR_NUMBER);
+    set_client_links(&cluster, &clients, link(scenario.network.clients));
+    set_client_links(&cluster, &[operator], link(scenario.network.clients));
+    if let Some(bug) = plan.bug {
+        bug.inject(&cluster, &clients);
+    }
+    let faults_end = Duration::from_millis(scenario.run_ms);
+    // Clients also run in the recovery phase, because a recovered cluster must serve them.
+    let end = End::default();
+    let common = Common {
+        options: scenario.workload.clone(),
+        nodes: cluster.nodes.len(),
+        recorder: recorder.clone(),
+        known: SharedKnown::default(),
+        bug: plan.bug,
+        seed,
+    };
+    if plan.program.is_none() {
+        start_clients(&cluster, &common, scenario.calls.as_deref(), &end);
+    }
+    let schedule = plan.schedule();
+    let election = Duration::from_millis(scenario.cluster.election_ms);
+    let operator = Operator::new(cluster.net.host(operator), &recorder, election);
+    let initial_members = scenario.cluster.nodes;
+    let expected_outcome = scenario.expect.outcome;
+    // A program may inject faults as long as it runs.
+    let end_of_faults = if plan.program.is_some() { Duration::MAX } else { faults_end };
+    let options =
+        InjectorOptions { initial_members, seed, operator, clients, election, end: end_of_faults, expected_outcome };
+    let injector = Injector::start(&cluster, &recorder, &schedule, options);
+    shared.lock().faults = injector.fault_stats.clone();
+    if let Some(program) = &plan.program {
+        program(Inside { cluster: cluster.clone(), recorder: recorder.clone(), injector, scenario, seed }).await;
+        return end_run(&cluster, &recorder, &shared, seed).await;
+    }
+    let fork = plan.fork.as_ref().filter(|fork| fork.latencies > 0);
+    sleep_until(&cluster, faults_end, fork).await;
+    let incomplete = injector.heal().await;
+    shared.lock().incomplete = incomplete;
+    let recovery_ends = time.now() + Duration::from_millis(scenario.recovery_phase_ms);
+    // Calls and log entries that are in progress get some time to complete.
+    let over = recovery_ends + Duration::from_millis(scenario.workload.timeout_ms);
+    injector.inject_lasting(over + Duration::from_millis(1));
+    recorder.record(Event::Phase(Phase::Recovery));
+    end.set(recovery_ends);
+    end.set_late(time.now() + Duration::from_millis(scenario.recovery_phase_ms / 3));
+    if scenario.recovers == Recovers::Quorum {
+        end.spread_clients();
+    }
+    sleep_until(&cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
+    end_run(&cluster, &recorder, &shared, seed).await;
+}
+
+async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
+    let (recorder, fault_stats) = (recorder(&plan, &SimTime::current()), shared.lock().faults.clone());
+    shared.lock().recorder = Some(recorder.clone());
+    let wrap = store_observer::wrap(store_observer::witnesses(&recorder, true, false), plan.wrap());
+    let (scenario, seed, timing) = (plan.scenario.clone(), Seed(plan.seed), Seed(plan.executor_seed()));
+    let (schedule, fork) = (plan.schedule(), plan.fork.filter(|fork| fork.latencies > 0));
+    let fork = fork.map(|fork| (fork.at, Seed(fork.latencies)));
+    let setup = fast::Setup {
+        scenario,
+        schedule,
+        seed,
+        timing,
+        fork,
+        recorder: recorder.clone(),
+        wrap,
+        bug: plan.bug,
+        fault_stats,
+    };
+    let fast::Troubles { exits, incomplete } = fast::simulate(setup);
+    recorder.flush();
+    let mut shared = shared.lock();
+    (shared.exits, shared.incomplete) = (exits, incomplete);
+}
+
+fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
+    let witnesses = store_observer::witnesses(recorder, plan.program.is_none(), has_users(&plan.scenario));
+    let wrap = store_observer::wrap(witnesses.clone(), plan.wrap());
+    let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
+    if let Some(run) = earlier_release::LINKED.get() {
+        cluster.alternate_with(Arc::new(move |node, config, host, stop| run(config, host, stop, witnesses(node))));
+    }
+    cluster
+}
+
+fn recorder(plan: &Plan, time: &SimTime) -> Recorder {
+    let trace = plan.trace.as_ref().map(|path| File::create(path).expect("the trace file was created before"));
+    let config = checker_config(&plan.scenario);
+    let checkers = match (plan.recording, &plan.program) {
+        (Recording::Checked, None) => checkers::all(&config),
+        (Recording::Checked, Some(_)) => checkers::of_members(&config),
+        _ => Vec::new(),
+    };
+    match plan.recording {
+        Recording::None => Recorder::without_history(time.clone()),
+        _ => Recorder::new(time.clone(), Checkers::new(checkers), trace),
+    }
+}
+
+/// Ends the record and all processes.
+pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shared>, seed: Seed) {
+    recorder.record(Event::Phase(Phase::Over));
+    shared.lock().exits = cluster.exits();
+    recorder.flush();
+    // What the end of the processes causes is no part of the run.
+    recorder.close();
+    for number in cluster.numbers() {
+        cluster.kill(number, seed.child("end", number.0 as u64));
+    }
+    cluster.time.sleep_until(cluster.time.now() + Duration::from_millis(1)).await;
+}
+
+/// Sleeps until this time. If the fork comes before it, messages take other times from then on.
+async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
+    let time = &cluster.time;
+    if let Some(fork) = fork.filter(|fork| fork.at < until) {
+        time.sleep_until(fork.at).await;
+        cluster.net.draw_latencies(Seed(fork.latencies).child("fork", 0));
+    }
+    time.sleep_until(until).await;
+}
+
+/// Without `calls` the clients make random ones.
+pub fn start_clients(cluster: &Cluster, common: &Common, calls: Option<&[PlannedCall]>, end: &End) {
+    for number in 0..common.options.watchers {
+        let net = cluster.net.host(client_ip(WATCH_CLIENTS_FROM + number));
+        executor::spawn(WatchClient::new(number, net, common).run());
+    }
+    let client = |number| Client::new(number, cluster.net.host(client_ip(number)), common);
+    let Some(calls) = calls else {
+        return (0..common.options.clients).for_each(|number| drop(executor::spawn(client(number).run(end.clone()))));
+    };
+    for number in calls.iter().map(|call| call.client).collect::<BTreeSet<_>>() {
+        let own = calls.iter().filter(|call| call.client == number).cloned().collect();
+        executor::spawn(client(number).make(own));
+    }
+}
+
+pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
+    CheckerConfig {
+        nodes: scenario.cluster.nodes,
+        recovery_bound_ms: scenario.bounds.recovery_ms,
+        latency_bound_ms: scenario.bounds.latency_ms,
+        failed_calls_max: scenario.bounds.failed_calls,
+        request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
+        peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
+        peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
+        election_ms: scenario.cluster.election_ms,
+        heartbeat_ms: scenario.cluster.heartbeat_ms,
+        retention: scenario.cluster.upkeep.retention,
+        has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
+        has_short_queues: has_short_queues(&scenario.cluster.limits),
+        has_contests: match &scenario.calls {
+            Some(calls) => calls.iter().any(|call| call.request.waits()),
+            None => scenario.workload.mix.contest > 0,
+        },
+        has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
+        has_users: has_users(scenario),
+        signs_tokens: scenario.cluster.signs_tokens,
+        expected_outcome: scenario.expect.outcome,
+    }
+}
+
+fn has_users(scenario: &Scenario) -> bool {
+    let is_auth = |call: &PlannedCall| matches!(call.request, Request::Auth(_));
+    scenario.calls.as_ref().map_or(scenario.workload.users > 0, |calls| calls.iter().any(is_auth))
+}
+
+fn has_short_queues(limits: &Limits) -> bool {
+    let queues = |limits: &Limits| [limits.inbox_max, limits.pending_proposals_max, limits.pending_reads_max];
+    queues(limits) != queues(&Limits::DEFAULT)
+}
+
+pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {
+    let default = DiskTiming::default();
+    ClusterOptions {
+        nodes: scenario.cluster.nodes,
+        spares: scenario.cluster.spares,
+        net: net_params(&scenario.network),
+        disk: DiskTiming { sync: Delay::new(scenario.disk.sync_us_min, scenario.disk.sync_us_mean), ..default },
+        heartbeat_ms: scenario.cluster.heartbeat_ms,
+        election_ms: scenario.cluster.election_ms,
+        segment_bytes: scenario.cluster.segment_bytes,
+        checkpoint_bytes: scenario.cluster.checkpoint_bytes,
+        limits: scenario.cluster.limits,
+        request_bytes_max: scenario.cluster.request_bytes_max,
+        files_kept: scenario.cluster.files_kept,
+        long_reads: scenario.cluster.long_reads,
+        watch_progress_ms: scenario.cluster.watch_progress_ms,
+        drift_ppm_max: scenario.clock.drift_ppm_max,
+        turn: Delay::new(0, scenario.cluster.turn_us_mean),
+        computation: Duration::from_micros(scenario.cluster.computation_us),
+        upkeep: scenario.cluster.upkeep,
+        is_monitored: scenario.cluster.is_monitored,
+        signs_tokens: scenario.cluster.signs_tokens,
+        advertised: Vec::new(),
+    }
+}
+
+fn net_params(network: &Network) -> NetParams {
+    let Network { retransmission, connect, probe, nodes, .. } = *network;
+    NetParams { link: link(nodes), retransmission, connect, probe, ..NetParams::default() }
+}
+
+pub fn link(link: Link) -> LinkParams {
+    let latency = Delay::new(link.latency_us_min, link.latency_us_mean);
+    LinkParams { latency, loss_ppm: link.loss_ppm, bytes_per_us: 0 }
+}
+
+fn client_addresses(Plan { scenario, program, .. }: &Plan) -> Vec<IpAddr> {
+    if program.is_some() {
+        return (0..PROGRAMS_MAX).map(client_ip).collect();
+    }
+    let watchers = (0..scenario.workload.watchers).map(|number| WATCH_CLIENTS_FROM + number);
+    let planned = scenario.calls.iter().flatten().map(|call| call.client + 1).max();
+    let callers = planned.unwrap_or(scenario.workload.clients);
+    (0..callers).chain(watchers).map(client_ip).collect()
+}
+
+/// Sets the parameters of the links between these clients and all nodes.
+pub fn set_client_links(cluster: &Cluster, clients: &[IpAddr], link: LinkParams) {
+    for client in clients {
+        for node in cluster.nodes.iter() {
+            cluster.net.set_link(*client, node.machine.ip, Some(link));
+            cluster.net.set_link(node.machine.ip, *client, Some(link));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::world::executor::Executor;
+
+    #[test]
+    fn a_hang_is_reported_even_if_the_simulation_holds_the_lock() {
+        let executor = Executor::new(1);
+        let recorder = executor.block_on(async { Recorder::new(SimTime::current(), Checkers::new(Vec::new()), None) });
+        let (locked, is_locked) = mpsc::channel();
+        let (unlock, may_unlock) = mpsc::channel::<()>();
+        let holder = {
+            let recorder = recorder.clone();
+            std::thread::spawn(move || {
+                recorder.with(|_| {
+                    locked.send(()).unwrap();
+                    may_unlock.recv().unwrap();
+                });
+            })
+        };
+        is_locked.recv().unwrap();
+        let shared = Shared { recorder: Some(recorder), ..Shared::default() };
+        let abort = Abort { kind: "hang", text: String::new() };
+        let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()) };
+        assert_eq!(collect(&shared, ended).abort, Some(abort));
+        unlock.send(()).unwrap();
+        holder.join().unwrap();
+    }
+}

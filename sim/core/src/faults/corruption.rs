@@ -1,0 +1,261 @@
+//! Faults that destroy data on disk. A member that notices stops, and a new member on an empty disk replaces it.
+use std::{mem, time::Duration};
+
+use tonic::async_trait;
+
+use super::{
+    Fault, FaultFields, Injection, Properties, Targets,
+    context::Context,
+    disk::{ALL_FILES, Files, LOG, visit_files},
+    reconfigure::Arrival,
+};
+use crate::{
+    fields::Span,
+    history::{Damage, Event, ExitKind, NodeNumber},
+    monitor::target::Order,
+    world::{disk, disk::Paths},
+};
+
+pub fn kinds() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(BitRot { sectors: Span::just(1), files: LOG }),
+        Box::new(LatentSectorErrors { sectors: Span::just(1), files: LOG }),
+        Box::new(MisdirectedWrite),
+        Box::new(DiskRollback),
+    ]
+}
+
+pub const DESTRUCTIVE: Properties = Properties {
+    targets: Targets::OneNode,
+    disables_target: true,
+    may_destroy_data: true,
+    moves_members: true,
+    changes_membership: true,
+    reconfigures: true,
+    is_harmless: false,
+};
+
+/// How a member may end after its disk was damaged.
+const NOTICED: &[ExitKind] = &[
+    ExitKind::Damage,
+    ExitKind::Halted,
+    ExitKind::DiskAtStart,
+    ExitKind::Disk,
+    ExitKind::SnapshotDisk,
+    ExitKind::Removed,
+    ExitKind::Stranded,
+    ExitKind::Foreign,
+];
+/// How long a machine is off while its disk is changed.
+const OFF: Duration = Duration::from_millis(300);
+/// How many election timeouts a member has to notice the damage after it has started from the disk.
+const DETECTION: u32 = 3;
+
+#[derive(Debug, Clone)]
+struct BitRot {
+    sectors: Span,
+    files: Files,
+}
+
+#[async_trait]
+impl Fault for BitRot {
+    fn kind(&self) -> &'static str {
+        "bit_rot"
+    }
+
+    fn description(&self) -> &'static str {
+        "the machine is off for a moment, and a bit flips in some sectors of its disk"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.span("sectors", "how many sectors have a flipped bit", 1..=1_000, &mut self.sectors);
+        visit_files(fields, &mut self.files);
+    }
+
+    fn properties(&self) -> Properties {
+        DESTRUCTIVE
+    }
+
+    /// Returns how many sectors have a flipped bit.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let rot = disk::BitRot { paths: Paths::under(self.files), sectors: self.sectors.number() as u64, bits: 1 };
+        let (disk, mut rotted) = (injection.context.disk(injection.target()), 0);
+        let change = || rotted = disk.flip_random_bits(&rot, &mut injection.seed.child("bit_rot", 0).rng()).len();
+        injection.change_disk_while_off(Damage::Rot, change).await;
+        rotted as u64
+    }
+}
+
+#[derive(Debug, Clone)]
+struct LatentSectorErrors {
+    sectors: Span,
+    files: Files,
+}
+
+#[async_trait]
+impl Fault for LatentSectorErrors {
+    fn kind(&self) -> &'static str {
+        "latent_sector_errors"
+    }
+
+    fn description(&self) -> &'static str {
+        "some sectors cannot be read until they are written again; after half of the time the machine restarts"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.span("sectors", "how many sectors cannot be read any more", 1..=1_000, &mut self.sectors);
+        visit_files(fields, &mut self.files);
+    }
+
+    fn properties(&self) -> Properties {
+        DESTRUCTIVE
+    }
+
+    /// Returns how many sectors could not be read any more.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let mut rng = injection.seed.child("latent_sector_errors", 0).rng();
+        let (disk, mut broken) = (injection.context.disk(injection.target()), 0);
+        let damage =
+            || broken = disk.break_random_sectors(&Paths::under(self.files), self.sectors.number() as u64, &mut rng);
+        injection.damage_while_running(Damage::Rot, damage, |()| {}).await;
+        broken
+    }
+}
+
+#[derive(Debug, Clone)]
+struct MisdirectedWrite;
+
+#[async_trait]
+impl Fault for MisdirectedWrite {
+    fn kind(&self) -> &'static str {
+        "misdirected_write"
+    }
+
+    fn description(&self) -> &'static str {
+        "the next write to the log goes to another place of the disk; after half of the time the machine restarts"
+    }
+
+    fn properties(&self) -> Properties {
+        DESTRUCTIVE
+    }
+
+    /// Returns how many writes were misdirected.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let mut rng = injection.seed.child("misdirected_write", 0).rng();
+        let (disk, mut misdirected) = (injection.context.disk(injection.target()), 0);
+        let damage = || disk.misdirect(1, Paths::under(LOG), Paths::under(ALL_FILES), &mut rng);
+        injection.damage_while_running(Damage::Replaced, damage, |fault| misdirected = disk.remove_fault(fault)).await;
+        misdirected
+    }
+}
+
+#[derive(Debug, Clone)]
+struct DiskRollback;
+
+#[async_trait]
+impl Fault for DiskRollback {
+    fn kind(&self) -> &'static str {
+        "disk_rollback"
+    }
+
+    fn description(&self) -> &'static str {
+        "the machine restarts with its disk as it was when the fault began"
+    }
+
+    fn properties(&self) -> Properties {
+        DESTRUCTIVE
+    }
+
+    /// The disk is restored only when the other members hold everything that was acknowledged, and when a vote that is
+    /// forgotten cannot decide an election any more. Returns 1 if the restored disk differs from the one it replaces.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let Context { cluster, recorder, time, .. } = injection.context;
+        let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
+        let image = disk.image();
+        let third = injection.time_left() / 3;
+        injection.context.sleep(third).await;
+        let latest = injection.end.saturating_sub(third);
+        while !recorder.is_dispensable(target) || !cluster.is_running(target) {
+            if time.now() >= latest {
+                return 0;
+            }
+            injection.context.sleep(Duration::from_millis(10)).await;
+        }
+        let mut differs = false;
+        let restore = || {
+            differs = disk.image().digest() != image.digest();
+            disk.restore(&image);
+        };
+        injection.change_disk_while_off(Damage::Replaced, restore).await;
+        u64::from(differs)
+    }
+}
+
+impl Injection<'_> {
+    /// Damages the disk while the process runs, which may notice at any time. After half of the time the machine
+    /// restarts; `before_start` is called while it is off.
+    async fn damage_while_running<T>(&self, kind: Damage, damage: impl FnOnce() -> T, before_start: impl FnOnce(T)) {
+        let (Context { cluster, recorder, .. }, target) = (self.context, self.target());
+        cluster.allow_exit(target, NOTICED);
+        recorder.record(Event::Tampered { node: target, damage: kind });
+        let damage = damage();
+        self.sleep_until(self.context.time.now() + self.time_left() / 2).await;
+        self.change_disk_while_off(kind, || before_start(damage)).await;
+        cluster.forbid_exit(target, NOTICED);
+    }
+
+    /// Switches the machine off, changes its disk and starts it again. If the member notices the damage and stops, a
+    /// new member replaces it. If it does not notice in time, it may still stop until all faults are over.
+    pub async fn change_disk_while_off(&self, damage: Damage, change: impl FnOnce()) {
+        let (Context { cluster, recorder, time, state, .. }, target) = (self.context, self.target());
+        self.context.forget_damage(target);
+        cluster.allow_exit(target, NOTICED);
+        cluster.kill(target, self.seed.child("off", 0));
+        change();
+        recorder.record(Event::Tampered { node: target, damage });
+        time.sleep_until((time.now() + OFF).min(self.end)).await;
+        cluster.restart_exited(target);
+        cluster.restart(target);
+        let until = (time.now() + DETECTION * self.context.election).min(self.end);
+        if !self.context.wait_for_exit(target, until).await {
+            // Other faults may keep it from the other members, from which it would learn of the damage.
+            state.lock().undetected.insert(target);
+            return;
+        }
+        state.lock().unusable.insert(target);
+        self.context.replace_unusable(target, self.order, self.end).await;
+        cluster.forbid_exit(target, NOTICED);
+    }
+}
+
+impl Context {
+    /// Earlier damage of this machine's disk does not count any more, because the disk is another one now or is about
+    /// to be damaged again.
+    pub fn forget_damage(&self, number: NodeNumber) {
+        if self.state.lock().undetected.remove(&number) {
+            self.cluster.forbid_exit(number, NOTICED);
+        }
+    }
+
+    /// With all faults over, gives every member that has not noticed the damage of its disk a last chance to do so.
+    /// From then on it may not stop because of that.
+    pub async fn wait_for_detection(&self) {
+        let undetected = mem::take(&mut self.state.lock().undetected);
+        if undetected.is_empty() {
+            return;
+        }
+        undetected.iter().for_each(|number| self.cluster.restart(*number));
+        self.sleep(DETECTION * self.election).await;
+        let detected = undetected.into_iter().filter(|number| self.cluster.exit(*number).is_some());
+        self.state.lock().unusable.extend(detected);
+    }
+
+    /// Removes the member whose disk is unusable, and adds a new one on an empty disk. Returns whether that was done.
+    pub async fn replace_unusable(&self, number: NodeNumber, order: Order, until: Duration) -> bool {
+        if !self.remove(self.cluster.member(number), order, until).await {
+            return false;
+        }
+        self.state.lock().unusable.remove(&number);
+        self.ensure_member(number, Arrival::Promoted, order, self.end_of_repair(until)).await
+    }
+}

@@ -1,0 +1,137 @@
+//! The fields of a fault: one description of each reads it, documents it, draws its number and prints it.
+use std::ops::RangeInclusive;
+
+use toml::Value;
+
+use crate::{
+    fields::{Fields, PPM_PER_PERCENT, Span},
+    world::seed::Seed,
+};
+
+pub const HOUR_MS: i64 = 3_600_000;
+
+/// In a template: the field has no default, so that every scenario must set it.
+pub const REQUIRED: Span = Span { min: 1, max: 0 };
+
+/// What is done with each field that [`Fault::fields`](super::Fault::fields) visits.
+pub enum FaultFields<'a, 'f> {
+    /// Reads it from a scenario, or describes it for the JSON Schema. The value so far is the default.
+    Read(&'a mut Fields<'f>),
+    /// Replaces a range by a number drawn from it. Each number has its own seed, counted by `drawn`.
+    Draw { seed: Seed, drawn: u64 },
+    /// Lists it as a scenario file has it.
+    List(Vec<(&'static str, Value)>),
+}
+
+impl FaultFields<'_, '_> {
+    /// A whole number, or the range that it is drawn from.
+    pub fn span(&mut self, name: &'static str, doc: &str, range: RangeInclusive<i64>, value: &mut Span) {
+        match self {
+            FaultFields::Read(fields) => {
+                let default = (*value != REQUIRED).then_some(value.min);
+                *value = fields.span(name, doc, range, default);
+            }
+            FaultFields::Draw { .. } => self.draw(value),
+            FaultFields::List(list) => list.push((name, span_to_toml(*value, Value::Integer))),
+        }
+    }
+
+    /// As [`FaultFields::span`], in percent. The value is in parts per million, and has no default.
+    pub fn percent(&mut self, name: &'static str, doc: &str, max: i64, ppm: &mut Span) {
+        match self {
+            FaultFields::Read(fields) => *ppm = fields.percent_span(name, doc, max),
+            FaultFields::Draw { .. } => self.draw(ppm),
+            FaultFields::List(list) => {
+                let percent = |ppm| Value::Float(ppm as f64 / PPM_PER_PERCENT as f64);
+                list.push((name, span_to_toml(*ppm, percent)));
+            }
+        }
+    }
+
+    pub fn flag(&mut self, name: &'static str, doc: &str, value: &mut bool) {
+        match self {
+            FaultFields::Read(fields) => *value = fields.flag(name, doc, *value),
+            FaultFields::Draw { .. } => {}
+            FaultFields::List(list) => list.push((name, Value::Boolean(*value))),
+        }
+    }
+
+    pub fn choice<T: Copy + PartialEq>(
+        &mut self,
+        name: &'static str,
+        doc: &str,
+        choices: &[(&'static str, T)],
+        value: &mut T,
+    ) {
+        match self {
+            FaultFields::Read(fields) => *value = fields.choice(name, doc, choices, *value),
+            FaultFields::Draw { .. } => {}
+            FaultFields::List(list) => {
+                let chosen = choices.iter().find(|(_, choice)| choice == value);
+                list.push((name, chosen.expect("the value is one of the choices").0.into()));
+            }
+        }
+    }
+
+    /// A field that was visited has no meaning beside the others. A scenario may not set it, and it is not listed.
+    pub fn exclude(&mut self, name: &str, expected: &str) {
+        match self {
+            FaultFields::Read(fields) if fields.is_set(name) => fields.wrong(name, expected),
+            FaultFields::Read(_) | FaultFields::Draw { .. } => {}
+            FaultFields::List(list) => list.retain(|(other, _)| *other != name),
+        }
+    }
+
+    fn draw(&mut self, value: &mut Span) {
+        let FaultFields::Draw { seed, drawn } = self else { unreachable!("only drawing draws") };
+        *drawn += 1;
+        *value = Span::just(value.draw(seed.child("number", *drawn)));
+    }
+}
+
+fn span_to_toml(span: Span, number: impl Fn(i64) -> Value) -> Value {
+    if span.min == span.max { number(span.min) } else { Value::Array(vec![number(span.min), number(span.max)]) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{faults::kinds, scenario::Scenario};
+
+    /// Fields that have no default, with values.
+    const REQUIRED_FIELDS: [(&str, &str); 7] = [
+        ("down_ms", "[5, 500]"),
+        ("up_ms", "70"),
+        ("period_ms", "[30, 40]"),
+        ("extra_ms", "[1, 60_000]"),
+        ("percent", "[0.5, 33.3333]"),
+        ("ppm", "[-7, 7]"),
+        ("ms", "-3_000"),
+    ];
+
+    #[test]
+    fn what_a_fault_lists_reads_back_as_the_same_fault() {
+        let read = |text: &str| {
+            let text = format!(
+                "claim = 'It holds.'\ncluster = {{ nodes = 3, spares = 1 }}\n\
+                 faults = [{{ duration_ms = 1, at_ms = [5], keep_quorum = false, {text} }}]\nexpect.outcome = 'refuses'"
+            );
+            let scenario = Scenario::parse("x.toml", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+            scenario.faults[0].fault.clone()
+        };
+        let to_text = |fields: Vec<(&str, Value)>| -> String {
+            fields.iter().map(|(name, value)| format!(", {name} = {value}")).collect()
+        };
+        for template in kinds() {
+            let kind = template.kind();
+            let names: Vec<_> = template.to_toml().into_iter().map(|(name, _)| name).collect();
+            let required = REQUIRED_FIELDS.iter().filter(|(name, _)| names.contains(name) && kind != "slow_fsync");
+            let required: String = required.map(|(name, value)| format!(", {name} = {value}")).collect();
+            let ranges = read(&format!("kind = '{kind}'{required}"));
+            for fault in [ranges.clone(), ranges.draw(Seed(7))] {
+                let again = read(&format!("kind = '{kind}'{}", to_text(fault.to_toml())));
+                assert_eq!(format!("{fault:?}"), format!("{again:?}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,543 @@
+//! Changes of the membership and of the leader, as an operator makes them while other faults are on.
+use std::{path::Path, time::Duration};
+
+use futures::future::join_all;
+use tonic::async_trait;
+
+use super::{
+    Effect, Fault, FaultFields, Injection, Properties, Targets,
+    context::Context,
+    quorum::majority,
+    reconfigure::{Arrival, REMOVED},
+};
+use crate::{
+    history::{ExitKind, NodeNumber, OperatorRequest, Text},
+    monitor::target::Order,
+    world::addresses::{node_ip, peer_url},
+};
+
+pub fn kinds() -> Vec<Box<dyn Fault>> {
+    vec![
+        Box::new(ReplaceMember { arrival: Arrival::Promoted, keep_data: false }),
+        Box::new(AddMember { arrival: Arrival::Promoted }),
+        Box::new(AddWithoutStart { learner: false }),
+        Box::new(AddWithFlagsOfNewCluster),
+        Box::new(UpdatePeerUrls { moves: false }),
+        Box::new(UnknownAddress),
+        Box::new(RivalOperators),
+        Box::new(TransferLeadership),
+        Box::new(RefusedRemoval),
+    ]
+}
+
+const ARRIVALS: [(&str, Arrival); 3] =
+    [("promoted", Arrival::Promoted), ("voter", Arrival::Voter), ("learner", Arrival::Learner)];
+
+fn visit_arrival(fields: &mut FaultFields, arrival: &mut Arrival) {
+    let doc = "what the member is added as; promoted is a learner first, and a voter once it has caught up";
+    fields.choice("as", doc, &ARRIVALS, arrival);
+}
+
+#[derive(Debug, Clone)]
+struct ReplaceMember {
+    arrival: Arrival,
+    keep_data: bool,
+}
+
+#[async_trait]
+impl Fault for ReplaceMember {
+    fn kind(&self) -> &'static str {
+        "replace_member"
+    }
+
+    fn description(&self) -> &'static str {
+        "the member is removed, and after half of the time a new one is added on the same machine with an empty disk"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        visit_arrival(fields, &mut self.arrival);
+        let doc = "whether the removed member is started once more with the data it has, before the new one is added";
+        fields.flag("keep_data", doc, &mut self.keep_data);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties {
+            targets: Targets::OneNode,
+            disables_target: true,
+            moves_members: true,
+            changes_membership: true,
+            reconfigures: true,
+            ..Properties::NONE
+        }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        let is_learner = matches!(self.arrival, Arrival::Promoted);
+        (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
+    }
+
+    /// Returns 1 if the member was replaced, and 1 more if the removed one refused to run with the data it had.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let Context { cluster, time, .. } = context;
+        cluster.allow_exit(target, REMOVED);
+        let (mut effects, mut is_replaced) = (0, false);
+        if context.remove(cluster.member(target), injection.order, injection.end).await {
+            let return_time = time.now() + injection.time_left() / 2;
+            let has_exited = context.wait_for_exit(target, return_time.min(context.end_of_shutdown())).await;
+            if self.keep_data && has_exited {
+                cluster.restart_exited(target);
+                context.wait_for_exit(target, return_time).await;
+                effects += u64::from(cluster.exit(target).is_some_and(|exit| exit.kind == ExitKind::Removed));
+            }
+            injection.sleep_until(return_time).await;
+            is_replaced = context
+                .ensure_member(target, self.arrival, injection.order, context.end_of_repair(injection.end))
+                .await;
+            effects += u64::from(is_replaced);
+        }
+        // A member that was not replaced may still learn of its removal and end.
+        if is_replaced {
+            cluster.forbid_exit(target, REMOVED);
+        }
+        effects
+    }
+}
+
+const ADDS_MEMBER: Properties = Properties {
+    targets: Targets::OneSpare,
+    moves_members: true,
+    changes_membership: true,
+    reconfigures: true,
+    ..Properties::NONE
+};
+
+#[derive(Debug, Clone)]
+struct AddMember {
+    arrival: Arrival,
+}
+
+#[async_trait]
+impl Fault for AddMember {
+    fn kind(&self) -> &'static str {
+        "add_member"
+    }
+
+    fn description(&self) -> &'static str {
+        "a member is added on a spare machine, and removed when three quarters of the time are over"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        visit_arrival(fields, &mut self.arrival);
+    }
+
+    fn properties(&self) -> Properties {
+        ADDS_MEMBER
+    }
+
+    /// Returns 1 if the member was added.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let Context { cluster, time, .. } = context;
+        cluster.allow_exit(target, REMOVED);
+        let removal_time = time.now() + injection.time_left() * 3 / 4;
+        let is_added = context.ensure_member(target, self.arrival, injection.order, removal_time).await;
+        injection.sleep_until(removal_time).await;
+        if context.remove_and_wipe(target, injection.order, context.end_of_repair(injection.end)).await {
+            cluster.forbid_exit(target, REMOVED);
+        }
+        u64::from(is_added)
+    }
+}
+
+/// The operator forgets to start the new member. The others must go on without it.
+#[derive(Debug, Clone)]
+struct AddWithoutStart {
+    learner: bool,
+}
+
+#[async_trait]
+impl Fault for AddWithoutStart {
+    fn kind(&self) -> &'static str {
+        "add_without_start"
+    }
+
+    fn description(&self) -> &'static str {
+        "a member is added for a spare machine, but never started there, and removed when three quarters of the time are over"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.flag("learner", "whether it is added as a learner, and not as a voter", &mut self.learner);
+    }
+
+    fn properties(&self) -> Properties {
+        ADDS_MEMBER
+    }
+
+    /// Returns 1 if the member was added.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let removal_time = context.time.now() + injection.time_left() * 3 / 4;
+        let add = OperatorRequest::Add { url: Text::from(peer_url(target)), learner: self.learner };
+        let is_added = context.reconfigure(add, injection.order, removal_time).await;
+        injection.sleep_until(removal_time).await;
+        context.remove_and_wipe(target, injection.order, context.end_of_repair(injection.end)).await;
+        u64::from(is_added.is_some())
+    }
+}
+
+/// How often a new process is looked at.
+const POLL: Duration = Duration::from_millis(20);
+
+/// The operator forgets `--initial-cluster-state existing`. The new member must notice that there is a cluster, and do
+/// nothing.
+#[derive(Debug, Clone)]
+struct AddWithFlagsOfNewCluster;
+
+#[async_trait]
+impl Fault for AddWithFlagsOfNewCluster {
+    fn kind(&self) -> &'static str {
+        "add_with_flags_of_new_cluster"
+    }
+
+    fn description(&self) -> &'static str {
+        "a member is added on a spare machine and first started as if the cluster were new, then with the right flags, \
+         and removed when three quarters of the time are over"
+    }
+
+    fn properties(&self) -> Properties {
+        ADDS_MEMBER
+    }
+
+    /// Returns 1 if the member refused to create a new cluster. If it creates one although the member that added it
+    /// could have told it of the old one, the run ends with a violation.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let Context { cluster, time, .. } = context;
+        let removal_time = time.now() + injection.time_left() * 3 / 4;
+        let url = Text::from(peer_url(target));
+        let add = OperatorRequest::Add { url: url.clone(), learner: true };
+        let mut has_refused = false;
+        if let Some((adder, peers)) = context.reconfigure(add, injection.order, removal_time).await
+            && let Some(own) = peers.iter().find(|peer| peer.urls.contains(&url))
+        {
+            cluster.allow_exit(target, &[ExitKind::Foreign]);
+            cluster.start_new_cluster(target, own.member, &peers);
+            has_refused = context.wait_for_refusal(target, adder, removal_time).await;
+            context.wipe(target);
+            cluster.forbid_exit(target, &[ExitKind::Foreign]);
+        }
+        cluster.allow_exit(target, REMOVED);
+        context.ensure_member(target, Arrival::Learner, injection.order, removal_time).await;
+        injection.sleep_until(removal_time).await;
+        if context.remove_and_wipe(target, injection.order, context.end_of_repair(injection.end)).await {
+            cluster.forbid_exit(target, REMOVED);
+        }
+        u64::from(has_refused)
+    }
+}
+
+impl Context {
+    /// Waits until a process with the flags of a new cluster has ended, at the latest until this time. Returns whether it
+    /// has. `adder` is a running member of the old cluster.
+    async fn wait_for_refusal(&self, target: NodeNumber, adder: NodeNumber, until: Duration) -> bool {
+        let incarnation = self.cluster.incarnation(adder);
+        let mut could_ask = true;
+        while !self.wait_for_exit(target, (self.time.now() + POLL).min(until)).await && self.time.now() < until {
+            could_ask &= self.cluster.incarnation(adder) == incarnation && self.is_undisturbed(target, adder);
+            if could_ask && self.cluster.has_created_cluster(target) {
+                panic!("{target} created a cluster, although {adder} was there to tell it of the one that exists");
+            }
+        }
+        self.cluster.exit(target).is_some()
+    }
+
+    /// Whether these processes work and no fault affects them or the links between them.
+    fn is_undisturbed(&self, a: NodeNumber, b: NodeNumber) -> bool {
+        let state = self.state.lock();
+        let is_affected = |node| state.affected.contains_key(&node) || state.disabled.contains_key(&node);
+        let is_cut = |from: NodeNumber, to: NodeNumber| {
+            state.divided.contains_key(&(from, to)) || state.cuts.contains_key(&(node_ip(from.0), node_ip(to.0)))
+        };
+        [a, b].into_iter().all(|node| self.works(node) && !is_affected(node)) && !is_cut(a, b) && !is_cut(b, a)
+    }
+}
+
+#[derive(Debug, Clone)]
+struct UpdatePeerUrls {
+    moves: bool,
+}
+
+#[async_trait]
+impl Fault for UpdatePeerUrls {
+    fn kind(&self) -> &'static str {
+        "update_peer_urls"
+    }
+
+    fn description(&self) -> &'static str {
+        "the member gets a second peer URL, and loses it after half of the time"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "whether the member restarts, and then listens only at the second URL, until it loses that";
+        fields.flag("moves", doc, &mut self.moves);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties {
+            targets: Targets::OneNode,
+            disables_target: self.moves,
+            moves_members: self.moves,
+            changes_membership: true,
+            reconfigures: true,
+            ..Properties::NONE
+        }
+    }
+
+    /// Returns how many of the two changes were made.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let (member, own) = (context.cluster.member(target), peer_url(target));
+        let second = second_peer_url(target);
+        let update = |urls: &[&str]| {
+            let urls = urls.iter().map(|url| Text::from(*url)).collect();
+            OperatorRequest::Update { member, urls }
+        };
+        let half = context.time.now() + injection.time_left() / 2;
+        let is_added = context.reconfigure(update(&[&own, &second]), injection.order, half).await.is_some();
+        let moves = self.moves && is_added && injection.wait_for_data().await;
+        if moves {
+            injection.restart_at(&second);
+        }
+        injection.sleep_until(half).await;
+        if moves {
+            injection.restart_at(&own);
+        }
+        let is_removed = context.reconfigure(update(&[&own]), injection.order, injection.end).await.is_some();
+        u64::from(is_added) + u64::from(is_removed)
+    }
+}
+
+#[derive(Debug, Clone)]
+struct UnknownAddress;
+
+#[async_trait]
+impl Fault for UnknownAddress {
+    fn kind(&self) -> &'static str {
+        "unknown_address"
+    }
+
+    fn description(&self) -> &'static str {
+        "the member restarts with a peer URL that the cluster does not know, and with its own one at the end"
+    }
+
+    fn properties(&self) -> Properties {
+        Properties { targets: Targets::OneNode, moves_members: true, ..Properties::NONE }
+    }
+
+    /// Returns 1 if the member ran at the unknown URL until the end.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (cluster, target) = (&injection.context.cluster, injection.target());
+        if !injection.wait_for_data().await {
+            return 0;
+        }
+        injection.restart_at(&second_peer_url(target));
+        injection.wait_for_end().await;
+        let was_running = cluster.is_running(target);
+        injection.restart_at(&peer_url(target));
+        u64::from(was_running)
+    }
+}
+
+fn second_peer_url(number: NodeNumber) -> String {
+    peer_url(number).replace(":2380", ":2390")
+}
+
+impl Injection<'_> {
+    /// Waits until the target's member has created its data, at the latest until the fault ends. Returns whether it has. Before
+    /// that an operator cannot move it, because it knows itself only by the URL that `--initial-cluster` gives it.
+    async fn wait_for_data(&self) -> bool {
+        let (context, path) = (self.context, Path::new("/data/member/directory.json"));
+        while context.disk(self.target()).contents(path).is_err() {
+            if self.time_left().is_zero() {
+                return false;
+            }
+            context.wait_before_retry().await;
+        }
+        true
+    }
+
+    /// Restarts the target's process, which then listens at this URL for its peers.
+    fn restart_at(&self, peer_url: &str) {
+        let (cluster, target) = (&self.context.cluster, self.target());
+        let was_running = cluster.kill(target, self.seed);
+        cluster.set_peer_url(target, peer_url);
+        if was_running {
+            cluster.restart(target);
+        }
+    }
+}
+
+/// Operators who know nothing of each other. The cluster must make their changes one after another.
+#[derive(Debug, Clone)]
+struct RivalOperators;
+
+#[async_trait]
+impl Fault for RivalOperators {
+    fn kind(&self) -> &'static str {
+        "rival_operators"
+    }
+
+    fn description(&self) -> &'static str {
+        "all members are asked at the same time, again and again, each to change its own peer URLs; the target does not matter"
+    }
+
+    fn properties(&self) -> Properties {
+        Properties { targets: Targets::OneNode, changes_membership: true, reconfigures: true, ..Properties::NONE }
+    }
+
+    /// Returns how many changes were made.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, mut round, mut changes) = (injection.context, 0, 0);
+        while !injection.time_left().is_zero() {
+            round += 1;
+            let ask = |node: NodeNumber| {
+                let mut urls = vec![Text::from(peer_url(node))];
+                urls.extend((round % 2 == 1).then(|| Text::from(second_peer_url(node))));
+                let update = OperatorRequest::Update { member: context.cluster.member(node), urls };
+                context.operator.ask(node, update)
+            };
+            let answers = join_all(context.running_members().into_iter().map(ask)).await;
+            changes += answers.iter().filter(|answer| answer.is_ok()).count() as u64;
+            context.wait_before_retry().await;
+        }
+        changes
+    }
+}
+
+#[derive(Debug, Clone)]
+struct TransferLeadership;
+
+#[async_trait]
+impl Fault for TransferLeadership {
+    fn kind(&self) -> &'static str {
+        "transfer_leadership"
+    }
+
+    fn description(&self) -> &'static str {
+        "the leader is asked to transfer its leadership to the target"
+    }
+
+    fn properties(&self) -> Properties {
+        Properties { targets: Targets::OneNode, reconfigures: true, ..Properties::NONE }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Transfer)
+    }
+
+    /// Returns 1 if the leader reports that it has transferred its leadership.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let to = context.cluster.member(target);
+        while !injection.time_left().is_zero() {
+            if let Some(leader) = context.recorder.leader().filter(|leader| *leader != target)
+                && context.operator.ask(leader, OperatorRequest::MoveLeader { to }).await.is_ok()
+            {
+                return 1;
+            }
+            context.wait_before_retry().await;
+        }
+        0
+    }
+}
+
+/// The operator removes a working member while so many others are down that no quorum would be left.
+#[derive(Debug, Clone)]
+struct RefusedRemoval;
+
+/// With these errors a cluster rejects a change that would cost the quorum.
+const QUORUM_ERRORS: [&str; 2] = ["unhealthy cluster", "not enough started members"];
+/// Election timeouts after which the peers of a stopped member have noticed.
+const PEERS_NOTICE: u32 = 8;
+
+#[async_trait]
+impl Fault for RefusedRemoval {
+    fn kind(&self) -> &'static str {
+        "refused_removal"
+    }
+
+    fn description(&self) -> &'static str {
+        "others are stopped until only a quorum is left; the cluster is asked to remove the member, and must reject that"
+    }
+
+    fn properties(&self) -> Properties {
+        Properties {
+            targets: Targets::OneNode,
+            moves_members: true,
+            changes_membership: true,
+            reconfigures: true,
+            ..Properties::NONE
+        }
+    }
+
+    /// Returns how often the removal was rejected because it would cost the quorum. If the member is removed, the run
+    /// ends with a violation.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let (context, target) = (injection.context, injection.target());
+        let member = context.cluster.member(target);
+        let stopped = context.beyond_quorum(target, injection.order);
+        context.stop(&stopped);
+        context.cluster.allow_exit(target, REMOVED);
+        let (mut attempt, mut rejections, mut may_be_removed) = (0, 0, false);
+        let mut safe_at = context.time.now();
+        while !injection.time_left().is_zero() {
+            attempt += 1;
+            if !context.needs(target) {
+                safe_at = context.time.now();
+            } else if context.time.now() >= safe_at + PEERS_NOTICE * context.election
+                && let Some(node) = context.next_member(injection.order, attempt, None)
+            {
+                match context.operator.ask(node, OperatorRequest::Remove { member }).await {
+                    Ok(peers) if context.needs(target) => {
+                        panic!("{target} was removed, although no quorum is left then: {peers:?}")
+                    }
+                    // The others have returned meanwhile.
+                    Ok(_) => {
+                        may_be_removed = true;
+                        break;
+                    }
+                    Err(error) => {
+                        rejections += u64::from(QUORUM_ERRORS.iter().any(|text| error.why.contains(text)));
+                        may_be_removed |= !error.definite;
+                    }
+                }
+            }
+            context.wait_before_retry().await;
+        }
+        context.start(&stopped);
+        if !may_be_removed {
+            context.cluster.forbid_exit(target, REMOVED);
+        }
+        rejections
+    }
+}
+
+impl Context {
+    /// Working voters without which there is still a quorum. This one is not among them.
+    fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
+        let voters = self.voters();
+        let works =
+            |voter: &NodeNumber| self.is_working_machine(*voter) && !self.state.lock().disabled.contains_key(voter);
+        let working: Vec<_> = voters.iter().copied().filter(works).collect();
+        let count = working.len().saturating_sub(majority(voters.len()));
+        order.of(&working).into_iter().filter(|voter| *voter != except).take(count).collect()
+    }
+
+    /// Whether no quorum would be left after the removal of this member.
+    fn needs(&self, target: NodeNumber) -> bool {
+        let others = self.voters().into_iter().filter(|voter| *voter != target);
+        let (working, all) = (others.clone().filter(|voter| self.is_working_machine(*voter)).count(), others.count());
+        working < majority(all)
+    }
+}

@@ -1,0 +1,197 @@
+//! Faults of processes and of the power of their machines.
+use std::convert::Infallible;
+
+use tonic::async_trait;
+
+use super::{Effect, Fault, FaultFields, Injection, Properties};
+use crate::{
+    history::{ExitKind, NodeNumber},
+    world::seed::TryRng,
+};
+
+pub fn kinds() -> Vec<Box<dyn Fault>> {
+    vec![Box::new(PowerLoss { torn: true }), Box::new(Kill), Box::new(Stop), Box::new(Pause)]
+}
+
+pub fn lasting() -> Vec<Box<dyn Fault>> {
+    vec![Box::new(Kill), Box::new(Pause)]
+}
+
+const DISABLING: Properties = Properties { disables_target: true, ..Properties::NONE };
+
+#[derive(Debug, Clone)]
+struct PowerLoss {
+    torn: bool,
+}
+
+#[async_trait]
+impl Fault for PowerLoss {
+    fn kind(&self) -> &'static str {
+        "power_loss"
+    }
+
+    fn description(&self) -> &'static str {
+        "the machine loses power and data that was not synced, and starts again at the end"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "whether any part of what was not synced may survive, sector by sector; otherwise nothing does";
+        fields.flag("torn", doc, &mut self.torn);
+    }
+
+    fn properties(&self) -> Properties {
+        DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Crash { power_loss: true, is_torn: self.torn })
+    }
+
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let cluster = &injection.context.cluster;
+        let power_off = |target: NodeNumber| match self.torn {
+            true => cluster.power_off(target, &mut injection.seed.child("torn", target.0 as u64).rng()),
+            false => cluster.power_off(target, &mut Zeros),
+        };
+        injection.stop_until_end(power_off).await
+    }
+}
+
+/// Draws nothing but zeros, with which a power loss keeps nothing that was not synced.
+struct Zeros;
+
+impl TryRng for Zeros {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(0)
+    }
+
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(0)
+    }
+
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
+        bytes.fill(0);
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Kill;
+
+#[async_trait]
+impl Fault for Kill {
+    fn kind(&self) -> &'static str {
+        "kill"
+    }
+
+    fn description(&self) -> &'static str {
+        "the process is killed, and starts again at the end; the machine keeps what was written"
+    }
+
+    fn properties(&self) -> Properties {
+        DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Crash { power_loss: false, is_torn: true })
+    }
+
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        injection.stop_until_end(|target| injection.context.cluster.kill(target, injection.seed)).await
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Stop;
+
+const STOPPED: &[ExitKind] = &[ExitKind::Stopped];
+
+#[async_trait]
+impl Fault for Stop {
+    fn kind(&self) -> &'static str {
+        "stop"
+    }
+
+    fn description(&self) -> &'static str {
+        "the process is asked to stop, as by SIGTERM, and starts again at the end; it is killed if it has not ended by then"
+    }
+
+    fn properties(&self) -> Properties {
+        DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Stop)
+    }
+
+    /// Returns how many processes ended in time.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let cluster = &injection.context.cluster;
+        for target in injection.targets {
+            cluster.allow_exit(*target, STOPPED);
+            cluster.ask_to_stop(*target);
+        }
+        injection.wait_for_end().await;
+        let mut stopped = 0;
+        for target in injection.targets {
+            stopped += u64::from(cluster.exit(*target).is_some_and(|exit| exit.kind == ExitKind::Stopped));
+            cluster.kill(*target, injection.seed);
+            cluster.restart_exited(*target);
+            cluster.restart(*target);
+            cluster.forbid_exit(*target, STOPPED);
+        }
+        stopped
+    }
+}
+
+#[derive(Debug, Clone)]
+struct Pause;
+
+#[async_trait]
+impl Fault for Pause {
+    fn kind(&self) -> &'static str {
+        "pause"
+    }
+
+    fn description(&self) -> &'static str {
+        "the process stands still until the end, while its clocks go on"
+    }
+
+    fn properties(&self) -> Properties {
+        DISABLING
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::Pause)
+    }
+
+    /// Returns the number of processes that stood still until the end.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let cluster = &injection.context.cluster;
+        let pause = |target: &NodeNumber| Some((*target, cluster.pause(*target)?));
+        let pauses: Vec<_> = injection.targets.iter().filter_map(pause).collect();
+        injection.wait_for_end().await;
+        pauses.into_iter().filter(|(target, pause)| cluster.resume(*target, *pause)).count() as u64
+    }
+}
+
+impl Injection<'_> {
+    /// Stops the processes and starts them again at the end; no other fault starts them before. `stop` returns whether
+    /// there was a process. Returns how many were stopped.
+    async fn stop_until_end(&self, stop: impl Fn(NodeNumber) -> bool) -> u64 {
+        let cluster = &self.context.cluster;
+        let stopped = self.targets.iter().filter(|target| {
+            cluster.block_start(**target);
+            stop(**target)
+        });
+        let stopped = stopped.count();
+        self.wait_for_end().await;
+        for target in self.targets {
+            cluster.unblock_start(*target);
+            cluster.restart(*target);
+        }
+        stopped as u64
+    }
+}

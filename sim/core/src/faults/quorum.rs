@@ -1,0 +1,135 @@
+//! Which nodes a fault may target without destroying the last good copy of the data.
+//!
+//! A member that has lost data does not go on with the rest. It stops, and a new member replaces it with a copy from
+//! the others. A good copy is therefore a whole member, and the cluster needs a quorum of them, because every
+//! acknowledged write is on at least one member of any quorum.
+//!
+//! A fault may be injected if a quorum of the voters remains, counting all other faults that are on: voters that run,
+//! are connected and have lost nothing. A member that was given an old disk does not notice its loss, so that the rule
+//! for it is stricter: see
+//! [`ClusterView::is_dispensable`](crate::monitor::recorder::cluster_view::ClusterView::is_dispensable). Only a scenario that
+//! expects the cluster to refuse to start may destroy more.
+use super::{Fault, context::Context};
+use crate::{
+    history::{Event, NodeNumber},
+    monitor::target::{Order, numbers},
+    world::addresses::node_ip,
+};
+
+pub fn majority(nodes: usize) -> usize {
+    nodes / 2 + 1
+}
+
+/// Whether one working voter is connected, both ways, to so many other working voters that they are a majority.
+pub fn quorum_remains(
+    voters: &[NodeNumber],
+    works: impl Fn(NodeNumber) -> bool,
+    is_cut: impl Fn(NodeNumber, NodeNumber) -> bool,
+) -> bool {
+    let connected = |a, b| works(a) && works(b) && (a == b || (!is_cut(a, b) && !is_cut(b, a)));
+    voters.iter().any(|&a| voters.iter().filter(|&&b| connected(a, b)).count() >= majority(voters.len()))
+}
+
+/// The most nodes of which none is divided from another. Empty if they include no majority of the voters.
+pub fn healthy(
+    voters: &[NodeNumber],
+    unaffected: &[NodeNumber],
+    is_divided: impl Fn(NodeNumber, NodeNumber) -> bool,
+) -> Vec<NodeNumber> {
+    let together = |first: &NodeNumber| {
+        let mut together = vec![*first];
+        for node in unaffected.iter().filter(|node| *node != first) {
+            if !together.iter().any(|other| is_divided(*node, *other)) {
+                together.push(*node);
+            }
+        }
+        together.sort();
+        together
+    };
+    let most = unaffected.iter().map(together).max_by_key(Vec::len).unwrap_or_default();
+    let count = voters.iter().filter(|voter| most.contains(voter)).count();
+    if count >= majority(voters.len()) { most } else { Vec::new() }
+}
+
+impl Context {
+    /// Whether a quorum remains if this fault is injected into these targets, too.
+    pub fn can_spare(&self, fault: &dyn Fault, targets: &[NodeNumber], order: Order) -> bool {
+        let (voters, state) = (self.voters(), self.state.lock());
+        let disables = fault.properties().disables_target;
+        let cut = fault.cut();
+        let new_cuts = cut.map(|cut| cut.between_nodes(targets, self.cluster.nodes.len(), order)).unwrap_or_default();
+        let works = |number: NodeNumber| {
+            let is_disabled = (disables && targets.contains(&number)) || state.disabled.contains_key(&number);
+            !is_disabled && self.is_working_machine(number)
+        };
+        let is_cut = |a: NodeNumber, b: NodeNumber| {
+            new_cuts.contains(&(a, b)) || state.cuts.contains_key(&(node_ip(a.0), node_ip(b.0)))
+        };
+        quorum_remains(&voters, works, is_cut)
+    }
+
+    /// Records which members are healthy now: see [`Event::Healthy`].
+    pub fn record_healthy(&self) {
+        let (voters, all) = (self.voters(), self.cluster.numbers());
+        let (nodes, unaffected, is_changing) = {
+            let state = self.state.lock();
+            let is_damaged = |number: &NodeNumber| state.undetected.contains(number) || state.unusable.contains(number);
+            let is_unaffected = |number: &NodeNumber| {
+                self.works(*number) && !state.affected.contains_key(number) && !is_damaged(number)
+            };
+            let unaffected: Vec<_> = all.filter(is_unaffected).collect();
+            let is_divided = |a, b| state.divided.contains_key(&(a, b)) || state.divided.contains_key(&(b, a));
+            (healthy(&voters, &unaffected, is_divided), unaffected, state.reconfigurations > 0)
+        };
+        self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
+    }
+
+    pub fn is_working_machine(&self, number: NodeNumber) -> bool {
+        number != NO_MACHINE && self.works(number)
+    }
+
+    /// The machines of the voters. Before any member has applied a configuration: those of the initial members.
+    pub fn voters(&self) -> Vec<NodeNumber> {
+        let ids = self.recorder.members().voters;
+        if ids.is_empty() {
+            return numbers(self.initial_members);
+        }
+        let machine = |id: &u64| self.cluster.numbers().find(|number| self.cluster.member(*number) == *id);
+        ids.iter().map(|id| machine(id).unwrap_or(NO_MACHINE)).collect()
+    }
+}
+
+/// Stands for the machine of a voter that was added and not started yet. It counts as one that is down.
+const NO_MACHINE: NodeNumber = NodeNumber(0);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn healthy_nodes_can_all_talk_to_each_other() {
+        let check = |unaffected: &[usize], divided: &[(usize, usize)], expected: &[usize]| {
+            let unaffected: Vec<_> = unaffected.iter().copied().map(NodeNumber).collect();
+            let is_divided =
+                |a: NodeNumber, b: NodeNumber| divided.contains(&(a.0, b.0)) || divided.contains(&(b.0, a.0));
+            let healthy: Vec<_> = healthy(&numbers(5), &unaffected, is_divided).iter().map(|node| node.0).collect();
+            assert_eq!(healthy, expected);
+        };
+        check(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4, 5]);
+        check(&[1, 3, 5], &[], &[1, 3, 5]);
+        check(&[1, 3], &[], &[]);
+        check(&[1, 2, 3, 4, 5], &[(1, 2), (1, 3), (1, 4), (1, 5)], &[2, 3, 4, 5]);
+        check(&[1, 2, 3, 4], &[(1, 2), (3, 4)], &[]);
+    }
+
+    #[test]
+    fn a_quorum_needs_a_majority_connected_to_one_node() {
+        let all = |_| true;
+        assert!(quorum_remains(&numbers(3), |node| node.0 != 2, |_, _| false));
+        assert!(!quorum_remains(&numbers(3), |node| node.0 == 2, |_, _| false));
+        assert!(!quorum_remains(&numbers(4), |node| node.0 > 2, |_, _| false));
+        assert!(!quorum_remains(&numbers(3), all, |from, _| from.0 != 1)); // connected one way only
+        assert!(quorum_remains(&numbers(1), all, |_, _| true));
+        assert!(!quorum_remains(&numbers(1), |_| false, |_, _| false));
+    }
+}

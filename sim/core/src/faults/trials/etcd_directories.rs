@@ -1,0 +1,76 @@
+//! Data directories that real clusters of etcd 3.4 to 3.7 left behind. `sim/data/pack.py` makes the archive.
+use std::{
+    collections::BTreeMap,
+    io::Read,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::LazyLock,
+};
+
+use flate2::read::GzDecoder;
+use serde::Deserialize;
+
+use crate::world::addresses::node_ip;
+
+/// By a name such as `3.5.1-promoted`.
+pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack);
+
+/// What a cluster served last, and its files.
+#[derive(Deserialize)]
+pub struct EtcdCluster {
+    pub members: Vec<EtcdMember>,
+    pub keys: BTreeMap<String, String>,
+    /// The cluster had more members, whose directories are lost.
+    pub is_part: bool,
+    /// By paths that begin with the name of a member.
+    #[serde(skip)]
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
+#[derive(Deserialize)]
+pub struct EtcdMember {
+    pub id: u64,
+    pub name: String,
+    pub peer_url: String,
+    pub is_learner: bool,
+}
+
+impl EtcdCluster {
+    /// Whether every log begins with the first entry, so that no member needs a snapshot to catch up.
+    pub fn has_whole_logs(&self) -> bool {
+        self.files.keys().all(|path| path.extension().is_none_or(|extension| extension != "snap"))
+    }
+
+    /// With their paths within the data directory.
+    pub fn files_of<'a>(&'a self, member: &'a EtcdMember) -> impl Iterator<Item = (&'a Path, &'a [u8])> {
+        self.files.iter().filter_map(|(path, bytes)| Some((path.strip_prefix(&member.name).ok()?, &bytes[..])))
+    }
+}
+
+impl EtcdMember {
+    /// That of its peer URL, unless this stands for whichever machine the member is on.
+    pub fn ip(&self) -> IpAddr {
+        let address: SocketAddr = self.peer_url.trim_start_matches("http://").parse().expect("an address");
+        if address.ip() == Ipv4Addr::LOCALHOST { node_ip(1) } else { address.ip() }
+    }
+}
+
+fn unpack() -> Vec<(String, EtcdCluster)> {
+    const ARCHIVE: &[u8] = include_bytes!("../../../../data/etcd-directories.tar.gz");
+    let mut clusters: Vec<(String, EtcdCluster)> = Vec::new();
+    let mut archive = tar::Archive::new(GzDecoder::new(ARCHIVE));
+    for entry in archive.entries().expect("the archive is valid") {
+        let mut entry = entry.expect("the archive is valid");
+        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let (name, file) = path.split_once('/').expect("each file is in the folder of a cluster");
+        let mut bytes = Vec::new();
+        entry.read_to_end(&mut bytes).expect("the archive is valid");
+        if file == "expected.json" {
+            clusters.push((name.to_owned(), serde_json::from_slice(&bytes).expect("the archive is valid")));
+        } else {
+            let (_, cluster) = clusters.last_mut().expect("expected.json is the first file of a cluster");
+            cluster.files.insert(file.into(), bytes);
+        }
+    }
+    clusters
+}

@@ -1,0 +1,541 @@
+//! The history of a run: one ordered stream of events from the clients, the operator, the nodes and the fault
+//! injection.
+//!
+//! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. Requests and
+//! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
+//! checks.
+mod auth;
+mod contest;
+pub mod failure;
+pub mod from_command;
+mod maintenance;
+pub(crate) mod outcome;
+mod request;
+pub(crate) mod store_digest;
+
+use std::{fmt, sync::Arc};
+
+use detcd_core::event::NodeEvent;
+
+pub use self::{
+    auth::{Auth, Identity, Permission, ROOT, Token},
+    contest::{Contender, Contest},
+    maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
+    request::{
+        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
+        SortOrder, TimeToLive, Txn,
+    },
+};
+pub use crate::world::{
+    addresses::{Host, NodeNumber},
+    cluster::Peer,
+    observer::ExitKind,
+};
+
+/// Nanoseconds of simulated time since the run began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct Nanos(pub u64);
+
+impl fmt::Display for Nanos {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.6}s", self.0 as f64 / 1e9)
+    }
+}
+
+/// Clients that watch have numbers from here on.
+pub const WATCH_CLIENTS_FROM: u64 = 100;
+
+/// One call of one client. It travels with the request as the request's trace id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct OpId(pub u64);
+
+impl OpId {
+    /// `call` counts the client's calls, from 1.
+    pub fn new(client: u64, call: u64) -> OpId {
+        OpId(client << 32 | call)
+    }
+
+    pub fn client(self) -> u64 {
+        self.0 >> 32
+    }
+
+    pub fn call(self) -> u64 {
+        self.0 & u64::from(u32::MAX)
+    }
+}
+
+/// `c4#6` is the sixth call of client 4.
+impl fmt::Display for OpId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "c{}#{}", self.client(), self.call())
+    }
+}
+
+impl fmt::Debug for OpId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Marks the trace ids of the operator's calls. The remaining bits are the call's number.
+pub const CHANGE_TRACE: u64 = 1 << 63;
+
+pub type Text = Arc<str>;
+
+/// A version of a key, as a client sees it.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct KeyValue {
+    pub key: Text,
+    pub value: Text,
+    pub created: i64,
+    pub modified: i64,
+    pub version: i64,
+    /// 0 for none.
+    pub lease: i64,
+}
+
+impl KeyValue {
+    pub fn is_deletion(&self) -> bool {
+        self.version == 0
+    }
+}
+
+/// A hash of a set of versions of keys. It does not depend on their order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
+pub struct Content(pub u64);
+
+impl Content {
+    /// `alive` is the value, the create revision, the version and the lease, and none for a deletion.
+    pub fn add(&mut self, key: &[u8], modified: i64, alive: Option<(&[u8], i64, i64, i64)>) {
+        let (value, created, version, lease) = alive.unwrap_or_default();
+        let numbers = [modified, created, version, lease, i64::from(alive.is_some()), key.len() as i64];
+        let bytes = numbers.iter().flat_map(|number| number.to_le_bytes()).chain(key.iter().chain(value).copied());
+        let hash =
+            bytes.fold(0xcbf2_9ce4_8422_2325u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        self.0 = self.0.wrapping_add(hash ^ hash >> 29);
+    }
+}
+
+/// A successful response: the id of the member that responded, its store's revision, its term, and the result. What the
+/// response does not tell is 0.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Answer {
+    pub member: u64,
+    pub revision: i64,
+    pub term: u64,
+    pub body: Body,
+}
+
+/// Lists that etcd returns in no particular order are sorted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Body {
+    Put {
+        previous: Option<KeyValue>,
+    },
+    Range {
+        kvs: Vec<KeyValue>,
+        count: i64,
+        more: bool,
+    },
+    Delete {
+        deleted: i64,
+        previous: Vec<KeyValue>,
+    },
+    /// `responses` are those of the operations that were executed.
+    Txn {
+        succeeded: bool,
+        responses: Vec<OperationAnswer>,
+    },
+    Grant {
+        lease: i64,
+        ttl: i64,
+    },
+    Revoke,
+    Compact,
+    /// 0 if there is no such lease.
+    Renew {
+        ttl: i64,
+    },
+    /// In seconds. If there is no such lease, `granted` is 0 and `left` is -1.
+    TimeToLive {
+        granted: i64,
+        left: i64,
+        keys: Vec<Text>,
+    },
+    Leases(Vec<i64>),
+    /// The client holds the lock.
+    Lock {
+        key: Text,
+    },
+    /// The client leads.
+    Campaign {
+        contender: Contender,
+        key: Text,
+        created: i64,
+    },
+    Leader(KeyValue),
+    /// Leaders, each with the revision of its header.
+    Observed(Vec<(i64, KeyValue)>),
+    Status {
+        raft: RaftStatus,
+        is_learner: bool,
+        errors: Vec<String>,
+    },
+    Members {
+        voters: Vec<u64>,
+        learners: Vec<u64>,
+    },
+    Alarms(Vec<Alarm>),
+    HashKv {
+        hash: u32,
+        compacted: i64,
+        revision: i64,
+    },
+    /// What is in a backup. Each lease has its time to live.
+    Snapshot {
+        revision: i64,
+        content: Content,
+        leases: Vec<(i64, i64)>,
+        alarms: Vec<Alarm>,
+    },
+    Page {
+        status: u16,
+        lines: Vec<String>,
+    },
+    AuthStatus {
+        is_enabled: bool,
+        revision: u64,
+    },
+    /// The answer to a log-in.
+    Token(Text),
+    /// Of users or roles.
+    Names(Vec<Text>),
+    Permissions(Vec<Permission>),
+    /// The answer has nothing else that can be checked.
+    Done,
+    /// An answer that no correct member gives, for this reason.
+    Malformed(String),
+}
+
+impl Body {
+    pub fn page(status: u16, text: &str) -> Body {
+        let mut lines: Vec<_> = text.trim_end().lines().map(str::to_owned).collect();
+        lines.sort();
+        Body::Page { status, lines }
+    }
+}
+
+/// The answer to one operation of a transaction, with the revision of the store after it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OperationAnswer {
+    pub revision: i64,
+    pub body: Body,
+}
+
+/// The client's reason for giving up a call.
+pub const NO_ANSWER: &str = "no answer in time";
+/// How the error of a call begins that has waited for its turn as long as its client wanted.
+pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
+/// How the error of a call begins that was not sent, because the client could not connect.
+pub const NO_CONNECTION: &str = "no connection";
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Outcome {
+    Ok(Answer),
+    /// The request certainly never takes effect: it was rejected before it was proposed, or when it was applied.
+    Failed(String),
+    /// The request may have taken effect, or may still do so, because the call timed out or the connection broke.
+    Unknown(String),
+}
+
+/// Whether a client gives this error to calls over a broken connection.
+pub fn is_broken_connection(error: &str) -> bool {
+    ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
+}
+
+impl Outcome {
+    /// The reason of a failure.
+    pub fn trouble(&self) -> Option<&str> {
+        match self {
+            Outcome::Ok(_) => None,
+            Outcome::Failed(why) | Outcome::Unknown(why) => Some(why),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchedEvent {
+    /// A deletion has an empty value, and 0 for `created` and `version`.
+    pub kv: KeyValue,
+    pub deleted: bool,
+    pub previous: Option<KeyValue>,
+}
+
+/// A watcher outlives its watches: when one ends, the watcher creates the next where the last one stopped, at any
+/// member. Several watchers share one stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WatcherId(pub u64);
+
+impl WatcherId {
+    /// The most watchers of one stream.
+    pub const PER_STREAM: u64 = 4;
+
+    /// The number of the client that has the stream.
+    pub fn client(self) -> u64 {
+        WATCH_CLIENTS_FROM + self.0 / WatcherId::PER_STREAM
+    }
+}
+
+/// What a watcher asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Watch {
+    pub keys: Keys,
+    /// The first revision; 0 for the next one. It may lie in the future.
+    pub start: i64,
+    /// Whether events have the previous version.
+    pub previous: bool,
+    pub no_puts: bool,
+    pub no_deletes: bool,
+    /// The watcher reads so slowly that its events may be late.
+    pub is_slow: bool,
+    /// That of its stream.
+    pub token: Option<Token>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Watched {
+    /// The watcher asks `node` for a watch, over the client's stream with this number.
+    Asked { node: NodeNumber, stream: u64, watch: Watch },
+    /// The server has created the watch at this revision.
+    Created { revision: i64 },
+    /// One response: all events of one or more revisions. `revision` is the one in the response's header.
+    Events { revision: i64, events: Vec<WatchedEvent> },
+    /// The server has sent all events up to this revision.
+    Progress { revision: i64 },
+    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied. `compacted` is the
+    /// compact revision if the server says that the watch's next revision was compacted, and otherwise 0.
+    Ended { reason: String, wanted: bool, compacted: i64 },
+}
+
+/// What operators ask for. Members are named by their ids.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum OperatorRequest {
+    Add { url: Text, learner: bool },
+    Promote { member: u64 },
+    Remove { member: u64 },
+    Update { member: u64, urls: Vec<Text> },
+    MoveLeader { to: u64 },
+}
+
+/// Why an operator's request failed.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct OperatorError {
+    /// The request certainly never takes effect.
+    pub definite: bool,
+    pub why: Text,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    /// Faults occur. The cluster may be unavailable, but must not give wrong responses.
+    Safety,
+    /// All faults have ended, and a quorum is healthy. The cluster must recover.
+    Recovery,
+    /// The run has ended.
+    Over,
+}
+
+/// How a disk was changed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Damage {
+    /// Some bits are wrong, or cannot be read. The member stops, or still has everything that was durable.
+    Rot,
+    /// The disk has lost writes, or has the content of another time or member. The member need not keep what it promised
+    /// before.
+    Replaced,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub enum Event {
+    /// A client calls `node`.
+    Call {
+        op: OpId,
+        client: u64,
+        node: NodeNumber,
+        request: Request,
+        token: Option<Token>,
+    },
+    Return {
+        op: OpId,
+        outcome: Outcome,
+    },
+    Watch {
+        watcher: WatcherId,
+        what: Watched,
+    },
+    Node {
+        node: NodeNumber,
+        event: NodeEvent,
+    },
+    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm. `request`
+    /// is its id in the log.
+    OwnWrite {
+        node: NodeNumber,
+        request: u64,
+        write: Request,
+    },
+    /// The entry of this request names a user. Recorded when the first member writes it to its disk.
+    OnBehalf {
+        node: NodeNumber,
+        request: u64,
+        identity: Identity,
+    },
+    /// A node's process was started, as the member with this id.
+    Started {
+        node: NodeNumber,
+        member: u64,
+    },
+    /// A node's process was killed, alone or with its machine's power.
+    Killed {
+        node: NodeNumber,
+        power_loss: bool,
+    },
+    /// A node's process ended by itself. Its own events tell the reason.
+    Exited {
+        node: NodeNumber,
+        kind: ExitKind,
+    },
+    /// A node's process has created a cluster of its own, or opened it again. It reports no events of that cluster.
+    OwnCluster {
+        node: NodeNumber,
+    },
+    /// Fault injection changed the content of this node's disk.
+    Tampered {
+        node: NodeNumber,
+        damage: Damage,
+    },
+    /// This node reports a batch as persisted, although a power loss could still take a part of its log.
+    Unsynced {
+        node: NodeNumber,
+        persist: u64,
+        what: Text,
+    },
+    /// All that can be read from a node's store, at every revision from `compacted` on. Recorded when a process starts and
+    /// when it installs a snapshot. `content` covers the keys that existed at `compacted`, and each later version up to
+    /// `revision`.
+    Store {
+        node: NodeNumber,
+        revision: i64,
+        compacted: i64,
+        content: Content,
+    },
+    /// An operator asks `node` for a conf change or for a leader transfer.
+    OperatorCall {
+        change: u64,
+        node: NodeNumber,
+        what: OperatorRequest,
+    },
+    /// The result of the operator's call: the members of the cluster after it, or the error.
+    OperatorReturn {
+        change: u64,
+        outcome: Result<Vec<Peer>, OperatorError>,
+    },
+    /// A fault begins or ends. `fault` describes it, with the same words at both events.
+    Fault {
+        fault: Text,
+        on: bool,
+        /// It is a trial, which excuses nothing.
+        is_harmless: bool,
+    },
+    /// These nodes are affected by no fault, can all talk to each other, and include a quorum. Empty if there are no such
+    /// nodes. Recorded when a fault begins or ends.
+    Healthy {
+        nodes: Arc<[NodeNumber]>,
+        /// The nodes that are affected by no fault, but may be divided from others by a partition.
+        unaffected: Arc<[NodeNumber]>,
+        /// An operator is changing the cluster, so that there may be elections.
+        is_changing: bool,
+    },
+    /// The network has lost a segment. It is sent again and arrives at `until`, as do the segments behind it.
+    Delayed {
+        from: Host,
+        to: Host,
+        until: Nanos,
+    },
+    /// After a fault, a connection between two members carries nothing until `until`, unless one of them replaces it.
+    Silent {
+        nodes: [NodeNumber; 2],
+        until: Nanos,
+    },
+    Phase(Phase),
+    /// Something was tried beside the clients' calls. It is right if `got` fits one of the patterns in `expected`.
+    Trial {
+        subject: Text,
+        expected: Box<[Text]>,
+        got: Text,
+    },
+    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed up to
+    /// `commit`, and ended at `last`. `term` is that of this entry; none if a snapshot has replaced it.
+    Copied {
+        node: NodeNumber,
+        commit: u64,
+        last: u64,
+        term: Option<u64>,
+        backup: Body,
+    },
+    /// What a program beside the members tells of itself.
+    Note {
+        program: Text,
+        text: Text,
+    },
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct Stamped {
+    pub at: Nanos,
+    /// The number of events before this one in the run.
+    pub sequence: u64,
+    pub event: Event,
+}
+
+impl Event {
+    /// The event's name. For an event of a node it is the node's own.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Event::Call { .. } => "call",
+            Event::Return { .. } => "return",
+            Event::Watch { .. } => "watch",
+            Event::Node { event, .. } => event.name(),
+            Event::OwnWrite { .. } => "own_write",
+            Event::OnBehalf { .. } => "on_behalf",
+            Event::Started { .. } => "started",
+            Event::Killed { .. } => "killed",
+            Event::Exited { .. } => "exited",
+            Event::OwnCluster { .. } => "own_cluster",
+            Event::Tampered { .. } => "tampered",
+            Event::Unsynced { .. } => "unsynced",
+            Event::Store { .. } => "store",
+            Event::OperatorCall { .. } => "operator_call",
+            Event::OperatorReturn { .. } => "operator_return",
+            Event::Fault { on: true, .. } => "fault_begins",
+            Event::Fault { on: false, .. } => "fault_ends",
+            Event::Healthy { .. } => "healthy",
+            Event::Delayed { .. } => "delayed",
+            Event::Silent { .. } => "silent",
+            Event::Phase(_) => "phase",
+            Event::Trial { .. } => "trial",
+            Event::Copied { .. } => "copied",
+            Event::Note { .. } => "note",
+        }
+    }
+
+    /// Whether a member sends or receives a heartbeat, or the response to one.
+    pub fn is_heartbeat(&self) -> bool {
+        match self {
+            Event::Node { event: NodeEvent::Sent { kind, .. } | NodeEvent::Received { kind, .. }, .. } => {
+                kind.starts_with("heartbeat")
+            }
+            _ => false,
+        }
+    }
+}

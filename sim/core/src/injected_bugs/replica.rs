@@ -1,0 +1,203 @@
+//! A replica that breaks its contract in one way.
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use detcd_core::{
+    replica::{Input, Output, Status, Work},
+    state_machine::StateMachine,
+    types::Ticket,
+    watch::WatchUpdate,
+};
+use detcd_node::driver::Step;
+
+use super::InjectedBug;
+use crate::{history::NodeNumber, world::seed::Seed};
+
+/// Shared by all runs of the process, so that no simulated node may depend on it.
+static GLOBAL: AtomicU64 = AtomicU64::new(0);
+
+pub struct Broken<R> {
+    pub replica: R,
+    pub(super) bug: InjectedBug,
+    pub(super) node: NodeNumber,
+    /// The state machine of some time ago.
+    old: Option<StateMachine>,
+    leak: Vec<Vec<u8>>,
+    /// Outputs held back until the next tick.
+    pub(super) held: Vec<Output>,
+    /// Inputs that wait for the end of a long command. `None` if there is none.
+    blocked: Option<Vec<Input>>,
+    /// A watch update that the next one overtakes.
+    pub(super) overtaken: Option<WatchUpdate>,
+    outputs: Vec<Output>,
+    pub(super) ticks: u64,
+    /// Counts the things of which the bug affects one in some.
+    count: u64,
+    next_ticket: u64,
+    /// Whether it strikes also before the second election.
+    is_at_once: bool,
+}
+
+impl<R: Step> Broken<R> {
+    pub fn new(replica: R, bug: InjectedBug, node: NodeNumber, seed: Seed) -> Broken<R> {
+        Broken {
+            replica,
+            bug,
+            node,
+            old: None,
+            leak: Vec::new(),
+            held: Vec::new(),
+            blocked: None,
+            overtaken: None,
+            outputs: Vec::new(),
+            ticks: 0,
+            count: seed.child("bug", node.0 as u64).0 % 16,
+            next_ticket: 1 << 60,
+            is_at_once: false,
+        }
+    }
+
+    pub fn at_once(self) -> Broken<R> {
+        Broken { is_at_once: true, ..self }
+    }
+
+    /// True for one in `n` calls.
+    pub(super) fn is_one_in(&mut self, n: u64) -> bool {
+        self.count += 1;
+        self.count.is_multiple_of(n)
+    }
+
+    /// A ticket that no client waits for.
+    pub(super) fn unused_ticket(&mut self) -> Ticket {
+        self.next_ticket += 1;
+        Ticket(self.next_ticket)
+    }
+
+    /// The bugs that abort the run.
+    fn abort_run(&mut self) {
+        if self.node.0 != 1 || self.ticks <= 30 {
+            return;
+        }
+        match self.bug {
+            InjectedBug::Panic => panic!("injected"),
+            InjectedBug::Hang => loop {
+                std::hint::spin_loop();
+            },
+            // The pages are written, so that they are resident. The bound is reached within some simulated seconds.
+            InjectedBug::MemoryLeak => self.leak.push(vec![1; 64 << 20]),
+            _ => {}
+        }
+    }
+}
+
+impl<R: Step> Broken<R> {
+    /// Whether the input has to wait. The end of the command brings back all that waited.
+    fn is_blocked(&mut self, input: &Input, out: &mut Vec<Output>) -> bool {
+        let Some(blocked) = &mut self.blocked else { return false };
+        if !matches!(input, Input::Applied(_)) {
+            blocked.push(input.clone());
+            return true;
+        }
+        let blocked = self.blocked.take().unwrap_or_default();
+        self.replica.step(input.clone(), out);
+        let ends = |output: &Output| matches!(output, Output::Halt(_) | Output::Removed | Output::Stopped);
+        for input in blocked {
+            if !out.iter().any(ends) {
+                self.step(input, out);
+            }
+        }
+        true
+    }
+}
+
+impl<R: Step> Step for Broken<R> {
+    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
+        if self.is_blocked(&input, out) {
+            return;
+        }
+        if let Input::Tick { .. } = input {
+            self.ticks += 1;
+            self.abort_run();
+            out.append(&mut self.held);
+            if self.ticks.is_multiple_of(20) {
+                self.old = Some(self.replica.state_machine().clone());
+            }
+        }
+        let strikes = self.is_at_once || self.bug.strikes_in(self.replica.status().term.0);
+        let input = if strikes { self.alter_input(input, out) } else { Some(input) };
+        let Some(input) = input else { return };
+        let mut outputs = std::mem::take(&mut self.outputs);
+        self.replica.step(input, &mut outputs);
+        if self.bug == InjectedBug::GlobalCounter && GLOBAL.fetch_add(1, Relaxed) % 1_000 == 999 {
+            outputs.retain(|output| !matches!(output, Output::Send(_)));
+        }
+        if self.bug == InjectedBug::BlockingCommand && outputs.iter().any(|output| matches!(output, Output::Apply(_))) {
+            self.blocked = Some(Vec::new());
+        }
+        if self.bug == InjectedBug::LateCommitIndex && strikes {
+            join_split_batches(&mut outputs);
+        }
+        if self.bug == InjectedBug::AddressOrder {
+            by_address(&mut outputs);
+        }
+        if strikes {
+            outputs.drain(..).for_each(|output| self.alter_output(output, out));
+        } else {
+            out.append(&mut outputs);
+        }
+        self.outputs = outputs;
+    }
+
+    fn state_machine(&self) -> &StateMachine {
+        match &self.old {
+            Some(old)
+                if self.bug == InjectedBug::StaleView && self.replica.state_machine().applied().0.is_multiple_of(8) =>
+            {
+                old
+            }
+            _ => self.replica.state_machine(),
+        }
+    }
+
+    fn status(&self) -> Status {
+        self.replica.status()
+    }
+
+    fn unfinished(&self) -> Option<Work> {
+        self.replica.unfinished()
+    }
+}
+
+/// Sorts messages by their addresses, as an iteration over a map with pointers as keys would.
+fn by_address(outputs: &mut [Output]) {
+    let (mut places, mut sends) = (Vec::new(), BTreeMap::new());
+    for (place, output) in outputs.iter().enumerate() {
+        if let Output::Send(message) = output {
+            places.push(place);
+            let boxed = Box::new(message.clone());
+            // Leaked on purpose, because an address that is used again would give the same order.
+            let address = std::ptr::from_ref(Box::leak(boxed)) as usize;
+            sends.insert(address.rotate_left(40), message.clone());
+        }
+    }
+    for (place, message) in places.into_iter().zip(sends.into_values()) {
+        outputs[place] = Output::Send(message);
+    }
+}
+
+/// A batch with entries and without an fsync ends before a second conf change, with the commit index for the first one. Its entries
+/// move to the next batch, and so that commit index comes after both.
+fn join_split_batches(outputs: &mut Vec<Output>) {
+    let is_split =
+        |output: &Output| matches!(output, Output::Persist(batch) if !batch.sync && !batch.entries.is_empty());
+    while let Some(at) = outputs.iter().position(is_split) {
+        // The event of a batch comes right before it.
+        let Some(Output::Persist(first)) = outputs.drain(at - 1..=at).next_back() else { unreachable!("it was found") };
+        if let Some(Output::Persist(next)) = outputs.get_mut(at) {
+            next.entries.splice(..0, first.entries);
+            next.hard_state = next.hard_state.or(first.hard_state);
+        }
+    }
+}

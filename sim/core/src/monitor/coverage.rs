@@ -1,0 +1,52 @@
+//! How much of the node a run has reached: its events, its rare branches, and elections.
+use std::collections::BTreeSet;
+
+use detcd_core::{
+    event::{NodeEvent, Role},
+    rare::{self, Rare},
+};
+use serde::{Deserialize, Serialize};
+
+use super::trigger::NODE_EVENTS;
+use crate::history::{Event, Stamped};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// Leaders that were elected.
+    pub elections: u64,
+    /// The names of the node events that happened, and of the rare branches that were reached.
+    pub reached: BTreeSet<String>,
+}
+
+impl Coverage {
+    /// Of the process's only run.
+    pub fn of(history: &[Stamped]) -> Coverage {
+        let events = || {
+            history.iter().filter_map(|stamped| match &stamped.event {
+                Event::Node { event, .. } => Some(event),
+                _ => None,
+            })
+        };
+        let is_elected = |event: &&NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. });
+        // `collect` would sort the names of all events first.
+        let mut names = BTreeSet::new();
+        names.extend(events().map(NodeEvent::name));
+        let rare = Rare::ALL.iter().filter(|branch| rare::count(**branch) > 0).map(|branch| format!("{branch:?}"));
+        Coverage {
+            elections: events().filter(is_elected).count() as u64,
+            reached: names.into_iter().map(str::to_owned).chain(rare).collect(),
+        }
+    }
+
+    pub fn add(&mut self, other: &Coverage) {
+        self.elections += other.elections;
+        self.reached.extend(other.reached.iter().cloned());
+    }
+
+    /// What was never reached.
+    pub fn missed(&self) -> Vec<String> {
+        let rare = Rare::ALL.iter().map(|branch| format!("{branch:?}"));
+        let all = NODE_EVENTS.iter().map(|name| (*name).to_owned()).chain(rare);
+        all.filter(|name| !self.reached.contains(name)).collect()
+    }
+}

@@ -1,0 +1,11 @@
+//! Observes a run while it goes on. It keeps the history and the hash, feeds the checkers, and tells faults where and when to strike.
+//!
+//! May use `checkers`, `describe`, `history` and `world`.
+pub mod coverage;
+pub mod memory;
+pub mod recorder;
+pub(crate) mod replay_check;
+pub mod store_observer;
+pub mod target;
+pub mod trigger;
+pub mod watchdog;

@@ -1,0 +1,326 @@
+//! Records a run: its history, its hash, and the events that faults wait for.
+//!
+//! The [`Recorder`] observes the simulated world, and the clients, the operator and the fault injection report to it,
+//! too. Each event goes
+//! - into the run's hash ([`run_hash`]), so that two runs with the same hash did the same,
+//! - into the history, where the checkers see it at once,
+//! - into the view of the cluster ([`cluster_view`]), from which fault injection chooses its targets,
+//! - to the triggers ([`triggers`]) that start a fault at a chosen event.
+pub mod cluster_view;
+mod run_hash;
+mod triggers;
+
+use std::{fmt::Debug, fs::File, hash::Hash, sync::Arc, time::Duration};
+
+use detcd_core::event::NodeEvent;
+use futures::channel::oneshot;
+use parking_lot::Mutex;
+
+use self::{
+    cluster_view::{ClusterView, Members},
+    run_hash::RunHash,
+    triggers::Triggers,
+};
+use super::{
+    target::Target,
+    trigger::{Point, Trigger},
+    watchdog,
+};
+use crate::{
+    checkers::Checkers,
+    describe,
+    describe::{Subject, names::Names},
+    history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped},
+    world::{
+        addresses::host_of,
+        disk::{DiskEvent, DiskObserver, Unsynced},
+        executor::SimTime,
+        net::{NetEvent, NetObserver},
+        observer::WorldObserver,
+    },
+};
+
+/// The history's initial capacity. Memory that is reserved but not touched costs nothing; growing copies the history.
+const HISTORY_EVENTS: usize = 2_000_000;
+
+/// Clones share one record.
+#[derive(Clone)]
+pub struct Recorder(Arc<Mutex<Record>>);
+
+pub struct Record {
+    time: SimTime,
+    hash: RunHash,
+    cluster_view: ClusterView,
+    triggers: Triggers,
+    /// For log lines.
+    names: Names,
+    /// The run is over. What the shutdown of the simulation causes is not part of the run.
+    closed: bool,
+    /// The history is not kept, and no checker runs.
+    without_history: bool,
+    pub history: Vec<Stamped>,
+    pub checkers: Checkers,
+}
+
+impl Recorder {
+    /// `trace` gets a line for every event that goes into the hash.
+    pub fn new(time: SimTime, checkers: Checkers, trace: Option<File>) -> Recorder {
+        Recorder::with_history(time, checkers, trace, Some(Vec::with_capacity(HISTORY_EVENTS)))
+    }
+
+    /// For runs whose history would not fit into memory.
+    pub fn without_history(time: SimTime) -> Recorder {
+        Recorder::with_history(time, Checkers::new(Vec::new()), None, None)
+    }
+
+    fn with_history(time: SimTime, checkers: Checkers, trace: Option<File>, history: Option<Vec<Stamped>>) -> Recorder {
+        Recorder(Arc::new(Mutex::new(Record {
+            time,
+            hash: RunHash::new(trace),
+            cluster_view: ClusterView::default(),
+            triggers: Triggers::default(),
+            names: Names::default(),
+            closed: false,
+            without_history: history.is_none(),
+            history: history.unwrap_or_default(),
+            checkers,
+        })))
+    }
+
+    /// Adds an event to the history.
+    pub fn record(&self, event: Event) {
+        self.0.lock().record(event);
+    }
+
+    /// See [`ClusterView::leader`].
+    pub fn leader(&self) -> Option<NodeNumber> {
+        self.0.lock().cluster_view.leader()
+    }
+
+    /// See [`ClusterView::members`].
+    pub fn members(&self) -> Members {
+        self.0.lock().cluster_view.members().clone()
+    }
+
+    /// See [`ClusterView::is_dispensable`].
+    pub fn is_dispensable(&self, node: NodeNumber) -> bool {
+        self.0.lock().cluster_view.is_dispensable(node)
+    }
+
+    /// See [`ClusterView::tail`].
+    pub fn tail(&self, node: NodeNumber) -> u64 {
+        self.0.lock().cluster_view.tail(node)
+    }
+
+    pub fn is_learner(&self, node: NodeNumber) -> bool {
+        self.0.lock().cluster_view.is_learner(node)
+    }
+
+    /// Resolves at the moment at which a node that matches `target` reaches the trigger's point. Only what the node
+    /// does after this call, and after its last start, counts.
+    pub fn wait_for(&self, trigger: Trigger, target: Target) -> oneshot::Receiver<NodeNumber> {
+        self.0.lock().triggers.wait_for(trigger, target)
+    }
+
+    /// Shows the watchdog that time passes, even if nothing happens.
+    pub fn show_time(&self) {
+        self.0.lock().now();
+    }
+
+    /// Ends the record: it ignores all later events.
+    pub fn close(&self) {
+        self.0.lock().closed = true;
+    }
+
+    pub fn with<R>(&self, f: impl FnOnce(&mut Record) -> R) -> R {
+        f(&mut self.0.lock())
+    }
+
+    /// As `with`, but returns none if another thread holds the record for longer than `timeout`.
+    pub fn try_with<R>(&self, timeout: Duration, f: impl FnOnce(&mut Record) -> R) -> Option<R> {
+        Some(f(&mut *self.0.try_lock_for(timeout)?))
+    }
+
+    /// Writes out the trace.
+    pub fn flush(&self) {
+        self.0.lock().hash.flush_trace();
+    }
+}
+
+impl Record {
+    /// The run's hash so far, and the number of events in it.
+    pub fn hash(&self) -> (u64, u64) {
+        self.hash.value()
+    }
+
+    fn record(&mut self, event: Event) {
+        if self.closed {
+            return;
+        }
+        let at = self.now();
+        self.observe(&event);
+        if self.without_history {
+            return;
+        }
+        let sequence = self.history.len() as u64;
+        let stamped = Stamped { at, sequence, event };
+        self.checkers.observe(&stamped);
+        self.history.push(stamped);
+    }
+
+    /// Adds an event to the hash, to the view of the cluster, and to the triggers.
+    fn observe(&mut self, event: &Event) {
+        if tracing::enabled!(target: "node", tracing::Level::DEBUG) {
+            self.log(event);
+        }
+        match event {
+            Event::Node { node, event } => {
+                self.cluster_view.observe(*node, event);
+                self.add("node", node.0 as u64, event);
+                self.triggers.reached(*node, Point::Event(event.name()), &self.cluster_view);
+            }
+            Event::Call { op, client, .. } => self.add("call", op.0, client),
+            Event::Return { op, .. } => self.add("return", op.0, &()),
+            Event::Watch { watcher, .. } => self.add("watch", watcher.0, &()),
+            Event::Started { node, member } => {
+                self.cluster_view.started(*node, *member);
+                self.triggers.started(*node);
+                self.add("started", node.0 as u64, &());
+            }
+            Event::OwnWrite { node, request, .. } => self.add("own_write", node.0 as u64, request),
+            Event::OnBehalf { request, identity, .. } => self.add("on_behalf", *request, identity),
+            Event::OwnCluster { node } => self.add("own_cluster", node.0 as u64, &()),
+            Event::Tampered { node, damage } => self.add("tampered", node.0 as u64, damage),
+            Event::Store { node, revision, compacted, content } => {
+                self.add("store", node.0 as u64, &(revision, compacted, content));
+            }
+            Event::Killed { node, power_loss } => self.add("killed", node.0 as u64, power_loss),
+            Event::Exited { node, kind } => self.add("ended", node.0 as u64, kind),
+            Event::Unsynced { node, what, .. } => self.add("unsynced", node.0 as u64, &**what),
+            Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
+            Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
+            Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
+            Event::Healthy { .. } | Event::Silent { .. } => {} // they follow from the faults
+            Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
+            Event::Phase(phase) => self.add("phase", *phase as u64, &()),
+            Event::Trial { got, .. } => self.add("trial", 0, &**got),
+            Event::Copied { node, last, .. } => self.add("copied", node.0 as u64, last),
+            Event::Note { program, text } => self.add("note", 0, &(&**program, &**text)),
+        }
+    }
+
+    fn log(&mut self, event: &Event) {
+        self.names.observe(event);
+        if let (Subject::Node(node), text) = describe::event(event) {
+            tracing::debug!(target: "node", "{node} {}", self.names.apply(&text));
+        }
+    }
+
+    fn now(&self) -> Nanos {
+        let now = self.time.now().as_nanos() as u64;
+        watchdog::show_time(now);
+        Nanos(now)
+    }
+
+    /// Adds an event to the hash, and to nothing else.
+    fn add<T: Hash + Debug + ?Sized>(&mut self, kind: &'static str, number: u64, what: &T) {
+        if !self.closed {
+            let now = self.now();
+            self.hash.add(now, kind, number, what);
+        }
+    }
+}
+
+impl WorldObserver for Recorder {
+    fn process_started(&self, node: NodeNumber, member: u64) {
+        self.record(Event::Started { node, member });
+    }
+
+    fn own_cluster_opened(&self, node: NodeNumber) {
+        self.record(Event::OwnCluster { node });
+    }
+
+    fn process_killed(&self, node: NodeNumber, power_loss: bool) {
+        self.record(Event::Killed { node, power_loss });
+    }
+
+    fn process_exited(&self, node: NodeNumber, kind: ExitKind) {
+        self.record(Event::Exited { node, kind });
+    }
+
+    fn node_event(&self, node: NodeNumber, event: NodeEvent) {
+        self.record(Event::Node { node, event });
+    }
+
+    fn persisted_unsynced(&self, node: NodeNumber, persist: u64, unsynced: Unsynced) {
+        self.record(Event::Unsynced { node, persist, what: unsynced.to_string().into() });
+    }
+
+    /// The hash covers what a node reads off its clocks, because that is an input of the node.
+    fn clock_read(&self, node: NodeNumber, nanos: u64) {
+        self.0.lock().add("time", node.0 as u64, &nanos);
+    }
+}
+
+impl NetObserver for Recorder {
+    fn net(&self, event: NetEvent) {
+        let mut record = self.0.lock();
+        match event {
+            NetEvent::Lost { from, to, until } => {
+                let (from, to, until) = (host_of(from), host_of(to), Nanos(until.as_nanos() as u64));
+                record.record(Event::Delayed { from, to, until });
+            }
+            NetEvent::Silent { from, to, until } => {
+                if let [Host::Node(from), Host::Node(to)] = [from, to].map(host_of) {
+                    let until = Nanos(until.as_nanos().try_into().unwrap_or(u64::MAX));
+                    record.record(Event::Silent { nodes: [from, to], until });
+                }
+            }
+            NetEvent::Connected { conn, from, to, port } => record.add("connected", conn, &(from, to, port)),
+            NetEvent::Sent { conn, len, hash, .. } => record.add("bytes", conn, &(len, hash)),
+            NetEvent::Delivered { conn, len, hash, .. } => record.add("delivered", conn, &(len, hash)),
+            NetEvent::ShutDown { conn, from, .. } => record.add("shut", conn, &from),
+            NetEvent::Failed { conn, at, kind } => record.add("failed", conn, &(at, kind)),
+        }
+    }
+}
+
+impl DiskObserver for Recorder {
+    fn disk(&self, node: u64, event: DiskEvent) {
+        let mut record = self.0.lock();
+        let point = match &event {
+            DiskEvent::SyncCalled { .. } => Some(Point::SyncCalled),
+            DiskEvent::Synced { .. } => Some(Point::Synced),
+            _ => None,
+        };
+        if let Some(point) = point {
+            let Record { triggers, cluster_view, .. } = &mut *record;
+            triggers.reached(NodeNumber(node as usize), point, cluster_view);
+        }
+        match &event {
+            DiskEvent::Created { path } => record.add("created", node, path),
+            DiskEvent::Written { path, offset, len, hash } => record.add("written", node, &(path, offset, len, hash)),
+            DiskEvent::Resized { path, len } => record.add("resized", node, &(path, len)),
+            DiskEvent::SyncCalled { path } => record.add("sync_called", node, path),
+            DiskEvent::Synced { path } => record.add("synced", node, path),
+            DiskEvent::DirsCreated { path } => record.add("dirs_created", node, path),
+            DiskEvent::Renamed { from, to } => record.add("renamed", node, &(from, to)),
+            DiskEvent::Removed { path } => record.add("removed", node, path),
+            DiskEvent::DirSynced { path } => record.add("dir_synced", node, path),
+            DiskEvent::ProcessKilled => record.add("disk_killed", node, &()),
+            DiskEvent::PowerLost { sectors, entries } => record.add("power_lost", node, &(sectors, entries)),
+            DiskEvent::SyncFailed { path } => record.add("sync_failed", node, path),
+            DiskEvent::Crashed { step, before, kind } => record.add("disk_crashed", node, &(step, before, kind)),
+            DiskEvent::Misdirected { path, offset, to, to_offset, len, hash } => {
+                record.add("misdirected_write", node, &(path, offset, to, to_offset, len, hash));
+            }
+            DiskEvent::Corrupted { path, offset, len, hash } => {
+                record.add("damaged", node, &(path, offset, len, hash));
+            }
+            DiskEvent::Truncated { path, len } => record.add("truncated", node, &(path, len)),
+            DiskEvent::FileLost { path } => record.add("vanished", node, path),
+            DiskEvent::SectorsBroken { path, offset, len } => record.add("broken", node, &(path, offset, len)),
+            DiskEvent::Restored { digest } => record.add("restored", node, digest),
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Triggers that wait for a node's event, so that a fault can start at exactly that moment.
+use std::collections::BTreeMap;
+
+use futures::channel::oneshot;
+
+use super::cluster_view::ClusterView;
+use crate::{
+    history::NodeNumber,
+    monitor::{
+        target::Target,
+        trigger::{Point, Trigger},
+    },
+};
+
+#[derive(Default)]
+pub struct Triggers(Vec<Waiter>);
+
+struct Waiter {
+    trigger: Trigger,
+    target: Target,
+    /// How often each node has reached the trigger's point. A node has no count until it has reached the point behind
+    /// the trigger's `after`.
+    counts: BTreeMap<NodeNumber, u64>,
+    sender: oneshot::Sender<NodeNumber>,
+}
+
+impl Triggers {
+    /// See [`super::Recorder::wait_for`].
+    pub fn wait_for(&mut self, trigger: Trigger, target: Target) -> oneshot::Receiver<NodeNumber> {
+        let (sender, receiver) = oneshot::channel();
+        self.0.push(Waiter { trigger, target, counts: BTreeMap::new(), sender });
+        receiver
+    }
+
+    /// A node's process has started, so its counts begin anew.
+    pub fn started(&mut self, node: NodeNumber) {
+        self.0.iter_mut().for_each(|waiter| {
+            waiter.counts.remove(&node);
+        });
+    }
+
+    /// A node has reached a point: resolves the waiters for which this completes their trigger.
+    pub fn reached(&mut self, node: NodeNumber, point: Point, cluster_view: &ClusterView) {
+        if self.0.is_empty() {
+            return;
+        }
+        let (leader, is_learner) = (cluster_view.leader(), cluster_view.is_learner(node));
+        self.0.retain(|waiter| !waiter.sender.is_canceled());
+        let completes = |waiter: &mut Waiter| {
+            waiter.target.matches(node, leader, is_learner) && waiter.reached(node, point) == Some(waiter.trigger.count)
+        };
+        for waiter in Vec::from_iter(self.0.extract_if(.., completes)) {
+            let _ = waiter.sender.send(node); // the receiver may have been dropped just now
+        }
+    }
+}
+
+impl Waiter {
+    /// Counts a point that a node has reached. Returns the node's new count, if it has one.
+    fn reached(&mut self, node: NodeNumber, point: Point) -> Option<u64> {
+        let counts = u64::from(self.trigger.point == point);
+        match self.counts.get_mut(&node) {
+            Some(count) => *count += counts,
+            None => {
+                let first = match self.trigger.after {
+                    Some(after) if after != point => return None,
+                    Some(_) => 0,
+                    None => counts,
+                };
+                self.counts.insert(node, first);
+            }
+        }
+        self.counts.get(&node).copied()
+    }
+}

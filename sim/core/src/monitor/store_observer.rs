@@ -1,0 +1,124 @@
+//! Records the whole content of a node's store when it did not result from applied entries: after a start, and after
+//! the installation of a snapshot. The checkers compare it with what the applied entries should have led to.
+//!
+//! Also records what a member writes by itself, because the model must execute that, too, and in whose name each entry is.
+use std::{collections::BTreeSet, sync::Arc};
+
+use detcd_core::{
+    consensus::Entry,
+    event::NodeEvent,
+    mvcc::Store,
+    proto::etcdserverpb::InternalRaftRequest,
+    replica::{Input, Output, Status, Work},
+    state_machine::{StateMachine, command::Command},
+    types::TraceId,
+};
+use detcd_node::driver::Step;
+use parking_lot::Mutex;
+use prost::Message;
+
+use super::{recorder::Recorder, watchdog};
+use crate::{
+    history::{Event, Identity, NodeNumber, from_command, store_digest},
+    world::cluster::Wrap,
+};
+
+/// Records what one node writes.
+#[derive(Clone)]
+pub struct Witness {
+    node: NodeNumber,
+    recorder: Recorder,
+    calls_are_traced: bool,
+    /// The requests whose users were recorded, by any node. `None` if the run has no users.
+    named: Option<Arc<Mutex<BTreeSet<u64>>>>,
+}
+
+/// The witness of each node. Only if all `calls_are_traced`, a write without a trace id is the member's own.
+pub fn witnesses(
+    recorder: &Recorder,
+    calls_are_traced: bool,
+    has_users: bool,
+) -> impl Fn(NodeNumber) -> Witness + Clone + Send + Sync + use<> {
+    let (recorder, named) = (recorder.clone(), has_users.then(Arc::default));
+    move |node| Witness { node, recorder: recorder.clone(), calls_are_traced, named: named.clone() }
+}
+
+impl Witness {
+    /// The node has proposed this command without a trace id.
+    pub fn untraced(&self, request: u64, command: &Command) {
+        if let Some(write) = from_command::read(command).filter(|_| self.calls_are_traced) {
+            self.recorder.record(Event::OwnWrite { node: self.node, request, write });
+        }
+    }
+
+    /// The node writes these entries to its log.
+    pub fn entries(&self, entries: &[Entry]) {
+        let Some(named) = &self.named else { return };
+        let requests = entries.iter().filter_map(|entry| InternalRaftRequest::decode(entry.data.clone()).ok());
+        for header in requests.filter_map(|request| request.header) {
+            if !header.username.is_empty() && named.lock().insert(header.id) {
+                let identity = Identity { user: header.username.into(), revision: header.auth_revision };
+                self.recorder.record(Event::OnBehalf { node: self.node, request: header.id, identity });
+            }
+        }
+    }
+
+    fn store(&self, store: &Store) {
+        self.recorder.record(Event::Store {
+            node: self.node,
+            revision: store.revision().0,
+            compacted: store.compacted().0,
+            content: store_digest::of(store),
+        });
+    }
+}
+
+struct StoreObserver {
+    replica: Box<dyn Step>,
+    witness: Witness,
+}
+
+/// Wraps each replica that `inner` returns.
+pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, inner: Wrap) -> Wrap {
+    Arc::new(move |node, replica| {
+        let (replica, witness) = (inner(node, replica), witnesses(node));
+        witness.store(&replica.state_machine().store);
+        Box::new(StoreObserver { replica, witness })
+    })
+}
+
+impl Step for StoreObserver {
+    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
+        let before = out.len();
+        let untraced = match &input {
+            Input::Propose(proposal) if proposal.trace == TraceId(0) => Some(proposal.command.decode()),
+            _ => None,
+        };
+        watchdog::step(self.witness.node, || self.replica.step(input, out));
+        for output in &out[before..] {
+            match (output, &untraced) {
+                (Output::Note(NodeEvent::Proposed { request, .. }), Some(command)) => {
+                    self.witness.untraced(request.0, command)
+                }
+                (Output::Persist(persist), _) => self.witness.entries(&persist.entries),
+                _ => {}
+            }
+        }
+        let installs = |output: &Output| matches!(output, Output::Note(NodeEvent::SnapshotInstalled { .. }));
+        if out[before..].iter().any(installs) {
+            self.witness.store(&self.replica.state_machine().store);
+        }
+    }
+
+    fn state_machine(&self) -> &StateMachine {
+        self.replica.state_machine()
+    }
+
+    fn status(&self) -> Status {
+        self.replica.status()
+    }
+
+    fn unfinished(&self) -> Option<Work> {
+        self.replica.unfinished()
+    }
+}

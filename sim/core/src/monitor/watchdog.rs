@@ -1,0 +1,336 @@
+//! Runs a simulation in a thread of its own. The calling thread watches it, and gives up if simulated time stands still, or if the
+//! simulation needs too much memory. Several simulations may run in one process at the same time.
+use std::{
+    backtrace::Backtrace,
+    cell::RefCell,
+    env, fs,
+    panic::{self, PanicHookInfo},
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Once,
+        atomic::{
+            AtomicBool, AtomicU64, AtomicUsize,
+            Ordering::{Relaxed, SeqCst},
+        },
+        mpsc,
+    },
+    thread,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+
+use super::{memory, memory::MEMORY_BYTES_MAX};
+use crate::{history::NodeNumber, world::executor::Executor};
+
+/// If simulated time stands still for this long in real time, the run hangs.
+const HANG_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between two checks of the simulation's thread.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// In a build whose panics would end the process, the thread that panics stands still, so that there is a report.
+const PANICS_ABORT: bool = cfg!(panic = "abort");
+/// How many frames of a panic's backtrace are shown.
+const FRAMES_SHOWN: usize = 12;
+/// Parts of the paths of code that is neither in this repository nor in a test: of Rust, of other crates, and of libc.
+const LIBRARIES: [&str; 6] = ["/rustc/", "/rustlib/", "/registry/src/", "/git/checkouts/", "/nptl/", "/sysdeps/"];
+
+/// How a simulation ended.
+pub struct Ended {
+    pub simulated: Duration,
+    /// Why it did not come to its end.
+    pub abort: Option<Abort>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Abort {
+    /// - "panic": the code panicked.
+    /// - "check": a check of a program's test failed.
+    /// - "hang": simulated time stood still.
+    /// - "memory": the run needed too much memory.
+    /// - "exit": a node's process ended by itself, and the scenario does not expect this.
+    /// - "incomplete": a change of the membership was not completed after the faults.
+    pub kind: &'static str,
+    pub text: String,
+}
+
+impl Abort {
+    pub fn is_thread_lost(&self) -> bool {
+        matches!(self.kind, "hang" | "memory") || (PANICS_ABORT && self.kind == "panic")
+    }
+}
+
+/// A panic with this ends a run because a promise was broken. The report has only the text, because no code is to blame.
+pub struct FailedCheck(pub String);
+
+/// The simulations of this process that have not ended, with those that were given up.
+static SIMULATIONS: AtomicUsize = AtomicUsize::new(0);
+
+/// What the simulation's thread shows to the one that watches it.
+#[derive(Default)]
+struct Shown {
+    simulated_ns: AtomicU64,
+    /// The number of the node whose replica is taking a step right now, or 0.
+    stepping: AtomicUsize,
+    /// The kind of the abort, and the message and the backtrace of the first panic.
+    panic: Mutex<Option<(&'static str, String)>>,
+    /// See [`ignore_panics`].
+    ignores_panics: AtomicBool,
+    /// Nobody waits for the simulation any more.
+    is_abandoned: AtomicBool,
+}
+
+thread_local! {
+    /// Set in the threads of simulations.
+    static SHOWN: RefCell<Option<Arc<Shown>>> = const { RefCell::new(None) };
+}
+
+fn show(change: impl FnOnce(&Shown)) {
+    SHOWN.with_borrow(|shown| {
+        if let Some(shown) = shown {
+            change(shown);
+        }
+    });
+}
+
+pub fn show_time(simulated_ns: u64) {
+    show(|shown| shown.simulated_ns.store(simulated_ns, Relaxed));
+}
+
+/// The time of the latest event of this thread's simulation.
+pub fn simulated_ns() -> u64 {
+    SHOWN.with_borrow(|shown| shown.as_ref().map_or(0, |shown| shown.simulated_ns.load(Relaxed)))
+}
+
+/// Runs one step of a node's replica. After a panic or during a hang, this tells which node caused it.
+pub fn step<T>(node: NodeNumber, step: impl FnOnce() -> T) -> T {
+    show(|shown| {
+        // The process may have other runs to do, and this one must not take its memory.
+        while shown.is_abandoned.load(Relaxed) {
+            thread::park();
+        }
+        shown.stepping.store(node.0, Relaxed);
+    });
+    let result = step();
+    show(|shown| shown.stepping.store(0, Relaxed));
+    result
+}
+
+/// Whether the simulation of this thread has panicked. It may go on, because tokio catches the panics of tasks.
+pub fn has_panicked() -> bool {
+    SHOWN.with_borrow(|shown| shown.as_ref().is_some_and(|shown| shown.panic.lock().is_some()))
+}
+
+/// Runs destructors of a process that has ended. A process that is killed runs none, so their panics mean nothing.
+pub fn ignore_panics(destructors: impl FnOnce()) {
+    show(|shown| shown.ignores_panics.store(true, Relaxed));
+    let _ = panic::catch_unwind(panic::AssertUnwindSafe(destructors));
+    show(|shown| shown.ignores_panics.store(false, Relaxed));
+}
+
+/// Runs the future that `simulation` makes, in a new thread, because the executor's state and the keys of hash maps belong to a
+/// thread. `progress` gets the simulated time now and then.
+pub fn simulate<F: Future<Output = ()>>(
+    seed: u64,
+    simulation: impl FnOnce() -> F + Send + 'static,
+    progress: &dyn Fn(Duration),
+) -> Ended {
+    save_panics();
+    let shown = Arc::<Shown>::default();
+    let (done, ended) = mpsc::channel();
+    let thread = {
+        let shown = shown.clone();
+        let run = move || {
+            SHOWN.set(Some(shown.clone()));
+            let result = panic::catch_unwind(panic::AssertUnwindSafe(|| {
+                let executor = Executor::new(seed);
+                executor.block_on(simulation());
+                if shown.is_abandoned.load(SeqCst) {
+                    std::mem::forget(executor);
+                }
+            }));
+            SIMULATIONS.fetch_sub(1, Relaxed);
+            let _ = done.send(result.is_ok()); // the receiver is gone if the run was aborted
+        };
+        SIMULATIONS.fetch_add(1, Relaxed);
+        thread::Builder::new().name("simulation".into()).stack_size(16 << 20).spawn(run)
+    };
+    let thread = thread.expect("the system can start a thread");
+    let abort = watch(&ended, &shown, progress);
+    if abort.as_ref().is_some_and(Abort::is_thread_lost) {
+        shown.is_abandoned.store(true, SeqCst); // a thread cannot be stopped, but the process will end soon
+    } else {
+        let _ = thread.join(); // its result has been received
+    }
+    Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort }
+}
+
+/// From now on a panic in a simulation is kept for its report. Other panics go where they went before.
+fn save_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let others = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            let shown = SHOWN.try_with(|shown| shown.try_borrow().ok()?.clone()).ok().flatten();
+            match shown {
+                Some(shown) => shown.save(info),
+                None => others(info),
+            }
+        }));
+    });
+}
+
+impl Shown {
+    fn save(&self, info: &PanicHookInfo<'_>) {
+        if self.ignores_panics.load(Relaxed) {
+            return;
+        }
+        if let Some(FailedCheck(why)) = info.payload().downcast_ref() {
+            self.panic.lock().get_or_insert_with(|| ("check", why.clone()));
+            return;
+        }
+        let message = info.payload_as_str().unwrap_or("panic without a message");
+        let place = info.location().map_or(String::new(), |place| format!(" ({}:{})", place.file(), place.line()));
+        let backtrace = own_frames(&Backtrace::force_capture().to_string(), &env::current_dir().unwrap_or_default());
+        let mut panic = self.panic.lock();
+        if panic.is_none() {
+            *panic = Some(("panic", format!("{}{message}{place}{backtrace}", self.current_node())));
+        }
+        drop(panic);
+        while PANICS_ABORT {
+            thread::park();
+        }
+    }
+
+    /// `in n2: `, if the simulation is in the code of a node.
+    fn current_node(&self) -> String {
+        match self.stepping.load(Relaxed) {
+            0 => String::new(),
+            node => format!("in {}: ", NodeNumber(node)),
+        }
+    }
+}
+
+/// The innermost frames of a backtrace that are in the code of the test, a line for each: `file:line:column in function`. If there
+/// are none, those in this repository.
+fn own_frames(backtrace: &str, folder: &Path) -> String {
+    let lines: Vec<_> = backtrace.lines().map(str::trim).collect();
+    let frames = lines.windows(2).filter_map(|pair| {
+        // It is relative if it is below the folder in which the process runs.
+        let place = folder.join(pair[1].strip_prefix("at ")?);
+        let (_, function) = pair[0].split_once(": ")?;
+        let function = function.split_once('<').map_or(function, |(name, _)| name);
+        Some((place, function.trim_end_matches("::{{closure}}")))
+    });
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the crate is sim/core");
+    let (own, others): (Vec<_>, Vec<_>) =
+        frames.partition(|(place, _)| place.strip_prefix(repository).is_ok_and(is_own));
+    let is_of_library = |place: &Path| LIBRARIES.iter().any(|part| place.to_string_lossy().contains(part));
+    let test: Vec<_> = others.into_iter().filter(|(place, _)| !is_of_library(place)).collect();
+    let (frames, root) = if test.is_empty() { (own, repository) } else { (test, folder) };
+    let frames = frames.iter().filter(|(_, function)| *function != "save");
+    let line = |(place, function): &(PathBuf, &str)| {
+        format!("\n  at {} in {function}", place.strip_prefix(root).unwrap_or(place).display())
+    };
+    frames.take(FRAMES_SHOWN).map(line).collect()
+}
+
+/// Whether this file of the repository belongs to what runs a test, and not to a test.
+fn is_own(file: &Path) -> bool {
+    ["node", "sim", "harness/src"].iter().any(|folder| file.starts_with(folder))
+}
+
+/// Waits until the simulation ends, hangs or needs too much memory.
+fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration)) -> Option<Abort> {
+    let (mut seen, mut still) = (0, Duration::ZERO);
+    loop {
+        match ended.recv_timeout(CHECK_INTERVAL) {
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            result => {
+                // There may be a panic that did not end the simulation, because something has caught it.
+                let panic = shown.panic.lock().take();
+                let is_lost = || ("panic", "the simulation's thread ended without a message".to_owned());
+                let panic = panic.or_else(|| (result != Ok(true)).then(is_lost));
+                return panic.map(|(kind, text)| Abort { kind, text });
+            }
+        }
+        if let Some((kind, text)) = shown.panic.lock().take_if(|_| PANICS_ABORT) {
+            return Some(Abort { kind, text });
+        }
+        let now = shown.simulated_ns.load(Relaxed);
+        progress(Duration::from_nanos(now));
+        still = if now == seen { still + CHECK_INTERVAL } else { Duration::ZERO };
+        seen = now;
+        let node = shown.current_node();
+        if still >= HANG_TIMEOUT {
+            let text = format!("{node}simulated time stood still for {} seconds", HANG_TIMEOUT.as_secs());
+            return Some(Abort { kind: "hang", text });
+        }
+        let runs = SIMULATIONS.load(Relaxed).max(1);
+        if used_memory() > runs * MEMORY_BYTES_MAX {
+            let who = if runs == 1 { "the run needs".to_owned() } else { format!("{runs} runs in this process need") };
+            let text = format!("{node}{who} more than {} MiB of memory", (runs * MEMORY_BYTES_MAX) >> 20);
+            return Some(Abort { kind: "memory", text });
+        }
+    }
+}
+
+/// The bytes that the process has allocated. Where nothing counts them, as in tests of other programs, those that it has in memory.
+fn used_memory() -> usize {
+    match memory::used() {
+        0 => resident_memory(),
+        counted => counted,
+    }
+}
+
+/// 0 if the system does not tell, as only Linux does.
+fn resident_memory() -> usize {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse().ok());
+    kib.map_or(0, |kib: usize| kib << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_panic_that_is_caught_fails_the_run() {
+        let abort = |simulation: fn()| simulate(1, move || async move { simulation() }, &|_| {}).abort;
+        let caught = abort(|| drop(panic::catch_unwind(|| panic!("it is caught"))));
+        assert!(caught.is_some_and(|abort| abort.kind == "panic" && abort.text.starts_with("it is caught")));
+        assert_eq!(abort(|| ignore_panics(|| panic!("a destructor"))), None);
+    }
+
+    /// The tests do not count it either.
+    #[test]
+    fn memory_that_nothing_counts_is_seen() {
+        let bytes = vec![1_u8; 256 << 20];
+        assert!(used_memory() > bytes.len());
+    }
+
+    #[test]
+    fn a_backtrace_shows_the_test_or_else_this_repository() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap().display();
+        let frames = |own: &str| {
+            [
+                "   0: save".to_owned(),
+                format!("             at {root}/sim/core/src/monitor/watchdog.rs:1:2"),
+                "   1: panic_fmt".into(),
+                "             at /rustc/x.rs:5:6".into(),
+                "   2: poll".into(),
+                "             at /cargo/registry/src/tokio/x.rs:5:6".into(),
+                "   3: step<detcd::T>".into(),
+                format!("             at {own}:3:4"),
+                "   4: run::{{closure}}".into(),
+                format!("             at {root}/harness/src/test.rs:7:8"),
+            ]
+            .join("\n")
+        };
+        let shown = |own: &str| own_frames(&frames(own), Path::new("/project"));
+        assert_eq!(shown("./tests/a.rs"), "\n  at tests/a.rs:3:4 in step");
+        assert_eq!(shown("/other/a.rs"), "\n  at /other/a.rs:3:4 in step");
+        let own = shown(&format!("{root}/sim/src/a.rs"));
+        assert_eq!(own, "\n  at sim/src/a.rs:3:4 in step\n  at harness/src/test.rs:7:8 in run");
+        assert!(shown(&format!("{root}/harness/tests/a.rs")).ends_with("/harness/tests/a.rs:3:4 in step"));
+    }
+}

@@ -1,0 +1,204 @@
+//! The evidence for each violation: what went wrong, and what the clients, the faults and the nodes did just before.
+//!
+//! The earliest violation, panic or end of a process comes first, because it is the closest to the cause. The others may be
+//! its consequences. Two are shown with what happened before them: the first one, and the one that convinces most, such as
+//! a wrong value that a client read.
+use std::{collections::BTreeMap, fmt::Write};
+
+use detcd_core::event::{NodeEvent, Role};
+
+use super::{
+    story,
+    symptom::{Symptom, What, at_first_moment, symptoms},
+};
+use crate::{
+    checkers::Violation,
+    describe,
+    describe::{Subject, names::Names},
+    engine::runner::Run,
+    history::{Event, NodeNumber, Outcome, Stamped},
+};
+
+/// How many of the latest events of each node are shown.
+const EVENTS_SHOWN: usize = 8;
+/// How many of the events that tell what became of an entry are shown: the first and the last ones.
+const STORY_SHOWN: usize = 40;
+/// How many of the latest calls are shown.
+const CALLS_SHOWN: usize = 6;
+/// How many of the latest notes of programs beside the members are shown.
+const NOTES_SHOWN: usize = 30;
+
+pub fn render(run: &Run) -> String {
+    let names = Names::new(&run.history);
+    let symptoms = symptoms(run);
+    let convinces_most = (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run));
+    let (mut out, first) = (String::new(), at_first_moment(&symptoms));
+    for (at, symptom) in symptoms.iter().enumerate() {
+        if at == first {
+            out += "\nLater, perhaps as consequences:\n";
+        }
+        describe_symptom(&mut out, symptom);
+        if at == 0 || Some(at) == convinces_most {
+            lead_up(&mut out, symptom, &run.history);
+        }
+    }
+    format!("\nmembers   {}\n{}", names.legend(), names.apply(&out))
+}
+
+fn describe_symptom(out: &mut String, symptom: &Symptom) {
+    let at = symptom.event.map_or(String::new(), |event| format!(" at {} (event {})", event.at, event.sequence));
+    match symptom.what {
+        What::Abort(abort) => *out += &format!("\n{}: {}\n", abort.kind, abort.text),
+        What::Violation(name, violation) => {
+            *out += &format!("\n{name} is violated{at}\n");
+            describe_violation(out, violation);
+        }
+    }
+}
+
+/// What led to the symptom, and what was going on then.
+fn lead_up(out: &mut String, symptom: &Symptom, history: &[Stamped]) {
+    if let What::Violation(_, violation) = symptom.what {
+        let story = story::of_violation(history, violation);
+        if !story.is_empty() {
+            list(out, "what led to this", &shorten(story.into_iter().map(describe_event).collect()));
+        }
+    }
+    let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
+    context(out, &history[..end]);
+}
+
+fn describe_violation(out: &mut String, violation: &Violation) {
+    let Violation { subject, expected, got, index, revision, .. } = violation;
+    let _ = writeln!(out, "  what      {subject}");
+    let _ = writeln!(out, "  expected  {expected}");
+    let _ = writeln!(out, "  got       {got}");
+    let index = index.map(|index| format!("log index {index}"));
+    let revision = revision.map(|revision| format!("revision {revision}"));
+    let place: Vec<_> = index.into_iter().chain(revision).collect();
+    if !place.is_empty() {
+        let _ = writeln!(out, "  where     {}", place.join(", "));
+    }
+}
+
+/// Shows the leader, the active faults, and the latest calls and events at the end of `history`.
+fn context(out: &mut String, history: &[Stamped]) {
+    if history.is_empty() {
+        return;
+    }
+    let _ = writeln!(out, "  leader    {}", leader(history));
+    let faults = active_faults(history);
+    let _ = writeln!(out, "  faults    {}", if faults.is_empty() { "none active".into() } else { faults.join("; ") });
+    match latest_notes(history) {
+        notes if notes.is_empty() => list(out, "the last calls that returned", &latest_calls(history)),
+        notes => list(out, "the last events of programs", &notes),
+    }
+    for (node, events) in latest_events(history) {
+        list(out, &format!("the last events of {node}, without heartbeats"), &events);
+    }
+}
+
+fn describe_event(Stamped { at, event, .. }: &Stamped) -> String {
+    let (subject, text) = describe::event(event);
+    format!("{at} {subject} {text}")
+}
+
+/// Leaves out the middle of a long list.
+fn shorten(mut lines: Vec<String>) -> Vec<String> {
+    if lines.len() > STORY_SHOWN {
+        let left_out = lines.len() - STORY_SHOWN;
+        lines.splice(STORY_SHOWN / 2..STORY_SHOWN / 2 + left_out, [format!("({left_out} more events)")]);
+    }
+    lines
+}
+
+fn list(out: &mut String, title: &str, lines: &[String]) {
+    let _ = writeln!(out, "  {title}:{}", if lines.is_empty() { " none" } else { "" });
+    for line in lines {
+        let _ = writeln!(out, "    {line}");
+    }
+}
+
+fn leader(history: &[Stamped]) -> String {
+    let elected = history.iter().rev().find_map(|stamped| match &stamped.event {
+        Event::Node { node, event: NodeEvent::RoleChanged { role: Role::Leader, term, .. } } => {
+            Some(format!("{node}, elected at {} in term {term}", stamped.at))
+        }
+        _ => None,
+    });
+    elected.unwrap_or_else(|| "none yet".into())
+}
+
+fn active_faults(history: &[Stamped]) -> Vec<String> {
+    let mut active = BTreeMap::new();
+    for stamped in history {
+        if let Event::Fault { fault, on, .. } = &stamped.event {
+            if *on {
+                active.insert(fault.clone(), stamped.at)
+            } else {
+                active.remove(fault)
+            };
+        }
+    }
+    active.into_iter().map(|(fault, since)| format!("{fault}, active since {since}")).collect()
+}
+
+fn latest_notes(history: &[Stamped]) -> Vec<String> {
+    let notes = history.iter().rev().filter(|stamped| matches!(stamped.event, Event::Note { .. }));
+    let mut lines: Vec<_> = notes.take(NOTES_SHOWN).map(describe_event).collect();
+    lines.reverse();
+    lines
+}
+
+fn latest_calls(history: &[Stamped]) -> Vec<String> {
+    let returns = history.iter().rev().filter_map(|stamped| match &stamped.event {
+        Event::Return { op, outcome } => Some((stamped.at, op, outcome)),
+        _ => None,
+    });
+    let mut lines: Vec<_> = returns
+        .take(CALLS_SHOWN)
+        .map(|(returned_at, op, outcome)| {
+            let call = history.iter().rev().find_map(|stamped| match &stamped.event {
+                Event::Call { op: other, node, request, .. } if other == op => {
+                    Some((stamped.at, format!("{op} at {node}: {}", describe::request(request))))
+                }
+                _ => None,
+            });
+            let (called_at, call) = call.unwrap_or_default();
+            let outcome = match outcome {
+                Outcome::Ok(answer) => describe::answer(answer),
+                Outcome::Failed(error) => format!("failed: {error}"),
+                Outcome::Unknown(error) => format!("unknown outcome: {error}"),
+            };
+            format!("{called_at} to {returned_at} {call} -> {outcome}")
+        })
+        .collect();
+    lines.reverse();
+    lines
+}
+
+fn latest_events(history: &[Stamped]) -> BTreeMap<NodeNumber, Vec<String>> {
+    let mut lines: BTreeMap<NodeNumber, Vec<String>> = BTreeMap::new();
+    let nodes = history.iter().filter_map(|stamped| match stamped.event {
+        Event::Started { node, .. } => Some(node),
+        _ => None,
+    });
+    lines.extend(nodes.map(|node| (node, Vec::new())));
+    let mut complete = 0;
+    for stamped in history.iter().rev() {
+        if stamped.event.is_heartbeat() {
+            continue;
+        }
+        let (Subject::Node(node), text) = describe::event(&stamped.event) else { continue };
+        let events = lines.entry(node).or_default();
+        if events.len() < EVENTS_SHOWN {
+            events.push(format!("{} {text}", stamped.at));
+            complete += usize::from(events.len() == EVENTS_SHOWN);
+        }
+        if complete == lines.len() {
+            break;
+        }
+    }
+    lines.values_mut().for_each(|lines| lines.reverse());
+    lines
+}

@@ -1,0 +1,249 @@
+//! A run in the formats of other tools.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Write},
+};
+
+use serde_json::{Value, json};
+
+use super::{
+    calls::{self, KeyEvent},
+    moment::{DOWN, Moment},
+};
+use crate::{
+    describe,
+    describe::{Subject, names::Names},
+    history::{Body, Event, Outcome, Request, Stamped, Text},
+};
+
+/// A line of JSON for each event: its number, its time in nanoseconds, who does it, and what it is.
+pub fn json_lines(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
+    let names = Names::new(history);
+    for Stamped { at, sequence, event } in history {
+        let (subject, text) = describe::event(event);
+        let line = json!({
+            "event": sequence,
+            "time": at.0,
+            "subject": subject.to_string(),
+            "name": event.name(),
+            "text": names.apply(&text),
+        });
+        writeln!(out, "{line}")?;
+    }
+    Ok(())
+}
+
+/// Jepsen's history of a map of registers: `:value` is a pair of the key and its value. A deletion writes `nil`.
+///
+/// A process has one open call at a time, and none after one with an unknown outcome, as Jepsen's checkers expect.
+pub fn jepsen(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
+    let (mut free, mut next, mut processes, mut index) = (BTreeSet::new(), 0, BTreeMap::new(), 0);
+    calls::for_each(history, |KeyEvent { at, number, request, end, .. }| {
+        let process = processes.remove(number).or_else(|| free.pop_first()).unwrap_or_else(|| {
+            next += 1;
+            next - 1
+        });
+        let kind = match end {
+            None => "invoke",
+            Some((Outcome::Ok(_), body)) if took_effect(body) => "ok",
+            Some((Outcome::Ok(_) | Outcome::Failed(_), _)) => "fail",
+            Some((Outcome::Unknown(_), _)) => "info",
+        };
+        match kind {
+            "invoke" => drop(processes.insert(*number, process)),
+            "info" => {}
+            _ => drop(free.insert(process)),
+        }
+        let (function, key, value) = jepsen_call(request, end.and_then(|(_, body)| body));
+        let time = at.0;
+        writeln!(
+            out,
+            "{{:index {index}, :time {time}, :process {process}, :type :{kind}, :f :{function}, :value [{key} {value}]}}"
+        )?;
+        index += 1;
+        Ok(())
+    })
+}
+
+/// Whether the call did what was asked. Only a compare-and-set can be answered without that.
+fn took_effect(body: &Option<&Body>) -> bool {
+    !matches!(body, Some(Body::Txn { succeeded: false, .. }))
+}
+
+/// The function, the key and the value of a call, in Jepsen's words.
+fn jepsen_call(request: &Request, body: Option<&Body>) -> (&'static str, String, String) {
+    let text = |text: &str| Value::from(text).to_string();
+    let value = |value: Option<&Text>| value.map_or("nil".into(), |value| text(value));
+    match request {
+        Request::Put(put) => ("write", text(&put.key), value(put.value.as_ref())),
+        Request::Delete(delete) => ("write", text(&delete.keys.start), "nil".into()),
+        Request::Range(range) => {
+            let read = match body {
+                Some(Body::Range { kvs, .. }) => value(kvs.first().map(|kv| &kv.value)),
+                _ => "nil".into(),
+            };
+            ("read", text(&range.keys.start), read)
+        }
+        Request::Txn(txn) => {
+            let (key, from, to) = txn.as_compare_and_set().expect("other transactions become other calls");
+            ("cas", text(key), format!("[{} {}]", value(from), text(to)))
+        }
+        _ => {
+            unreachable!("these are left out")
+        }
+    }
+}
+
+/// The trace format of Chromium, which Perfetto opens: a process for each member, with its roles, its events and the faults
+/// that it has, and one for the calls of the clients.
+pub fn perfetto(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
+    const CLIENTS: usize = 1_000;
+    let (names, mut moment, mut trace) = (Names::new(history), Moment::default(), Trace::default());
+    let (mut roles, mut calls, mut faults) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+    trace.name("process_name", CLIENTS, 0, "clients");
+    for stamped in history {
+        let now = micros(stamped);
+        moment.observe(stamped);
+        match &stamped.event {
+            Event::Call { op, .. } => drop(calls.insert(*op, (now, names.apply(&describe::event(&stamped.event).1)))),
+            Event::Return { op, .. } => {
+                let called = calls.remove(op);
+                called.into_iter().for_each(|(begin, text)| trace.overlapping(&text, CLIENTS, begin, now));
+            }
+            Event::Fault { fault, on: true, .. } => drop(faults.insert(fault.clone(), now)),
+            Event::Fault { fault, on: false, .. } => {
+                let begin = faults.remove(fault).unwrap_or(now);
+                describe::nodes_of_fault(fault).for_each(|node| trace.overlapping(fault, node.0, begin, now));
+            }
+            event => {
+                let (Subject::Node(number), text) = describe::event(event) else { continue };
+                if !event.is_heartbeat() {
+                    let text = names.apply(&text);
+                    trace.push(json!({ "ph": "i", "s": "t", "name": text, "pid": number.0, "tid": 1, "ts": now }));
+                }
+                let Some(node) = moment.node(number) else { continue };
+                let role = if node.role == DOWN { DOWN.into() } else { format!("{} {}", node.role, node.term) };
+                let is_new = roles.get(&number).is_none_or(|(_, known): &(f64, String)| *known != role);
+                let ended = if is_new { roles.insert(number, (now, role)) } else { None };
+                ended.into_iter().for_each(|(begin, known)| trace.span(&known, number.0, begin, now));
+            }
+        }
+    }
+    // What was going on at the end of the run.
+    let end = history.last().map_or(0.0, micros);
+    for (fault, begin) in faults {
+        describe::nodes_of_fault(&fault).for_each(|node| trace.overlapping(&fault, node.0, begin, end));
+    }
+    calls.into_values().for_each(|(begin, text)| trace.overlapping(&text, CLIENTS, begin, end));
+    for (number, (begin, role)) in roles {
+        trace.span(&role, number.0, begin, end);
+        trace.name("process_name", number.0, 0, &number.to_string());
+        trace.name("thread_name", number.0, 0, "role");
+        trace.name("thread_name", number.0, 1, "events");
+    }
+    serde_json::to_writer(out, &json!({ "traceEvents": trace.events })).map_err(io::Error::from)
+}
+
+fn micros(stamped: &Stamped) -> f64 {
+    stamped.at.0 as f64 / 1e3
+}
+
+#[derive(Default)]
+struct Trace {
+    events: Vec<Value>,
+}
+
+impl Trace {
+    fn push(&mut self, event: Value) {
+        self.events.push(event);
+    }
+
+    fn name(&mut self, what: &str, process: usize, thread: u64, name: &str) {
+        let args = json!({ "name": name });
+        self.push(json!({ "ph": "M", "name": what, "pid": process, "tid": thread, "args": args }));
+    }
+
+    /// A span on the process's first thread. Two of them must not overlap.
+    fn span(&mut self, name: &str, process: usize, from: f64, to: f64) {
+        self.push(json!({ "ph": "X", "name": name, "pid": process, "tid": 0, "ts": from, "dur": to - from }));
+    }
+
+    /// A span that may overlap others.
+    fn overlapping(&mut self, name: &str, process: usize, from: f64, to: f64) {
+        let id = self.events.len();
+        for (phase, time) in [("b", from), ("e", to)] {
+            self.push(
+                json!({ "ph": phase, "cat": "span", "id": id, "name": name, "pid": process, "tid": 0, "ts": time }),
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::{Answer, Nanos, NodeNumber, OpId, Put, Txn};
+
+    fn history() -> Vec<Stamped> {
+        let put = Request::Put(Put { key: "a".into(), value: Some("1".into()), ..Put::default() });
+        let cas = Request::Txn(Txn::compare_and_set(&"a".into(), Some("2".into()), "3".into()));
+        let call = |number, request| Event::Call {
+            op: OpId::new(1, number),
+            client: 1,
+            node: NodeNumber(2),
+            request,
+            token: None,
+        };
+        let end = |number, outcome| Event::Return { op: OpId::new(1, number), outcome };
+        let failed = Body::Txn { succeeded: false, responses: vec![] };
+        let events = [
+            Event::Started { node: NodeNumber(2), member: 7 },
+            call(1, put),
+            call(2, cas.clone()),
+            end(1, Outcome::Unknown("timeout".into())),
+            end(2, Outcome::Ok(Answer { member: 7, revision: 1, term: 2, body: failed })),
+            call(3, cas),
+            Event::Fault { fault: "kill/1 on n2".into(), on: true, is_harmless: false },
+            Event::Killed { node: NodeNumber(2), power_loss: false },
+            Event::Fault { fault: "kill/1 on n2".into(), on: false, is_harmless: false },
+        ];
+        let stamped = |(sequence, event)| Stamped { at: Nanos(sequence * 1_000), sequence, event };
+        (0..).zip(events).map(stamped).collect()
+    }
+
+    #[test]
+    fn jepsen_processes_end_with_an_unknown_outcome() {
+        let mut text = Vec::new();
+        jepsen(&mut text, &history()).unwrap();
+        insta::assert_snapshot!(String::from_utf8(text).unwrap(), @r#"
+        {:index 0, :time 1000, :process 0, :type :invoke, :f :write, :value ["a" "1"]}
+        {:index 1, :time 2000, :process 1, :type :invoke, :f :cas, :value ["a" ["2" "3"]]}
+        {:index 2, :time 3000, :process 0, :type :info, :f :write, :value ["a" "1"]}
+        {:index 3, :time 4000, :process 1, :type :fail, :f :cas, :value ["a" ["2" "3"]]}
+        {:index 4, :time 5000, :process 1, :type :invoke, :f :cas, :value ["a" ["2" "3"]]}
+        "#);
+    }
+
+    #[test]
+    fn perfetto_has_spans_for_roles_and_faults() {
+        let mut text = Vec::new();
+        perfetto(&mut text, &history()).unwrap();
+        let trace: Value = serde_json::from_slice(&text).unwrap();
+        let spans = trace["traceEvents"].as_array().unwrap().iter().filter(|event| event["ph"] == "X");
+        let spans: Vec<_> = spans.map(|span| format!("{} {} {}", span["pid"], span["name"], span["dur"])).collect();
+        assert!(spans.contains(&r#"2 "starting 0" 7.0"#.to_owned()), "{spans:?}");
+        let is_fault = |event: &&Value| event["name"] == "kill/1 on n2";
+        let faults = trace["traceEvents"].as_array().unwrap().iter().filter(is_fault);
+        assert_eq!(faults.map(|event| event["ts"].as_f64().unwrap()).collect::<Vec<_>>(), [6.0, 8.0]);
+    }
+
+    #[test]
+    fn json_lines_have_every_event() {
+        let mut text = Vec::new();
+        json_lines(&mut text, &history()).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert_eq!(text.lines().count(), history().len());
+        let killed = r#"{"event":7,"name":"killed","subject":"n2","text":"is killed","time":7000}"#;
+        assert!(text.lines().any(|line| line == killed), "{text}");
+    }
+}

@@ -1,0 +1,300 @@
+//! The page of a run: one HTML file that shows every event, and the state of the cluster at any moment.
+//!
+//! The page's program is `sim/page`. It is built into `sim/page/dist/page.html`, which has a place for the data of a run.
+//! This module writes the data: columns of numbers, compressed. `sim/page/src/run.ts` reads them.
+mod texts;
+
+use std::{
+    collections::BTreeMap,
+    io::{self, Write},
+};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use flate2::{Compression, write::GzEncoder};
+use serde::Serialize;
+
+use self::texts::Texts;
+use super::{
+    moment::Moment,
+    story,
+    summary::Summary,
+    symptom::{Symptom, What, symptoms},
+};
+use crate::{
+    describe,
+    describe::names::Names,
+    engine::{injector::FaultStats, runner::Run},
+    history::{Event, NodeNumber, Outcome, Stamped},
+};
+
+/// The built page.
+const PAGE: &str = include_str!("../../../../page/dist/page.html");
+/// Where the data goes.
+const DATA: &str = "{{run}}";
+/// With more events, heartbeats are left out, so that the file has less than 5 MB.
+const EVENTS_MAX: usize = 1_000_000;
+
+/// The run as the page reads it.
+#[derive(Serialize)]
+struct Data<'a> {
+    claim: &'a str,
+    summary: &'a Summary,
+    /// The command that repeats the run.
+    replay: String,
+    /// The report on the terminal.
+    report: &'a str,
+    violations: Vec<Violation>,
+    /// `n1 is 3ebc01aec68d6d70`, and so on.
+    members: String,
+    /// Whether heartbeats are left out.
+    is_cut: bool,
+    timeline: Timeline,
+}
+
+#[derive(Default, Serialize)]
+struct Violation {
+    checker: String,
+    /// The event that shows it.
+    event: usize,
+    subject: String,
+    expected: String,
+    got: String,
+    /// Of a panic: the functions that were on the stack, a line for each.
+    backtrace: String,
+    /// The events that led to it.
+    story: Vec<usize>,
+}
+
+#[derive(Serialize)]
+struct Fault {
+    /// The events with which it begins and ends; 0 if it does not end.
+    begin: usize,
+    end: usize,
+    text: String,
+    kind: String,
+    nodes: Vec<String>,
+}
+
+/// What the page must know of an event without reading its text.
+#[derive(Clone, Copy)]
+enum Kind {
+    Other,
+    Heartbeat,
+    /// The call of a read.
+    Read,
+}
+
+/// Events are named by their places in the timeline. Every list of numbers has the differences between neighbours.
+#[derive(Default, Serialize)]
+struct Timeline {
+    /// The number of each event in `events.txt`.
+    sequence: Numbers,
+    /// The time of each event, in microseconds.
+    time: Numbers,
+    subjects: Vec<String>,
+    /// The subject of each event.
+    subject: Numbers,
+    text: Texts,
+    /// The [`Kind`] of each event.
+    kind: Numbers,
+    faults: Vec<Fault>,
+    /// For each change: the event, the number of the node, and the index up to which it has applied the log.
+    applied: [Numbers; 3],
+    /// For each call: the events with which it begins and ends (0 if it does not end), and its outcome.
+    calls: [Numbers; 3],
+    /// For each message that arrives: the events with which it is sent and received.
+    messages: [Numbers; 2],
+    roles: Vec<&'static str>,
+    /// For each change: the event, the number of the node, the role and the term.
+    role: [Numbers; 4],
+    rows: Vec<&'static str>,
+    /// For each change of a member's state: the event, the number of the node, the row, and the row's new text. The text
+    /// is empty if the row is gone.
+    state: [Numbers; 3],
+    state_text: Texts,
+}
+
+/// A list of numbers as the differences between neighbours, most of which are short.
+#[derive(Default, Serialize)]
+#[serde(transparent)]
+struct Numbers {
+    differences: Vec<i64>,
+    #[serde(skip)]
+    latest: i64,
+}
+
+impl Numbers {
+    fn push(&mut self, number: i64) {
+        self.differences.push(number - self.latest);
+        self.latest = number;
+    }
+}
+
+fn push<const COLUMNS: usize>(columns: &mut [Numbers; COLUMNS], numbers: [usize; COLUMNS]) {
+    columns.iter_mut().zip(numbers).for_each(|(column, number)| column.push(number as i64));
+}
+
+/// The place of a text in a list, to which it is added if it is new.
+fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
+    list.iter().position(|other| *other == item).unwrap_or_else(|| {
+        list.push(item);
+        list.len() - 1
+    })
+}
+
+/// The file. `report` is the report on the terminal.
+pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Result<String> {
+    let names = Names::new(&run.history);
+    let is_cut = run.history.len() > EVENTS_MAX;
+    let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_heartbeat()).collect();
+    let data = Data {
+        claim,
+        summary,
+        replay: summary.replay(),
+        report,
+        violations: violations(run, &events, &names),
+        members: names.legend(),
+        is_cut,
+        timeline: Timeline::new(&events, &names, &run.faults),
+    };
+    let mut compressed = GzEncoder::new(Vec::new(), Compression::default());
+    compressed.write_all(&serde_json::to_vec(&data)?)?;
+    let (before, after) = PAGE.split_once(DATA).expect("the page has a place for the data");
+    Ok([before, &BASE64_STANDARD.encode(compressed.finish()?), after].concat())
+}
+
+/// The place of the last of these events that is not after this one.
+fn place_of(events: &[&Stamped], sequence: u64) -> usize {
+    events.partition_point(|event| event.sequence <= sequence).saturating_sub(1)
+}
+
+fn violations(run: &Run, events: &[&Stamped], names: &Names) -> Vec<Violation> {
+    let last = run.history.last().map_or(0, |event| event.sequence);
+    let violation = |symptom: &Symptom| {
+        let event = place_of(events, symptom.event.map_or(last, |event| event.sequence));
+        let checker = symptom.name().to_owned();
+        match symptom.what {
+            What::Abort(abort) => {
+                let (subject, backtrace) = abort.text.split_once('\n').unwrap_or((&abort.text, ""));
+                let (subject, backtrace) = (names.apply(subject), backtrace.to_owned());
+                Violation { checker, event, subject, backtrace, ..Violation::default() }
+            }
+            What::Violation(_, violation) => {
+                let story = story::of_violation(&run.history, violation);
+                let [subject, expected, got] =
+                    [&violation.subject, &violation.expected, &violation.got].map(|text| names.apply(text));
+                let story = story.iter().map(|event| place_of(events, event.sequence)).collect();
+                Violation { checker, event, subject, expected, got, story, ..Violation::default() }
+            }
+        }
+    };
+    symptoms(run).iter().map(violation).collect()
+}
+
+impl Timeline {
+    fn new(events: &[&Stamped], names: &Names, stats: &[FaultStats]) -> Timeline {
+        let (mut timeline, mut moment) = (Timeline::default(), Moment::default());
+        let (mut calls, mut roles, mut rows) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut applied = BTreeMap::new();
+        for stamped in events {
+            let at = timeline.sequence.differences.len();
+            let (subject, text) = describe::event(&stamped.event);
+            timeline.sequence.push(stamped.sequence as i64);
+            timeline.time.push((stamped.at.0 as i64 + 500) / 1_000);
+            let subject = place(&mut timeline.subjects, subject.to_string());
+            timeline.subject.push(subject as i64);
+            timeline.text.push(&names.apply(&text));
+            timeline.kind.push(kind(&stamped.event) as i64);
+            if let Some(message) = moment.observe(stamped) {
+                push(&mut timeline.messages, [place_of(events, message.sent_by), at]);
+            }
+            match &stamped.event {
+                Event::Fault { fault, on, .. } => timeline.add_fault(at, fault, *on, stats),
+                Event::Call { op, .. } => drop(calls.insert(*op, at)),
+                Event::Return { op, outcome } => {
+                    let outcome = match outcome {
+                        Outcome::Ok(_) => 0,
+                        Outcome::Failed(_) => 1,
+                        Outcome::Unknown(_) => 2,
+                    };
+                    push(&mut timeline.calls, [calls.remove(op).unwrap_or(at), at, outcome]);
+                }
+                _ => {}
+            }
+            if let Some(number) = changed_node(&stamped.event)
+                && let Some(node) = moment.node(number)
+            {
+                let role = (place(&mut timeline.roles, node.role), node.term as usize);
+                if roles.insert(number, role) != Some(role) {
+                    push(&mut timeline.role, [at, number.0, role.0, role.1]);
+                }
+                let index = node.applied() as usize;
+                if applied.insert(number, index) != Some(index) {
+                    push(&mut timeline.applied, [at, number.0, index]);
+                }
+                timeline.add_rows(at, number, node.rows(), rows.entry(number).or_default(), names);
+            }
+        }
+        calls.into_values().for_each(|call| push(&mut timeline.calls, [call, 0, 2]));
+        timeline
+    }
+
+    /// The fault begins or ends.
+    fn add_fault(&mut self, at: usize, text: &str, on: bool, stats: &[FaultStats]) {
+        if !on {
+            let begun = self.faults.iter_mut().rev().find(|fault| fault.text == text);
+            return begun.into_iter().for_each(|fault| fault.end = at);
+        }
+        let name = describe::id_of_fault(text).rsplit_once('/').map_or(text, |(name, _)| name);
+        let kind = stats.iter().find(|stats| stats.name == name).map_or(name, |stats| &stats.kind).to_owned();
+        let nodes = describe::nodes_of_fault(text).map(|node| node.to_string()).collect();
+        self.faults.push(Fault { begin: at, end: 0, text: text.to_owned(), kind, nodes });
+    }
+
+    /// Adds the rows that have changed. `known` has the rows as they were.
+    fn add_rows(
+        &mut self,
+        at: usize,
+        node: NodeNumber,
+        rows: Vec<(&'static str, String)>,
+        known: &mut BTreeMap<&'static str, String>,
+        names: &Names,
+    ) {
+        let gone: Vec<_> = known.keys().copied().filter(|name| !rows.iter().any(|(other, _)| other == name)).collect();
+        let gone = gone.into_iter().map(|name| (name, String::new()));
+        for (name, text) in rows.into_iter().chain(gone) {
+            if known.get(name).is_some_and(|old| *old == text) {
+                continue;
+            }
+            let row = place(&mut self.rows, name);
+            push(&mut self.state, [at, node.0, row]);
+            self.state_text.push(&names.apply(&text));
+            if text.is_empty() {
+                known.remove(name)
+            } else {
+                known.insert(name, text)
+            };
+        }
+    }
+}
+
+fn kind(event: &Event) -> Kind {
+    match event {
+        event if event.is_heartbeat() => Kind::Heartbeat,
+        Event::Call { request, .. } if !request.writes() => Kind::Read,
+        _ => Kind::Other,
+    }
+}
+
+/// The node whose state may be another one after this event.
+fn changed_node(event: &Event) -> Option<NodeNumber> {
+    use detcd_core::event::NodeEvent::{Received, Sent};
+    match event {
+        Event::Node { event: Sent { .. } | Received { .. }, .. } => None,
+        Event::Node { node, .. }
+        | Event::Started { node, .. }
+        | Event::Killed { node, .. }
+        | Event::Exited { node, .. } => Some(*node),
+        _ => None,
+    }
+}

@@ -1,0 +1,251 @@
+//! Repro files: scenarios that repeat one run.
+//!
+//! A repro file has every fault of the run as an entry of its own, under the name that reports give it, such as `f2/3`.
+//! With the run's seed all other choices are those of the run, too. `found` says how the run failed, so that `cargo sim
+//! run` can tell whether it fails again.
+use std::{collections::BTreeSet, fmt, time::Duration};
+
+use toml::{Table, Value};
+
+use super::symptom::symptoms;
+use crate::{
+    describe,
+    engine::runner::{Plan, Run},
+    history::{Event, Stamped},
+    scenario::{
+        ELECTION_MS, Found, RECOVERY_ELECTIONS_MIN, RECOVERY_PHASE_MS_MIN, Scenario, ScenarioError,
+        schedule::{PlannedFault, Schedule, Start},
+    },
+    workload::PlannedCall,
+    world::seed::Seed,
+};
+
+/// Fields that are written by [`Repro`] itself, or that only a swarm has.
+const OWN_FIELDS: [&str; 6] = ["claim", "found", "swarm", "calls", "faults", "expect"];
+
+#[derive(Debug, Clone)]
+pub struct Repro {
+    pub claim: String,
+    pub found: Found,
+    pub faults: Vec<PlannedFault>,
+    /// See [`Scenario::calls`].
+    pub calls: Option<Vec<PlannedCall>>,
+    /// The outcome that the scenario expects, if it is not the default.
+    pub outcome: Option<Value>,
+    /// All other fields that the scenario sets.
+    pub settings: Table,
+}
+
+impl Repro {
+    pub fn new(scenario: &Scenario, found: Found) -> Repro {
+        let mut settings: Table = scenario.text.parse().expect("a scenario is valid TOML");
+        let outcome = settings.get("expect").and_then(|expect| expect.get("outcome")).cloned();
+        settings.retain(|name, _| !OWN_FIELDS.contains(&name));
+        settings.insert("run_ms".into(), Value::Integer(scenario.run_ms as i64));
+        let faults = Schedule::new(scenario, Seed(found.seed)).faults;
+        Repro { claim: scenario.claim.clone(), found, faults, calls: scenario.calls.clone(), outcome, settings }
+    }
+
+    /// The file that repeats this run. `None` if the run has not failed, or is the fork of another one.
+    pub fn of_run(plan: &Plan, run: &Run) -> Option<Repro> {
+        let first = *symptoms(run).first().filter(|_| plan.fork.is_none())?;
+        let Plan { seed, interleaving, bug, .. } = *plan;
+        let found =
+            Found { seed, interleaving, bug, failure: first.failure(), idle: idle_faults(plan, run), command: None };
+        Some(Repro::new(&plan.scenario, found))
+    }
+
+    pub fn scenario(&self) -> Result<Scenario, ScenarioError> {
+        Scenario::parse("repro.toml", &self.to_string())
+    }
+
+    pub fn with_interleaving(&self, interleaving: u64) -> Repro {
+        Repro { found: Found { interleaving, ..self.found.clone() }, ..self.clone() }
+    }
+
+    /// The same run with other luck: with another order of tasks, or with other random choices of everything. 0 is the run
+    /// itself.
+    pub fn with_luck(&self, luck: u64) -> Repro {
+        let Found { seed, interleaving, .. } = self.found;
+        let by = luck.div_ceil(2);
+        let (seed, interleaving) = if luck % 2 == 1 { (seed, interleaving + by) } else { (seed + by, interleaving) };
+        Repro { found: Found { seed, interleaving, ..self.found.clone() }, ..self.clone() }
+    }
+
+    /// Without the faults that begin at this time or later. What happens before it stays the same.
+    pub fn without_faults_from(&self, time: Duration) -> Repro {
+        let faults = self.faults.iter().filter(|planned| planned.start.earliest() < time);
+        Repro { faults: faults.cloned().collect(), ..self.clone() }
+    }
+
+    /// How long faults are injected.
+    pub fn run_ms(&self) -> u64 {
+        self.settings["run_ms"].as_integer().and_then(|ms| ms.try_into().ok()).expect("it was written by this type")
+    }
+
+    /// The same run with the least time to recover. It proves nothing of what comes after the faults.
+    pub fn with_short_recovery(&self) -> Repro {
+        let mut repro = self.clone();
+        let election_ms = self.settings.get("cluster").and_then(|cluster| cluster.get("election_ms")?.as_integer());
+        let least_ms = RECOVERY_ELECTIONS_MIN as i64 * election_ms.unwrap_or(ELECTION_MS as i64);
+        repro.settings.insert("recovery_phase_ms".into(), Value::Integer(least_ms.max(RECOVERY_PHASE_MS_MIN as i64)));
+        if let Some(bounds) = repro.settings.get_mut("bounds").and_then(Value::as_table_mut) {
+            bounds.remove("recovery_ms"); // it must not exceed the time to recover
+        }
+        repro
+    }
+
+    /// Ends the faults at this time.
+    pub fn end_at(&mut self, run_ms: u64) {
+        let end = Duration::from_millis(run_ms);
+        self.settings.insert("run_ms".into(), Value::Integer(run_ms as i64));
+        *self = self.without_faults_from(end);
+        for planned in &mut self.faults {
+            match &mut planned.start {
+                Start::At(at) => planned.lasts = planned.lasts.min(end - *at),
+                Start::When { until, .. } => *until = end.min(*until),
+            }
+        }
+    }
+}
+
+/// The ids of the faults that were planned and not injected.
+pub fn idle_faults(plan: &Plan, run: &Run) -> Vec<String> {
+    let injected: BTreeSet<_> = run.history.iter().filter_map(injected_fault).collect();
+    let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults.into_iter();
+    planned.map(|planned| planned.id.to_string()).filter(|id| !injected.contains(&**id)).collect()
+}
+
+/// The id of the fault that begins with this event.
+pub fn injected_fault(event: &Stamped) -> Option<&str> {
+    match &event.event {
+        Event::Fault { fault, on: true, .. } => Some(describe::id_of_fault(fault)),
+        _ => None,
+    }
+}
+
+/// The file.
+impl fmt::Display for Repro {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |text: &str| Value::from(text);
+        let Found { seed, interleaving, bug, failure, idle, command } = &self.found;
+        writeln!(f, "#:schema ../schema.json\nclaim = {}", text(&self.claim))?;
+        write!(f, "found = {{ seed = {seed}, interleaving = {interleaving}, ")?;
+        write!(f, "checker = {}, cause = {}", text(&failure.checker), text(&failure.cause))?;
+        if let Some(bug) = bug {
+            write!(f, ", bug = {}", text(&bug.to_string()))?;
+        }
+        if !idle.is_empty() {
+            write!(f, ", idle = {}", Value::from(idle.clone()))?;
+        }
+        if let Some(command) = command {
+            write!(f, ", command = {}", text(command))?;
+        }
+        writeln!(f, " }}")?;
+        let outcome = self.outcome.iter().map(|outcome| format!("outcome = {outcome}, ")).collect::<String>();
+        writeln!(f, "expect = {{ {outcome}acknowledged_min = 1, under_fault_min = 0, must_take_effect = [] }}")?;
+        writeln!(f, "faults = [")?;
+        self.faults.iter().try_for_each(|planned| writeln!(f, "  {},", planned.to_toml()))?;
+        if let Some(calls) = &self.calls {
+            writeln!(f, "]\ncalls = [")?;
+            let call = |call: &PlannedCall| Value::try_from(call).map_err(|_| fmt::Error);
+            calls.iter().try_for_each(|planned| writeln!(f, "  {},", call(planned)?))?;
+        }
+        writeln!(f, "]\n{}", toml::to_string(&self.settings).map_err(|_| fmt::Error)?.trim_end())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        history::{
+            Answer, Body, Compare, Delete, Field, Grant, Keys, NO_END, Outcome, Put, Range, Relation, Request, Txn,
+            failure::Failure,
+        },
+        injected_bugs::InjectedBug,
+        scenario::tests::all_scenarios,
+        workload::{Known, draw_request},
+    };
+
+    fn found(seed: u64) -> Found {
+        Found {
+            seed,
+            interleaving: 0,
+            bug: Some(InjectedBug::StaleRead),
+            failure: Failure { checker: "durability".into(), cause: "a \"b\"".into() },
+            idle: vec!["a/1".into()],
+            command: None,
+        }
+    }
+
+    #[test]
+    fn a_repro_has_its_calls() {
+        let keys = |start: &str, end: Option<&str>| Keys { start: start.into(), end: end.map(Into::into) };
+        let compare = Compare { keys: keys("k1", None), relation: Relation::Less, field: Field::Version(3) };
+        let requests = [
+            Request::Put(Put { key: "k1".into(), value: Some("a\n\"".into()), previous: true, ..Put::default() }),
+            Request::Range(Range { limit: 2, modified: [0, 7], ..Range::new(keys("k1", Some(NO_END))) }),
+            Request::Delete(Delete { keys: keys("k1", Some("k5")), previous: false }),
+            Request::Txn(Txn { compares: vec![compare], ..Txn::compare_and_set(&"k2".into(), None, "b".into()) }),
+        ];
+        let call =
+            |(number, request)| PlannedCall { at_us: number, client: 4, call: number, node: 1, request, token: None };
+        let calls: Vec<_> = (1..).zip(requests).map(call).collect();
+        let scenario = Scenario { calls: Some(calls.clone()), ..all_scenarios().swap_remove(0).1.of_seed(1) };
+        let repro = Repro::new(&scenario, found(1)).to_string();
+        let again = Scenario::parse("repro.toml", &repro).unwrap_or_else(|error| panic!("{error}\n{repro}"));
+        assert_eq!(again.calls, Some(calls));
+    }
+
+    #[test]
+    fn every_kind_of_call_can_stand_in_a_repro_file() {
+        let text = "claim = 'It holds.'\nworkload.users = 2\nworkload.mix = { contest = 99, maintenance = 99, alarm = 9, rare = 50, auth = 99 }";
+        let scenario = Scenario::parse("test", text).unwrap();
+        let mut known = Known::default();
+        known.accounts.is_set_up = true;
+        let granted = Answer { member: 1, revision: 9, term: 2, body: Body::Grant { lease: 5, ttl: 2 } };
+        known.learn(&Request::Grant(Grant { lease: 5, ttl: 2 }), &Outcome::Ok(granted));
+        let request = |number| draw_request(Seed(number), "value".into(), &scenario.workload, &known);
+        let token = |login| (login % 2 == 0).then(|| crate::history::Token { user: "u1".into(), login });
+        let call = |number| PlannedCall {
+            at_us: number,
+            client: 4,
+            call: number,
+            node: 1,
+            request: request(number),
+            token: token(number),
+        };
+        let calls = Some((1..1_000).map(call).collect::<Vec<_>>());
+        let repro = Repro::new(&Scenario { calls: calls.clone(), ..scenario }, found(1)).to_string();
+        assert_eq!(Scenario::parse("repro.toml", &repro).unwrap().calls, calls);
+    }
+
+    #[test]
+    fn a_repro_file_may_name_the_injected_bug() {
+        let text = Repro::new(&all_scenarios().swap_remove(0).1.of_seed(1), found(1)).to_string();
+        let bug = |text: &str| Scenario::parse("repro.toml", text).map(|scenario| scenario.bug());
+        assert_eq!(bug(&text).unwrap(), Some(InjectedBug::StaleRead));
+        assert_eq!(bug(&text.replace(r#", bug = "stale-read""#, "")).unwrap(), None);
+        let error = bug(&text.replace("stale-read", "stale-bread")).unwrap_err().to_string();
+        assert!(error.contains("there is no such bug"), "{error}");
+    }
+
+    #[test]
+    fn a_repro_has_the_faults_of_its_run() {
+        for (name, scenario) in all_scenarios() {
+            for seed in 1..=10 {
+                let scenario = scenario.clone().of_seed(seed);
+                let repro = Repro::new(&scenario, found(seed)).to_string();
+                let again = Scenario::parse("repro.toml", &repro).unwrap_or_else(|error| panic!("{error}\n{repro}"));
+                let schedules = [&scenario, &again].map(|scenario| Schedule::new(scenario, Seed(seed)));
+                let [planned, repeated] =
+                    schedules.map(|Schedule { faults, lasting, .. }| format!("{faults:#?}{lasting:#?}"));
+                assert_eq!(planned, repeated, "{name}, seed {seed}");
+                assert_eq!(again.found, Some(found(seed)));
+                assert_eq!(again.cluster, scenario.cluster);
+                assert_eq!(again.workload, scenario.workload);
+            }
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The summary of a run: its verdict, the reasons for it, and the numbers behind it.
+//!
+//! A run holds only if it proves something. If a checker had nothing to check, or the scenario's expectations were not
+//! met, it is undecided.
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::{program, repro::idle_faults, symptom::symptoms};
+use crate::{
+    checkers::Verdict,
+    describe,
+    describe::names::Names,
+    engine::{
+        injector::FaultStats,
+        runner::{Fork, Ops, Plan, Run},
+    },
+    history::{
+        Event, Stamped,
+        failure::{Failed, Failure},
+    },
+    monitor::coverage::Coverage,
+    scenario::Scenario,
+};
+
+/// What counts most comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RunResult {
+    Violated,
+    /// A checker could not decide, or the run proves nothing.
+    Undecided,
+    #[default]
+    Holds,
+}
+
+impl RunResult {
+    pub fn exit_code(self) -> u8 {
+        match self {
+            RunResult::Holds => 0,
+            RunResult::Violated => 1,
+            RunResult::Undecided => 2,
+        }
+    }
+}
+
+/// What `--json` prints, and what a sweep stores.
+#[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
+pub struct Summary {
+    /// The scenario's file.
+    pub scenario: String,
+    pub seed: u64,
+    /// The injected bug.
+    pub bug: Option<String>,
+    /// The scenario is a repro file that names this bug.
+    #[serde(default)]
+    pub is_bug_of_file: bool,
+    /// The other options that make the run another one, such as ` --interleaving 3`.
+    #[serde(default)]
+    pub options: String,
+    /// What repeats the run, if it is not a command of the simulator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
+    /// The clients were programs outside of the simulator.
+    #[serde(default)]
+    pub is_served: bool,
+    /// The members were real processes.
+    #[serde(skip)]
+    pub is_real: bool,
+    /// The scenario is a repro file, and has this seed.
+    #[serde(default)]
+    pub is_repro: bool,
+    pub result: RunResult,
+    /// The violations in the order of time, or why the run is undecided. Empty if it holds.
+    pub why: Vec<String>,
+    /// The same violations, without details.
+    #[serde(default)]
+    pub failures: Vec<Failed>,
+    /// The ids of the faults that were planned and not injected.
+    #[serde(default)]
+    pub idle_faults: Vec<String>,
+    pub hash: String,
+    pub events: u64,
+    pub ops: Ops,
+    pub coverage: Coverage,
+    pub faults: Vec<FaultStats>,
+    pub checkers: Vec<CheckerRow>,
+    pub simulated_ms: u64,
+    pub wall_ms: u64,
+    /// The name of the folder in which the run was saved.
+    #[serde(default)]
+    pub saved: Option<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckerRow {
+    pub name: String,
+    pub result: RunResult,
+    /// How many facts were as expected.
+    pub checked: u64,
+    /// How many facts could be right or wrong.
+    #[serde(default)]
+    pub undecided: u64,
+}
+
+impl Summary {
+    pub fn new(file: &str, plan: &Plan, run: &Run, wall: Duration) -> Summary {
+        let rows = run.checkers.iter().map(|(name, verdict)| checker_row(name, verdict)).collect();
+        let (result, why) = result(&plan.scenario, run);
+        let at_ms = |event: Option<&Stamped>| event.map(|event| event.at.0.div_ceil(1_000_000));
+        let failures = symptoms(run);
+        let failures = failures.iter().map(|it| Failed { failure: it.failure(), at_ms: at_ms(it.event) });
+        Summary {
+            scenario: file.to_owned(),
+            seed: plan.seed,
+            bug: plan.bug.map(|bug| bug.to_string()),
+            is_bug_of_file: plan.bug.is_some() && plan.bug == plan.scenario.bug(),
+            options: options(plan),
+            command: None,
+            is_served: false,
+            is_real: false,
+            is_repro: plan.scenario.found.as_ref().is_some_and(|found| found.seed == plan.seed),
+            result,
+            why,
+            failures: failures.collect(),
+            idle_faults: idle_faults(plan, run),
+            hash: format!("{:016x}", run.hash),
+            events: run.events,
+            ops: run.ops,
+            coverage: run.coverage.clone(),
+            faults: run.faults.clone(),
+            checkers: rows,
+            simulated_ms: run.simulated.as_millis() as u64,
+            wall_ms: wall.as_millis() as u64,
+            saved: None,
+        }
+    }
+
+    pub fn failed_with(&self, failure: &Failure) -> Option<&Failed> {
+        self.failures.iter().find(|failed| failed.failure == *failure)
+    }
+
+    /// Whether the run ended with a report.
+    pub fn is_complete(&self) -> bool {
+        !self.hash.is_empty()
+    }
+
+    /// The command that repeats the run.
+    pub fn replay(&self) -> String {
+        if let Some(command) = &self.command {
+            return command.clone();
+        }
+        let bug = self.bug.as_ref().filter(|_| !self.is_bug_of_file);
+        let bug = bug.map(|bug| format!(" --inject-bug {bug}")).unwrap_or_default();
+        let seed = if self.is_repro { String::new() } else { format!(" --seed {}", self.seed) };
+        let command = if self.is_served { "serve" } else { "run" };
+        format!("{} {command} {}{seed}{bug}{}", program::name(), self.scenario, self.options)
+    }
+}
+
+fn options(plan: &Plan) -> String {
+    let other = Some(plan.interleaving).filter(|number| *number != plan.scenario.interleaving());
+    let latencies = plan.fork.as_ref().map(|fork| fork.latencies).filter(|number| *number > 0);
+    let interleaving = latencies.or(other).map(|number| format!(" --interleaving {number}"));
+    let without_bug = plan.bug.is_none() && plan.scenario.bug().is_some();
+    let without_bug = without_bug.then(|| " --inject-bug none".to_owned());
+    let mut options: String = without_bug.into_iter().chain(interleaving).collect();
+    if let Some(Fork { at, without, latencies }) = &plan.fork {
+        let is_default = at.is_zero() && *latencies == 0;
+        options += &if is_default { String::new() } else { format!(" --from {}s", at.as_secs_f64()) };
+        options.extend(without.iter().map(|id| format!(" --without {id}")));
+    }
+    options
+}
+
+fn checker_row(name: &str, verdict: &Verdict) -> CheckerRow {
+    let (result, checked, undecided) = match verdict {
+        Verdict::Holds { checked, undecided } => (RunResult::Holds, *checked, *undecided),
+        Verdict::Violated(_) => (RunResult::Violated, 0, 0),
+        Verdict::Undecided { .. } => (RunResult::Undecided, 0, 0),
+    };
+    CheckerRow { name: name.to_owned(), result, checked, undecided }
+}
+
+/// A violation counts more than anything that is undecided.
+fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
+    let symptoms = symptoms(run);
+    if !symptoms.is_empty() {
+        let names = Names::new(&run.history);
+        return (RunResult::Violated, symptoms.iter().map(|symptom| names.apply(&symptom.to_string())).collect());
+    }
+    let missing = missing(scenario, run);
+    if missing.is_empty() { (RunResult::Holds, missing) } else { (RunResult::Undecided, missing) }
+}
+
+/// Why the run proves nothing.
+fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
+    let mut missing = Vec::new();
+    for (name, verdict) in &run.checkers {
+        match verdict {
+            Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
+            Verdict::Holds { checked: 0, .. } => missing.push(format!("{name} had nothing to check")),
+            _ => {}
+        }
+    }
+    let expect = &scenario.expect;
+    let mut at_least = |what: &str, got: u64, field: &str, min: u64| {
+        if got < min {
+            missing.push(format!("{got} calls were {what}; expected at least {min} (expect.{field})"));
+        }
+    };
+    at_least("acknowledged", run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min);
+    at_least("acknowledged while a fault was active", run.ops.under_fault, "under_fault_min", expect.under_fault_min);
+    for name in &expect.must_take_effect {
+        let mut stats = run.faults.iter().filter(|stats| stats.name == *name);
+        if !stats.clone().any(|stats| stats.effective > 0) {
+            let why = stats.next().map_or(String::new(), |stats| why_idle(stats, &run.history));
+            missing.push(format!("no fault of {name} took effect{why}"));
+        }
+    }
+    let is_told = |stats: &FaultStats| expect.must_take_effect.contains(&stats.name);
+    let is_trial = |stats: &FaultStats| {
+        scenario.faults.iter().any(|entry| entry.name == stats.name && entry.fault.properties().is_harmless)
+    };
+    let only_trials = run.faults.iter().all(is_trial);
+    let counts = |stats: &FaultStats| stats.effective > 0 && (only_trials || !is_trial(stats));
+    if !run.faults.iter().any(counts) && !run.faults.iter().all(is_told) {
+        let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
+        missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
+    }
+    let is_reported = |name: &str| {
+        let is_it = |stamped: &Stamped| matches!(&stamped.event, Event::Node { event, .. } if event.name() == name);
+        run.history.iter().any(is_it)
+    };
+    for name in expect.must_observe.iter().filter(|name| !is_reported(name)) {
+        missing.push(format!("no node reported the event {name}, which the scenario expects"));
+    }
+    missing
+}
+
+/// Why no fault of an entry took effect, as far as the run tells: ` (3 planned; 2 not injected, because ...)`.
+fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
+    let FaultStats { name, planned, injected, obstacles, .. } = stats;
+    let mut parts = vec![format!("{planned} planned")];
+    parts.extend(obstacles.iter().map(|(why, count)| format!("{count} not injected, because {why}")));
+    if *injected > 0 {
+        let why =
+            refused_change(name, history).map_or(String::new(), |why| format!(", as the operator was told: {why}"));
+        parts.push(format!("{injected} injected in vain{why}"));
+    }
+    format!(" ({})", parts.join("; "))
+}
+
+/// What a member answered last when the operator asked it for a change, while a fault of this entry was on.
+fn refused_change<'a>(name: &str, history: &'a [Stamped]) -> Option<&'a str> {
+    let is_own = |fault: &str| describe::id_of_fault(fault).rsplit_once('/').is_some_and(|(entry, _)| entry == name);
+    let (mut is_on, mut last) = (false, None);
+    for Stamped { event, .. } in history {
+        match event {
+            Event::Fault { fault, on, .. } if is_own(fault) => is_on = *on,
+            Event::OperatorReturn { outcome: Err(error), .. } if is_on => last = Some(&*error.why),
+            _ => {}
+        }
+    }
+    last
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_in_which_no_fault_takes_effect_is_undecided() {
+        let text = "claim = 'Nothing.'\nrun_ms = 60_000\nrecovery_phase_ms = 5_000\ncluster = { nodes = 1 }\n\
+                    expect = { acknowledged_min = 1, under_fault_min = 0, must_take_effect = [] }";
+        let scenario = Scenario::parse("test", text).unwrap();
+        let stats = |effective| FaultStats {
+            name: "kill".into(),
+            kind: "kill".into(),
+            planned: 3,
+            injected: 2,
+            effective,
+            effects: effective,
+            obstacles: [("no quorum would have remained".to_owned(), 1)].into(),
+        };
+        let run = |faults| Run {
+            hash: 0,
+            events: 0,
+            simulated: Duration::ZERO,
+            history: Vec::new(),
+            faults,
+            checkers: Vec::new(),
+            ops: Ops { acknowledged: 1, ..Ops::default() },
+            coverage: Coverage::default(),
+            abort: None,
+        };
+        assert!(missing(&scenario, &run(vec![])).is_empty());
+        assert!(missing(&scenario, &run(vec![stats(0), stats(1)])).is_empty());
+        let why = "(3 planned; 1 not injected, because no quorum would have remained; 2 injected in vain)";
+        assert_eq!(missing(&scenario, &run(vec![stats(0)])), [format!("no fault took effect: kill {why}")]);
+    }
+}

@@ -1,0 +1,139 @@
+//! What went wrong in a run, in the order of time. The first symptom is the closest to the cause. The others may be its
+//! consequences.
+use std::fmt;
+
+use crate::{
+    checkers::{Verdict, Violation},
+    engine::runner::Run,
+    history::{Event, Stamped, failure::Failure},
+    monitor::watchdog::Abort,
+};
+
+#[derive(Clone, Copy)]
+pub struct Symptom<'a> {
+    pub what: What<'a>,
+    /// The event that shows it. `None` if only the whole run does.
+    pub event: Option<&'a Stamped>,
+}
+
+#[derive(Clone, Copy)]
+pub enum What<'a> {
+    Abort(&'a Abort),
+    /// The name of the checker, and what it found.
+    Violation(&'static str, &'a Violation),
+}
+
+/// What came first is first. Of what came with the same event, that is what convinces most.
+pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
+    let abort =
+        run.abort.iter().map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
+    let violations = run.checkers.iter().filter_map(|(name, verdict)| match verdict {
+        Verdict::Violated(violation) => {
+            let event = violation.event.and_then(|event| run.history.get(event as usize));
+            Some(Symptom { what: What::Violation(name, violation), event })
+        }
+        _ => None,
+    });
+    let mut all: Vec<_> = abort.chain(violations).collect();
+    all.sort_by_key(|symptom| (symptom.event.map_or(u64::MAX, |event| event.sequence), symptom.rank(run)));
+    all
+}
+
+/// How many of these came at the moment of the first. The others may be consequences.
+pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
+    let at = |symptom: &Symptom| symptom.event.map(|event| event.at);
+    symptoms.iter().take_while(|symptom| at(symptom) == at(&symptoms[0])).count()
+}
+
+/// The last event before a panic, a hang or too much memory, or that of the process that ended by itself.
+fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
+    match abort.kind {
+        "incomplete" => None,
+        "exit" => history.iter().rev().find(|stamped| match &stamped.event {
+            Event::Exited { node, .. } => abort.text.contains(&format!(" {node} ")),
+            _ => false,
+        }),
+        _ => history.last(),
+    }
+}
+
+impl Symptom<'_> {
+    /// The lower, the more it convinces: a panic, then the checkers in their order. A process that ends by itself often has
+    /// noticed what a checker has seen before.
+    pub fn rank(&self, run: &Run) -> usize {
+        match self.what {
+            What::Abort(Abort { kind: "exit" | "incomplete", .. }) => usize::MAX,
+            What::Abort(_) => 0,
+            What::Violation(name, _) => 1 + run.checkers.iter().position(|(other, _)| *other == name).unwrap_or(0),
+        }
+    }
+
+    /// The checker, or the kind of the abort.
+    pub fn name(&self) -> &'static str {
+        match self.what {
+            What::Abort(abort) => abort.kind,
+            What::Violation(checker, _) => checker,
+        }
+    }
+
+    pub fn failure(&self) -> Failure {
+        match self.what {
+            What::Abort(abort) => Failure::new(abort.kind, &abort.text),
+            What::Violation(checker, violation) => Failure::new(checker, &violation.expected),
+        }
+    }
+}
+
+/// With all details.
+impl fmt::Display for Symptom<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.what {
+            What::Abort(abort) => write!(f, "{}: {}", abort.kind, abort.text),
+            What::Violation(checker, Violation { subject, expected, got, .. }) => {
+                write!(f, "{checker}: {subject}: expected {expected}; got {got}")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::{
+        engine::runner::Ops,
+        history::{ExitKind, Nanos, NodeNumber, Phase},
+        monitor::coverage::Coverage,
+    };
+
+    #[test]
+    fn what_came_first_is_first() {
+        let event = |sequence| match sequence {
+            3 => Event::Exited { node: NodeNumber(2), kind: ExitKind::Stopped },
+            _ => Event::Phase(Phase::Safety),
+        };
+        let stamped = |sequence| Stamped { at: Nanos(sequence), sequence, event: event(sequence) };
+        let violated = |event| Verdict::Violated(Violation { event, ..Violation::new("n1", "a log", "none") });
+        let run = Run {
+            hash: 0,
+            events: 0,
+            simulated: Duration::ZERO,
+            history: (0..6).map(stamped).collect(),
+            faults: Vec::new(),
+            checkers: vec![
+                ("leases", violated(None)),
+                ("watch", violated(Some(4))),
+                ("durability", violated(Some(1))),
+                ("raft_rules", violated(Some(1))),
+            ],
+            ops: Ops::default(),
+            coverage: Coverage::default(),
+            abort: Some(Abort { kind: "exit", text: "the process of n2 ended by itself: no log".into() }),
+        };
+        let symptoms = symptoms(&run);
+        let names: Vec<_> = symptoms.iter().map(Symptom::name).collect();
+        assert_eq!(names, ["durability", "raft_rules", "exit", "watch", "leases"]);
+        assert_eq!(at_first_moment(&symptoms), 2);
+    }
+}

@@ -1,0 +1,215 @@
+//! One entry of a scenario's `faults`: a fault that is injected again and again.
+use super::{Cluster, DAY_MS};
+use crate::{
+    faults,
+    faults::{Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
+    fields::{Fields, Span},
+    history::NodeNumber,
+    monitor::{
+        target::{NODES_MAX, Order, TARGETS, Target, numbers},
+        trigger::Trigger,
+    },
+};
+
+#[derive(Debug, Clone)]
+pub struct FaultEntry {
+    /// Unique in the scenario. The random numbers of the entry come from a seed of this name.
+    pub name: String,
+    pub fault: Box<dyn Fault>,
+    pub target: Target,
+    pub timing: Timing,
+    /// How long each injection lasts, in milliseconds. It ends before the next one of this entry begins, unless a
+    /// member was removed and is still to be replaced.
+    pub duration_ms: Span,
+    /// The fault is injected only if a quorum remains, counting all other faults that are on. If none would remain, or
+    /// if there is no target, the injector tries again until the fault would have ended.
+    pub keep_quorum: bool,
+}
+
+/// When a fault is injected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Timing {
+    /// At a random time in each interval of `every_ms` from `from_ms` on. The last injection ends by `until_ms`.
+    Every { every_ms: u64, from_ms: u64, until_ms: u64 },
+    /// At exactly these times, in milliseconds since the run began.
+    At(Vec<u64>),
+    /// When a node does this, up to `times` times, one after another, between these times. See
+    /// [`Start::When`](super::schedule::Start::When) for `by`.
+    When { trigger: Trigger, by: Option<Target>, times: u64, from_ms: u64, until_ms: u64 },
+}
+
+const HOUR_MS: i64 = 3_600_000;
+
+impl FaultEntry {
+    /// `taken` are the names of the entries before it.
+    pub fn read(fields: &mut Fields, cluster: &Cluster, run_ms: u64, taken: &[String]) -> Option<FaultEntry> {
+        let mut kinds = faults::kinds();
+        let variants: Vec<_> = kinds.iter().map(|fault| (fault.kind(), fault.description())).collect();
+        let kind = fields.variant("kind", "what happens", &variants)?;
+        let mut fault = kinds.swap_remove(kind);
+        let name_doc = "its name in reports and in must_take_effect, unique in the scenario; by default the kind";
+        let name = fields.text("name", name_doc, false);
+        let target_doc = "the target: a role, a node, or rolling for one node after another; only a fault that \
+                          adds a member targets a spare machine, on which no member runs";
+        let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
+        let target = fields.choice("on", target_doc, &TARGETS, target_default);
+        check_target(fields, &*fault, target, cluster);
+        let duration_ms = fields.span("duration_ms", "how long it lasts each time, in milliseconds", 1..=HOUR_MS, None);
+        fault.fields(&mut FaultFields::Read(fields));
+        let quorum_doc = "whether the fault is injected only while a quorum remains without its target";
+        let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
+        check_cut(fields, &*fault, target, cluster.nodes);
+        if keep_quorum && !leaves_quorum(&*fault, target, cluster.nodes) {
+            let expected = format!("this fault always costs a cluster of {} its quorum; expected false", cluster.nodes);
+            fields.wrong("keep_quorum", expected);
+        }
+        let timing = Timing::read(fields, duration_ms, run_ms);
+        let name = name.unwrap_or(fault.kind().to_owned());
+        if taken.contains(&name) {
+            let field = if fields.is_set("name") { "name" } else { "kind" };
+            fields
+                .wrong(field, format!("another fault has the name {name:?} already; give this one a name of its own"));
+        }
+        Some(FaultEntry { name, fault, target, timing, duration_ms, keep_quorum })
+    }
+}
+
+impl Timing {
+    fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64) -> Timing {
+        let every_doc = "the length of an interval, in milliseconds; the fault is injected once in each interval, at a \
+                         random time that the seed decides";
+        let every_ms = fields.optional_number("every_ms", every_doc, 1..=DAY_MS, None);
+        let from_ms = fields.number("from_ms", "when the first interval begins, in milliseconds", 0..=DAY_MS, 0);
+        let until_doc = "when the last interval ends, in milliseconds; by default run_ms";
+        let until_ms = fields.optional_number("until_ms", until_doc, 0..=DAY_MS, None).unwrap_or(run_ms);
+        let at_doc = "the exact times of the injections, in milliseconds since the run began, instead of every_ms";
+        let at_ms = fields.numbers("at_ms", at_doc);
+        let when_doc = "the event of a node at which the fault is injected, instead of every_ms: \
+                        [before|after] EVENT [COUNT] [after EVENT]";
+        let when = fields.text("when", when_doc, false);
+        let by_doc = "the node that must report the event, with when; by default the target";
+        let by = fields.choice("by", by_doc, &TARGETS, Target::Any);
+        let times = fields.number("times", "the most injections, with when", 1..=1_000, 1);
+        if let Some(when) = when {
+            return Timing::read_when(fields, &when, by, times, [from_ms, until_ms], run_ms);
+        }
+        for name in ["by", "times"].into_iter().filter(|name| fields.is_set(name)) {
+            fields.wrong(name, "expected together with when");
+        }
+        if fields.is_set("at_ms") {
+            if let Some(other) = ["every_ms", "from_ms", "until_ms"].into_iter().find(|name| fields.is_set(name)) {
+                fields.wrong(other, "expected either this or at_ms");
+            }
+            let times = at_ms.unwrap_or_default();
+            if let Some(problem) = problem_of_times(&times, duration_ms, run_ms) {
+                fields.wrong("at_ms", problem);
+            }
+            return Timing::At(times);
+        }
+        let Some(every_ms) = every_ms else {
+            fields.wrong("every_ms", "missing; expected every_ms = a whole number, or at_ms = a list of times");
+            return Timing::At(Vec::new());
+        };
+        if check_window(fields, from_ms, until_ms, run_ms) {
+            let length = until_ms - from_ms;
+            if every_ms > length {
+                let expected = format!("expected at most {length}, the time from from_ms to until_ms");
+                fields.wrong("every_ms", expected);
+            } else if duration_ms.max as u64 >= every_ms {
+                fields.wrong("duration_ms", format!("expected less than every_ms = {every_ms}"));
+            }
+        }
+        Timing::Every { every_ms, from_ms, until_ms }
+    }
+
+    fn read_when(fields: &Fields, when: &str, by: Target, times: u64, window: [u64; 2], run_ms: u64) -> Timing {
+        if let Some(other) = ["every_ms", "at_ms"].into_iter().find(|name| fields.is_set(name)) {
+            fields.wrong(other, "expected either this or when");
+        }
+        let [from_ms, until_ms] = window;
+        check_window(fields, from_ms, until_ms, run_ms);
+        if by == Target::Rolling {
+            fields.wrong("by", "expected one node");
+        }
+        match Trigger::parse(when) {
+            Ok(trigger) => {
+                let by = Some(by).filter(|_| fields.is_set("by"));
+                Timing::When { trigger, by, times, from_ms, until_ms }
+            }
+            Err(problem) => {
+                fields.wrong("when", problem);
+                Timing::At(Vec::new())
+            }
+        }
+    }
+}
+
+/// Whether faults can be injected between these times.
+fn check_window(fields: &Fields, from_ms: u64, until_ms: u64, run_ms: u64) -> bool {
+    if until_ms > run_ms {
+        fields.wrong("until_ms", format!("expected at most run_ms = {run_ms}"));
+    } else if from_ms >= until_ms {
+        fields.wrong("from_ms", format!("expected less than until_ms = {until_ms}"));
+    }
+    from_ms < until_ms && until_ms <= run_ms
+}
+
+fn problem_of_times(times: &[u64], duration_ms: Span, run_ms: u64) -> Option<String> {
+    let duration_ms = duration_ms.max as u64;
+    let Some(last) = times.last() else { return Some("expected at least one time".into()) };
+    if let Some(pair) = times.windows(2).find(|pair| pair[0].saturating_add(duration_ms) > pair[1]) {
+        let gap = format!("{} and {}", pair[0], pair[1]);
+        return Some(format!("expected times in order, with room for duration_ms = {duration_ms} between {gap}"));
+    }
+    let is_late = last.saturating_add(duration_ms) > run_ms;
+    is_late.then(|| format!("expected the last to end, after duration_ms = {duration_ms}, by run_ms = {run_ms}"))
+}
+
+fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cluster) {
+    let targets = fault.properties().targets;
+    match target {
+        Target::Node(number) if number.0 > cluster.nodes => {
+            fields.wrong("on", format!("expected a node of the cluster, up to n{}", cluster.nodes));
+        }
+        Target::Leader | Target::Follower if cluster.nodes == 1 => {
+            fields.wrong("on", "a cluster of one node has no other roles; expected any");
+        }
+        Target::Spare if targets != Targets::OneSpare => {
+            fields.wrong("on", "expected a node: this fault adds no member");
+        }
+        _ if target != Target::Spare && targets == Targets::OneSpare => {
+            fields.wrong("on", "expected spare");
+        }
+        Target::Spare if cluster.spares == 0 => {
+            fields.wrong("on", "there is no spare machine; expected cluster.spares = 1 or more");
+        }
+        Target::All if targets == Targets::OneNode => fields.wrong("on", "expected one node"),
+        _ => {}
+    }
+}
+
+fn check_cut(fields: &Fields, fault: &dyn Fault, target: Target, nodes: usize) {
+    let Some(cut) = fault.cut() else { return };
+    if cut.links.nodes() && nodes < cut.shape.nodes_min() {
+        let expected = format!("expected a cluster of at least {} nodes, not {nodes}", cut.shape.nodes_min());
+        fields.wrong("shape", expected);
+    }
+    if cut.links.clients() && !cut.shape.is_symmetric() {
+        let expected =
+            "this shape divides nodes only; expected nodes, or a shape of isolate, one_way_in and one_way_out";
+        fields.wrong("links", expected);
+    }
+    if target == Target::All && cut.shape != Shape::Isolate {
+        fields.wrong("shape", "expected isolate, because all nodes are targets");
+    }
+}
+
+/// Whether a quorum remains when this fault is on, and no other.
+fn leaves_quorum(fault: &dyn Fault, target: Target, nodes: usize) -> bool {
+    let numbers = numbers(nodes.min(NODES_MAX));
+    let targets = if target == Target::All { &numbers[..] } else { &numbers[..1] };
+    let cut = fault.cut().filter(|cut| nodes >= cut.shape.nodes_min());
+    let cuts = cut.map(|cut| cut.between_nodes(targets, numbers.len(), Order(0))).unwrap_or_default();
+    let is_disabled = |number: NodeNumber| fault.properties().disables_target && targets.contains(&number);
+    quorum_remains(&numbers, |number| !is_disabled(number), |from, to| cuts.contains(&(from, to)))
+}

@@ -1,0 +1,595 @@
+//! Scenarios: a cluster, its load, its faults, and the claim that must hold. Data only, read from TOML.
+//!
+//! Each file `scenarios/FAMILY/NAME.toml` has one claim. Fields that are not set have defaults. All mistakes of a file
+//! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
+//!
+//! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
+//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm.rs` draws a scenario from a seed.
+pub mod built_in;
+mod fault_entry;
+mod file;
+mod limits;
+mod network;
+pub mod schedule;
+mod swarm;
+#[cfg(test)]
+pub(crate) mod tests;
+mod upkeep;
+mod world;
+
+use std::{collections::BTreeSet, io, path::Path};
+
+use clap::ValueEnum;
+use detcd_core::limits::{
+    CHECKPOINT_BYTES, LONG_READS_DEFAULT, Limits, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
+};
+use toml::de::DeTable;
+
+use self::file::{read_text, too_large};
+pub use self::{
+    fault_entry::{FaultEntry, Timing},
+    file::FILE_BYTES_MAX,
+    network::{Link, Network},
+    world::World,
+};
+use crate::{
+    faults,
+    fields::{Fields, Mistake, Source},
+    history::{failure::Failure, outcome::ExpectedOutcome},
+    injected_bugs::InjectedBug,
+    monitor::{target::NODES_MAX, trigger::NODE_EVENTS},
+    workload::{CLIENTS_MAX, PlannedCall, WorkloadOptions},
+    world::cluster::Upkeep,
+};
+
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    /// The file, or what was drawn from a seed.
+    pub text: String,
+    /// What holds in every run, in one sentence.
+    pub claim: String,
+    /// The failure that the file repeats, if it was made from a run.
+    pub found: Option<Found>,
+    /// Everything but the claim is drawn from the seed: see [`Scenario::of_seed`].
+    pub swarm: bool,
+    pub world: World,
+    /// How long faults are injected.
+    pub run_ms: u64,
+    /// How long the cluster has afterwards to recover, without faults.
+    pub recovery_phase_ms: u64,
+    pub recovers: Recovers,
+    pub cluster: Cluster,
+    pub network: Network,
+    pub disk: Disk,
+    pub clock: Clock,
+    pub workload: WorkloadOptions,
+    /// Clients make these calls, and no random ones.
+    pub calls: Option<Vec<PlannedCall>>,
+    pub faults: Vec<FaultEntry>,
+    pub expect: Expect,
+    pub bounds: Bounds,
+}
+
+/// A failure and the run that had it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Found {
+    pub seed: u64,
+    /// See [`Plan::interleaving`](crate::engine::runner::Plan::interleaving).
+    pub interleaving: u64,
+    /// The bug that was injected into the run.
+    pub bug: Option<InjectedBug>,
+    pub failure: Failure,
+    /// Faults that were planned and not injected.
+    pub idle: Vec<String>,
+    /// What repeats the run, if it is not a command of the simulator.
+    pub command: Option<String>,
+}
+
+/// Which members recover once the faults have ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Recovers {
+    All,
+    /// A random quorum. Each of the others has a fault for good.
+    Quorum,
+}
+
+const RECOVERS: [(&str, Recovers); 2] = [("all", Recovers::All), ("quorum", Recovers::Quorum)];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Cluster {
+    pub nodes: usize,
+    /// Machines on which no member runs at first.
+    pub spares: usize,
+    pub heartbeat_ms: u64,
+    pub election_ms: u64,
+    pub segment_bytes: u64,
+    /// See [`detcd_node::config::Config::checkpoint_bytes`].
+    pub checkpoint_bytes: u64,
+    pub limits: Limits,
+    pub request_bytes_max: usize,
+    /// Obsolete segments and snapshots that stay on disk, of each kind.
+    pub files_kept: usize,
+    /// Ranges that are read beside a node's steps at the same time. Others wait.
+    pub long_reads: usize,
+    pub watch_progress_ms: u64,
+    /// How long a node is busy with one turn of its event loop.
+    pub turn_us_mean: u32,
+    /// How long a long command or a long read takes.
+    pub computation_us: u64,
+    pub upkeep: Upkeep,
+    /// See [`ClusterOptions::is_monitored`](crate::world::cluster::ClusterOptions::is_monitored).
+    pub is_monitored: bool,
+    /// Whether tokens are JWTs.
+    pub signs_tokens: bool,
+    /// The bound of each member's flight recorder. 0 if it has none.
+    pub recorded_bytes: usize,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Disk {
+    pub sync_us_min: u32,
+    pub sync_us_mean: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Clock {
+    /// How many microseconds a second the clock of each node gains or loses at most.
+    pub drift_ppm_max: u32,
+}
+
+const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
+    ("converges", ExpectedOutcome::Converges),
+    ("stops", ExpectedOutcome::Stops),
+    ("refuses", ExpectedOutcome::Refuses),
+];
+
+/// What must happen in a run. Otherwise the run has shown nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expect {
+    pub outcome: ExpectedOutcome,
+    /// The least number of acknowledged operations.
+    pub acknowledged_min: u64,
+    /// The least number of operations that are acknowledged while a fault is on.
+    pub under_fault_min: u64,
+    /// Names of faults that must have had an effect at least once.
+    pub must_take_effect: Vec<String>,
+    /// Names of node events that must have happened.
+    pub must_observe: Vec<String>,
+}
+
+/// The bounds that the checkers of recovery, latency and failed calls use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bounds {
+    /// The cluster must recover in this time once all faults are over.
+    pub recovery_ms: u64,
+    /// A call must be answered in this time while no fault is on.
+    pub latency_ms: u64,
+    /// So many calls may fail. `None`: any number.
+    pub failed_calls: Option<u64>,
+}
+
+/// Why a file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ScenarioError {
+    #[error("{file}: cannot be read: {error}")]
+    Unreadable { file: String, error: io::Error },
+    /// All mistakes, in the order of the file.
+    #[error("{}", lines(file, mistakes))]
+    Mistakes { file: String, mistakes: Vec<Mistake> },
+}
+
+fn lines(file: &str, mistakes: &[Mistake]) -> String {
+    mistakes.iter().map(|mistake| format!("{file}:{}: {mistake}", mistake.line)).collect::<Vec<_>>().join("\n")
+}
+
+/// Adds the built-in scenarios that may have been meant.
+fn with_similar(file: &str, error: &io::Error) -> io::Error {
+    let help = match built_in::similar(file).join(", ") {
+        names if names.is_empty() => "expected a file, or a name from `list-scenarios`".to_owned(),
+        names => format!("did you mean {names}?"),
+    };
+    io::Error::new(error.kind(), format!("{error}; {help}"))
+}
+
+/// The parser takes a missing value for a string without quotes.
+fn syntax_error(error: &toml::de::Error) -> String {
+    let is_missing = error.span().is_some_and(|span| span.is_empty()) && error.message().starts_with("string values");
+    if is_missing { "missing value; expected one after `=`".to_owned() } else { error.message().to_owned() }
+}
+
+const MONITORED_DOC: &str = "whether members have a port for metrics and more of these, limit what browsers may do, and write a \
+                             checkpoint after 200 entries at the latest";
+
+const RECORDED_DOC: &str =
+    "the memory of each member's flight recorder, whose recordings must replay exactly; 0 for none";
+
+/// The fields that a swarm draws.
+const DRAWN: [&str; 11] = [
+    "run_ms",
+    "recovery_phase_ms",
+    "recovers",
+    "cluster",
+    "network",
+    "disk",
+    "clock",
+    "workload",
+    "faults",
+    "expect",
+    "bounds",
+];
+
+/// How many errors of the TOML syntax are reported. In a file of another format each line may be one.
+const SYNTAX_ERRORS_MAX: usize = 5;
+const COUNT_MAX: u64 = 1_000_000_000;
+const DAY_MS: u64 = 86_400_000;
+/// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
+/// disks and links of the scenarios, and half of the time that clients wait.
+const LATENCY_MS: u64 = 500;
+/// A correct cluster recovers within so many election timeouts.
+pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
+/// The least time that a cluster has to recover.
+pub const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
+/// The default election timeout.
+pub const ELECTION_MS: u64 = 1_000;
+/// A leader must not lose its leadership when one or two heartbeats are lost.
+const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
+
+impl Scenario {
+    pub fn load(path: &Path) -> Result<Scenario, ScenarioError> {
+        let file = path.display().to_string();
+        if path.is_dir() {
+            let error = io::Error::other("it is a folder; expected a scenario file");
+            return Err(ScenarioError::Unreadable { file, error });
+        }
+        match read_text(path) {
+            Ok(text) => Scenario::parse(&file, &text),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => match built_in::read(&file) {
+                Some(text) => Scenario::parse(&file, &text),
+                None => Err(ScenarioError::Unreadable { error: with_similar(&file, &error), file }),
+            },
+            Err(error) => Err(ScenarioError::Unreadable { file, error }),
+        }
+    }
+
+    /// The scenario to run with this seed: that of the file, or one that is drawn from the seed.
+    pub fn of_seed(self, seed: u64) -> Scenario {
+        if !self.swarm {
+            return self;
+        }
+        let text = format!("claim = {:?}\n{}", self.claim, swarm::draw_for(self.world, seed));
+        let drawn = Scenario::parse("swarm", &text).expect("a drawn scenario is valid");
+        Scenario { swarm: true, ..drawn }
+    }
+
+    /// The seed with which the file's failure was found, or 1.
+    pub fn seed(&self) -> u64 {
+        self.found.as_ref().map_or(1, |found| found.seed)
+    }
+
+    /// The interleaving with which the file's failure was found. See [`Plan::interleaving`](crate::engine::runner::Plan).
+    pub fn interleaving(&self) -> u64 {
+        self.found.as_ref().map_or(0, |found| found.interleaving)
+    }
+
+    /// The bug that was injected into the run that the file repeats.
+    pub fn bug(&self) -> Option<InjectedBug> {
+        self.found.as_ref().and_then(|found| found.bug)
+    }
+
+    /// `file` is the name of the file in error messages.
+    pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
+        let failed =
+            |source: Source| ScenarioError::Mistakes { file: file.to_owned(), mistakes: source.into_mistakes() };
+        if text.len() > FILE_BYTES_MAX {
+            return Err(ScenarioError::Unreadable { file: file.to_owned(), error: too_large() });
+        }
+        let source = Source::new(text);
+        let (document, errors) = DeTable::parse_recoverable(text);
+        let note = |error: &toml::de::Error, text| source.note(error.span().unwrap_or(0..0), String::new(), None, text);
+        errors.iter().take(SYNTAX_ERRORS_MAX).for_each(|error| note(error, syntax_error(error)));
+        if let Some(error) = errors.get(SYNTAX_ERRORS_MAX) {
+            note(error, format!("and more, {} errors in all; expected a scenario in TOML", errors.len()));
+        }
+        // After an error of the syntax, other mistakes may be mere consequences.
+        if !errors.is_empty() {
+            return Err(failed(source));
+        }
+        let mut fields = Fields::root(&source, document.get_ref());
+        let scenario = Scenario { text: text.to_owned(), ..Scenario::read(&mut fields) };
+        fields.finish();
+        if source.is_clean() { Ok(scenario) } else { Err(failed(source)) }
+    }
+
+    /// The JSON Schema of the format, for editors. A test compares it with `scenarios/schema.json`.
+    #[cfg(test)]
+    pub fn schema() -> serde_json::Value {
+        let (source, empty) = (Source::new(""), DeTable::new());
+        let mut fields = Fields::root(&source, &empty).describing();
+        Scenario::read(&mut fields);
+        let mut schema = fields.finish();
+        schema["$schema"] = "http://json-schema.org/draft-07/schema#".into();
+        schema["title"] = "A scenario of the simulator".into();
+        schema
+    }
+
+    fn read(fields: &mut Fields) -> Scenario {
+        let claim = fields.text("claim", "what holds in every run, in one sentence", true);
+        let is_sentence =
+            |claim: &str| claim.ends_with('.') && !claim.contains(['\n', '!', '?']) && !claim.contains(". ");
+        if !claim.as_deref().is_none_or(is_sentence) {
+            fields.wrong("claim", "expected one sentence that ends with a full stop");
+        }
+        let found_doc = "the failure that the file repeats, if `cargo sim` has made it from a run";
+        let has_found = fields.is_set("found");
+        let found = fields.table("found", found_doc, |fields| Found::read(fields, has_found));
+        let swarm = fields.flag("swarm", "whether everything else is drawn from the seed", false);
+        let world = World::read(fields);
+        let run_ms = fields.number("run_ms", "how long faults are injected, in milliseconds", 1_000..=DAY_MS, 60_000);
+        let recovery_doc = "how long the cluster has to recover afterwards, without faults, in milliseconds";
+        let recovery_phase_ms =
+            fields.number("recovery_phase_ms", recovery_doc, RECOVERY_PHASE_MS_MIN..=DAY_MS, 15_000);
+        let recovers_doc = "which members recover then: all, or only a random quorum, while the others stay broken";
+        let recovers = fields.choice("recovers", recovers_doc, &RECOVERS, Recovers::All);
+        let cluster = fields.table("cluster", "the nodes", Cluster::read);
+        if recovers == Recovers::Quorum && cluster.nodes < 3 {
+            fields.wrong("recovers", "a cluster of fewer than 3 nodes needs them all; expected all");
+        }
+        let recovery_ms_min = RECOVERY_ELECTIONS_MIN * cluster.election_ms;
+        if recovery_phase_ms < recovery_ms_min {
+            let expected =
+                format!("expected at least {recovery_ms_min}, {RECOVERY_ELECTIONS_MIN} times cluster.election_ms");
+            fields.wrong("recovery_phase_ms", expected);
+        }
+        let network = fields.table("network", "the links between nodes", Network::read);
+        let disk = fields.table("disk", "how long operations of disks take", Disk::read);
+        let clock = fields.table("clock", "the nodes' clocks", Clock::read);
+        let workload = fields.table("workload", "what clients do", WorkloadOptions::read);
+        let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
+        let mut names = Vec::new();
+        let faults = fields.tables("faults", "the faults that are injected", faults::kinds().len(), |fields| {
+            let fault = FaultEntry::read(fields, &cluster, run_ms, &names)?;
+            names.push(fault.name.clone());
+            Some(fault)
+        });
+        let random = run_ms * workload.ops_per_second / 1_000;
+        let operations = calls.as_ref().map_or(random, |calls| calls.len().max(1) as u64);
+        let expect_doc = "what must happen in a run; otherwise the run has shown nothing";
+        let expect = fields.table("expect", expect_doc, |fields| Expect::read(fields, &faults, operations));
+        let bounds_doc = "the bounds for recovery, latency and failed calls";
+        let bounds = fields.table("bounds", bounds_doc, |fields| Bounds::read(fields, recovery_phase_ms));
+        for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {
+            fields.wrong(name, "it is drawn from the seed because swarm = true; expected nothing");
+        }
+        let scenario = Scenario {
+            text: String::new(),
+            claim: claim.unwrap_or_default(),
+            found: Some(found).filter(|_| has_found),
+            swarm,
+            world,
+            run_ms,
+            recovery_phase_ms,
+            recovers,
+            cluster,
+            network,
+            disk,
+            clock,
+            workload,
+            calls,
+            faults,
+            expect,
+            bounds,
+        };
+        world::check(&scenario, fields);
+        scenario
+    }
+}
+
+impl Scenario {
+    /// `machines` is how many there are.
+    fn read_calls(fields: &mut Fields, machines: usize) -> Option<Vec<PlannedCall>> {
+        let doc = "the clients' calls, in the order of their times; by default clients make random calls";
+        let calls: Vec<PlannedCall> = fields.list("calls", doc);
+        let ops: BTreeSet<_> = calls.iter().map(PlannedCall::op).collect();
+        if ops.len() < calls.len() {
+            fields.wrong("calls", "two calls of a client have the same number");
+        }
+        if !calls.is_sorted_by_key(|call| call.at_us) {
+            fields.wrong("calls", "a call is before one with an earlier time");
+        }
+        if calls.iter().any(|call| call.client >= CLIENTS_MAX || !(1..=machines).contains(&call.node)) {
+            let expected = format!("expected clients below {CLIENTS_MAX}, and nodes from 1 to {machines}");
+            fields.wrong("calls", expected);
+        }
+        if let Some((op, mistake)) = calls.iter().find_map(|call| Some((call.op(), call.mistake()?))) {
+            fields.wrong("calls", format!("call {op}: {mistake}"));
+        }
+        Some(calls).filter(|_| fields.is_set("calls"))
+    }
+}
+
+impl Found {
+    /// Some fields are required if the file `has_found`.
+    fn read(fields: &mut Fields, has_found: bool) -> Found {
+        let seed = fields.number("seed", "the seed of the run", 0..=i64::MAX as u64, 1);
+        let interleaving_doc = "which order the run's tasks had, as for --interleaving";
+        let interleaving = fields.number("interleaving", interleaving_doc, 0..=COUNT_MAX, 0);
+        let bug =
+            fields.text("bug", "the bug that was injected into the run (`cargo sim list-bugs` lists them)", false);
+        let known = bug.as_ref().map(|name| InjectedBug::from_str(name, false));
+        if let Some(Err(_)) = known {
+            fields.wrong("bug", "there is no such bug; expected one of `cargo sim list-bugs`");
+        }
+        let checker =
+            fields.text("checker", "the checker that reported the failure, or panic, hang or exit", has_found);
+        let cause = fields.text("cause", "what the checker expected, without details", has_found);
+        let failure = Failure { checker: checker.unwrap_or_default(), cause: cause.unwrap_or_default() };
+        let idle = fields.texts("idle", "the faults that were planned and not injected").unwrap_or_default();
+        let command = fields.text("command", "what repeats the run, if it was part of a test", false);
+        Found { seed, interleaving, bug: known.and_then(Result::ok), failure, idle, command }
+    }
+}
+
+impl Cluster {
+    fn read(fields: &mut Fields) -> Cluster {
+        let nodes = fields.number("nodes", "how many nodes the cluster has at first", 1..=NODES_MAX, 3);
+        let spares_max = NODES_MAX - nodes.min(NODES_MAX);
+        let spares = fields.number("spares", "machines on which no member runs at first", 0..=NODES_MAX, 0);
+        if spares > spares_max {
+            let expected = format!("expected at most {spares_max}, because there are at most {NODES_MAX} machines");
+            fields.wrong("spares", expected);
+        }
+        let heartbeat_doc = "the interval of the leader's heartbeats, in milliseconds";
+        let heartbeat_ms = fields.number("heartbeat_ms", heartbeat_doc, 10..=10_000, 100);
+        let election_doc = "the least time without a leader before an election, in milliseconds";
+        let election_ms = fields.number("election_ms", election_doc, 50..=50_000, ELECTION_MS);
+        let election_ms_min = HEARTBEATS_PER_ELECTION_MIN * heartbeat_ms;
+        if election_ms < election_ms_min {
+            let expected =
+                format!("expected at least {election_ms_min}, {HEARTBEATS_PER_ELECTION_MIN} times heartbeat_ms");
+            fields.wrong("election_ms", expected);
+        }
+        let segment_doc = "the size at which the log begins a new segment, in bytes";
+        let segment_bytes = fields.number("segment_bytes", segment_doc, 4_096..=64_000_000, 64_000_000);
+        let checkpoint_doc = "a checkpoint is due when the log since the last one is larger than this and than a \
+                              quarter of the snapshot, in bytes";
+        let checkpoint_bytes =
+            fields.number("checkpoint_bytes", checkpoint_doc, 512..=CHECKPOINT_BYTES, CHECKPOINT_BYTES);
+        let limits_doc = "limits of a node, which are small if little data is to reach them";
+        let limits = fields.table("limits", limits_doc, limits::read);
+        let request_doc = "the largest write of a client, in bytes";
+        let request_bytes_max =
+            fields.number("request_bytes_max", request_doc, 200..=REQUEST_BYTES_MAX, REQUEST_BYTES_MAX);
+        let kept_doc = "obsolete log segments, and as many snapshots, that stay on disk";
+        let files_kept = fields.number("files_kept", kept_doc, 1..=SEGMENTS_KEPT, SEGMENTS_KEPT);
+        let long_doc = "ranges that a node reads beside its steps at the same time; others wait";
+        let long_reads = fields.number("long_reads", long_doc, 1..=64, LONG_READS_DEFAULT);
+        let progress_doc = "the interval of progress notifications to watches that ask for them, in milliseconds";
+        let watch_progress_ms =
+            fields.number("watch_progress_ms", progress_doc, 100..=WATCH_PROGRESS_MS, WATCH_PROGRESS_MS);
+        let turn_doc = "the mean time for which a node is busy with what has arrived, in microseconds; what arrives \
+                        meanwhile waits, and is handled together";
+        let turn_us_mean = fields.number("turn_us_mean", turn_doc, 0..=100_000, 50);
+        let computation_doc = "how long a long command or a long read takes, in microseconds; the node does everything else \
+                               meanwhile";
+        let computation_us = fields.number("computation_us", computation_doc, 0..=10_000_000, 200);
+        Cluster {
+            nodes,
+            spares,
+            heartbeat_ms,
+            election_ms,
+            segment_bytes,
+            checkpoint_bytes,
+            limits,
+            request_bytes_max,
+            files_kept,
+            long_reads,
+            watch_progress_ms,
+            turn_us_mean,
+            computation_us,
+            upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
+            is_monitored: fields.flag("monitored", MONITORED_DOC, false),
+            signs_tokens: fields.flag("jwt", "whether members give out JWTs, and not simple tokens", false),
+            recorded_bytes: fields.number("recorded_bytes", RECORDED_DOC, 0..=1 << 30, 0),
+        }
+    }
+}
+
+impl Disk {
+    fn read(fields: &mut Fields) -> Disk {
+        let sync_us_min = fields.number("sync_us_min", "the least time of a sync, in microseconds", 0..=1_000_000, 150);
+        let sync_us_mean =
+            fields.number("sync_us_mean", "the mean time of a sync, in microseconds", 0..=1_000_000, 400);
+        if sync_us_mean < sync_us_min {
+            fields.wrong("sync_us_mean", format!("expected at least sync_us_min = {sync_us_min}"));
+        }
+        Disk { sync_us_min, sync_us_mean }
+    }
+}
+
+impl Clock {
+    fn read(fields: &mut Fields) -> Clock {
+        let doc = "how many microseconds a second the clock of each node gains or loses at most";
+        Clock { drift_ppm_max: fields.number("drift_ppm_max", doc, 0..=100_000, 100) }
+    }
+}
+
+impl Expect {
+    /// `operations` is the number of calls that clients can make.
+    fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64) -> Expect {
+        let outcome = Expect::read_outcome(fields, faults);
+        let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
+        let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
+        let doc = "operations that must be acknowledged; by default a third of all that clients call";
+        let default = (operations / 3).max(1);
+        let acknowledged_min = fields.optional_number("acknowledged_min", doc, 1..=COUNT_MAX, None).unwrap_or(default);
+        if acknowledged_min > operations {
+            let expected =
+                format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
+            fields.wrong("acknowledged_min", expected);
+        }
+        let under_default = if is_harmed { (operations / 60).max(1) } else { 0 };
+        let doc = "operations that must be acknowledged while a fault is on; by default a sixtieth of all that clients \
+                   call, or 0 if there is no fault";
+        let under_fault_min =
+            fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
+        if !is_harmed && under_fault_min > 0 {
+            fields.wrong("under_fault_min", "there is no fault; expected 0");
+        }
+        let must_take_effect =
+            fields.texts("must_take_effect", "names of faults that must have an effect; by default all");
+        for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
+            let some = if faults.is_empty() { "nothing".into() } else { format!("some of {}", faults.join(", ")) };
+            fields.wrong("must_take_effect", format!("there is no fault {name:?}; expected {some}"));
+        }
+        let must_observe = fields.texts("must_observe", "names of node events that must happen").unwrap_or_default();
+        for name in must_observe.iter().filter(|name| !NODE_EVENTS.contains(&name.as_str())) {
+            let expected = format!("there is no event {name:?}; expected some of {}", NODE_EVENTS.join(", "));
+            fields.wrong("must_observe", expected);
+        }
+        Expect {
+            outcome,
+            acknowledged_min,
+            under_fault_min,
+            must_take_effect: must_take_effect.unwrap_or(faults),
+            must_observe,
+        }
+    }
+
+    /// Only a scenario that expects the loss of the quorum may have faults that cause it.
+    fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
+        let doc = "how the run ends. converges: the cluster recovers. stops: it loses its quorum because disks fail, \
+                   and recovers once they work. refuses: it loses its quorum for good, because members refuse to start \
+                   from damaged disks";
+        let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
+        let mut costly = faults.iter().filter(|fault| !fault.keep_quorum);
+        if outcome != ExpectedOutcome::Converges && costly.clone().next().is_none() {
+            fields.wrong("outcome", "a quorum always remains; expected converges, or a fault with keep_quorum = false");
+        }
+        let may_destroy = |entry: &&FaultEntry| entry.fault.properties().may_destroy_data;
+        if let Some(fault) = costly.find(may_destroy).filter(|_| outcome != ExpectedOutcome::Refuses) {
+            let expected = format!("{} may destroy the data of a quorum; expected refuses", fault.name);
+            fields.wrong("outcome", expected);
+        }
+        outcome
+    }
+}
+
+impl Bounds {
+    fn read(fields: &mut Fields, recovery_phase_ms: u64) -> Bounds {
+        let doc = "how long the cluster may take to recover, in milliseconds; by default recovery_phase_ms";
+        let recovery_ms = fields.optional_number("recovery_ms", doc, 1..=DAY_MS, None).unwrap_or(recovery_phase_ms);
+        if recovery_ms > recovery_phase_ms {
+            fields.wrong("recovery_ms", format!("expected at most recovery_phase_ms = {recovery_phase_ms}"));
+        }
+        let doc = "how long a call may take while no fault is on, in milliseconds, without the time that lost segments \
+                   cost; by default 500";
+        Bounds {
+            recovery_ms,
+            latency_ms: fields.optional_number("latency_ms", doc, 1..=DAY_MS, None).unwrap_or(LATENCY_MS),
+            failed_calls: {
+                let doc = "how many calls may fail or get no answer; by default any number";
+                fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
+            },
+        }
+    }
+}

@@ -1,0 +1,439 @@
+//! The schedule: every fault of a run as a value, made from the scenario and the seed before the run begins.
+//!
+//! The random numbers of each fault come from a seed of its own, named after its entry in the scenario and its number
+//! in that entry. One fault or one entry fewer therefore changes nothing about the others.
+//!
+//! Invariants:
+//! - Faults are in the order of their starts; those that start at the same time, in the order of their entries.
+//! - Faults of one entry are not planned to overlap.
+//! - Each fault is planned to start and end within the time of its entry.
+use std::{fmt, time::Duration};
+
+use crate::{
+    faults,
+    faults::Fault,
+    fields::Span,
+    history::NodeNumber,
+    monitor::{
+        target::{Order, Target},
+        trigger::Trigger,
+    },
+    scenario::{FaultEntry, Recovers, Scenario, Timing},
+    world::seed::Seed,
+};
+
+#[derive(Debug, Clone)]
+pub struct Schedule {
+    pub faults: Vec<PlannedFault>,
+    /// Those that begin when all others have ended, and last until the run is over. See [`Recovers`].
+    pub lasting: Vec<PlannedFault>,
+    /// For each entry whose faults start at random times: its name, and how the times were drawn.
+    random: Vec<String>,
+}
+
+/// One fault, which is injected once.
+#[derive(Debug, Clone)]
+pub struct PlannedFault {
+    pub id: PlannedId,
+    pub start: Start,
+    pub lasts: Duration,
+    /// Its numbers are drawn.
+    pub fault: Box<dyn Fault>,
+    pub target: Target,
+    /// Decides which of several possible targets is chosen, and the sides of a partition.
+    pub order: Order,
+    /// See [`FaultEntry::keep_quorum`].
+    pub keep_quorum: bool,
+    /// For what is random while the fault is on, such as the sectors that a power loss keeps.
+    pub seed: Seed,
+    /// See [`Schedule::drop_faults`].
+    pub dropped_at: Duration,
+}
+
+/// Identifies a fault in every run of the scenario with the seed: `power_loss/3`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PlannedId {
+    /// The name of the entry in the scenario.
+    pub name: String,
+    /// Counted from 1 within the entry.
+    pub number: u64,
+}
+
+/// Times are since the run began.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    At(Duration),
+    /// At this event of a node, between these times, and after the end of the fault before it of the same entry. `by`
+    /// is the node that must report the event. Without `by`, the node that reports it is the target.
+    When {
+        trigger: Trigger,
+        by: Option<Target>,
+        from: Duration,
+        until: Duration,
+    },
+}
+
+impl Start {
+    pub fn earliest(&self) -> Duration {
+        match *self {
+            Start::At(at) => at,
+            Start::When { from, .. } => from,
+        }
+    }
+}
+
+impl Schedule {
+    pub fn new(scenario: &Scenario, seed: Seed) -> Schedule {
+        let entries = scenario.faults.iter();
+        let mut faults: Vec<_> = entries.clone().flat_map(|entry| plan(entry, scenario.cluster.nodes, seed)).collect();
+        faults.sort_by_key(|planned| planned.start.earliest());
+        Schedule {
+            faults,
+            lasting: plan_lasting(scenario, seed),
+            random: entries.filter_map(describe_random).collect(),
+        }
+    }
+
+    /// The same faults, each so much later.
+    pub fn delayed(mut self, by: Duration) -> Schedule {
+        for planned in &mut self.faults {
+            match &mut planned.start {
+                Start::At(at) => *at += by,
+                Start::When { from, until, .. } => (*from, *until) = (*from + by, *until + by),
+            }
+        }
+        self
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = String> {
+        self.faults.iter().chain(&self.lasting).map(|planned| planned.id.to_string())
+    }
+
+    /// Drops the faults with these ids from this time on. Everything before it stays the same.
+    pub fn drop_faults(&mut self, ids: &[String], from: Duration) {
+        let all = self.faults.iter_mut().chain(&mut self.lasting);
+        for planned in all.filter(|planned| ids.contains(&planned.id.to_string())) {
+            planned.dropped_at = from;
+        }
+    }
+}
+
+/// A line for each entry with random times, and a line for each fault.
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.random.iter().try_for_each(|random| writeln!(f, "# {random}"))?;
+        self.faults.iter().try_for_each(|planned| writeln!(f, "{planned}"))?;
+        self.lasting.iter().try_for_each(|planned| writeln!(f, "{planned}"))
+    }
+}
+
+fn describe_random(entry: &FaultEntry) -> Option<String> {
+    let Timing::Every { every_ms, from_ms, until_ms } = entry.timing else { return None };
+    let [every, from, until] = [every_ms, from_ms, until_ms].map(|ms| ms as f64 / 1e3);
+    Some(format!("{}: once in every {every}s from {from}s to {until}s, at a random time", entry.name))
+}
+
+fn plan(entry: &FaultEntry, nodes: usize, seed: Seed) -> Vec<PlannedFault> {
+    let first = PlannedId::first_of(&entry.name);
+    let seed = seed.child(&format!("faults {}", first.name), 0);
+    let first_of_rolling = Span { min: 0, max: nodes as i64 - 1 }.draw(seed.child("rolling", 0)) as usize;
+    let plan = |(number, interval): (u64, Span)| {
+        let seed = seed.child("planned", number);
+        let lasts_ms = entry.duration_ms.draw(seed.child("duration", 0));
+        let starts = Span { min: interval.min, max: interval.max.max(interval.min + lasts_ms) - lasts_ms };
+        let start = match entry.timing {
+            Timing::When { trigger, by, from_ms, until_ms, .. } => {
+                let [from, until] = [from_ms, until_ms].map(Duration::from_millis);
+                Start::When { trigger, by, from, until }
+            }
+            _ => Start::At(Duration::from_millis(starts.draw(seed.child("start", 0)) as u64)),
+        };
+        let target = match entry.target {
+            Target::Rolling => Target::Node(NodeNumber((first_of_rolling + number as usize) % nodes + 1)),
+            target => target,
+        };
+        PlannedFault {
+            id: PlannedId { name: first.name.clone(), number },
+            start,
+            lasts: Duration::from_millis(lasts_ms as u64),
+            fault: entry.fault.draw(seed),
+            target,
+            order: Order(Span { min: 0, max: Order::COUNT as i64 - 1 }.draw(seed.child("order", 0)) as u16),
+            keep_quorum: entry.keep_quorum,
+            seed: seed.child("injection", 0),
+            dropped_at: Duration::MAX,
+        }
+    };
+    (first.number..).zip(intervals(&entry.timing)).map(plan).collect()
+}
+
+/// One fault for each member of a random minority.
+fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
+    if scenario.recovers == Recovers::All {
+        return Vec::new();
+    }
+    let seed = seed.child("lasting faults", 0);
+    let minority = (scenario.cluster.nodes - 1) / 2;
+    let plan = |number| {
+        let mut draws = seed.child("planned", number).draws();
+        PlannedFault {
+            id: PlannedId { name: "lasting".into(), number },
+            start: Start::At(Duration::from_millis(scenario.run_ms)),
+            lasts: Duration::from_millis(scenario.recovery_phase_ms),
+            fault: draws.one_of(&faults::lasting()),
+            target: Target::Any,
+            order: Order(draws.below(Order::COUNT) as u16),
+            keep_quorum: true,
+            seed: seed.child("injection", number),
+            dropped_at: Duration::MAX,
+        }
+    };
+    (1..=seed.draws().between(1, minority as u64)).map(plan).collect()
+}
+
+/// The intervals, in milliseconds, of which each has one fault. If an interval has no length, its fault starts exactly
+/// then.
+fn intervals(timing: &Timing) -> Vec<Span> {
+    match timing {
+        Timing::Every { every_ms, from_ms, until_ms } => {
+            let starts = (0..(until_ms - from_ms) / every_ms).map(|number| (from_ms + number * every_ms) as i64);
+            starts.map(|start| Span { min: start, max: start + *every_ms as i64 }).collect()
+        }
+        Timing::At(times) => times.iter().map(|&time| Span::just(time as i64)).collect(),
+        Timing::When { times, from_ms, .. } => (0..*times).map(|_| Span::just(*from_ms as i64)).collect(),
+    }
+}
+
+/// `12.345s for 3.1s: power_loss on leader (torn = true)`. The order is shown where it decides anything: `any#17`.
+impl fmt::Display for PlannedFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.start {
+            Start::At(at) => write!(f, "{:.3}s", at.as_secs_f64())?,
+            Start::When { trigger, by, from, until } => {
+                write!(f, "{:.3}s to {:.3}s, when {trigger}", from.as_secs_f64(), until.as_secs_f64())?;
+                by.map_or(Ok(()), |by| write!(f, " by {by}"))?;
+                f.write_str(",")?;
+            }
+        }
+        let (kind, target, details) = (self.fault.kind(), self.target, self.fault.details());
+        write!(f, " for {:?}: {kind} on {target}", self.lasts)?;
+        let has_sides = self.fault.cut().is_some_and(|cut| !cut.shape.is_symmetric());
+        if has_sides || target.is_random() {
+            write!(f, "#{}", self.order.0)?;
+        }
+        if !details.is_empty() {
+            write!(f, " ({details})")?;
+        }
+        if self.id.name != kind { write!(f, ", as {}", self.id.name) } else { Ok(()) }
+    }
+}
+
+impl PlannedFault {
+    /// The fault as an entry of a scenario's `faults`. With the same seed, the entry is this fault, with all its random
+    /// choices.
+    pub fn to_toml(&self) -> String {
+        let mut text = format!("{{ name = '{}', kind = '{}', on = '{}'", self.id, self.fault.kind(), self.target);
+        match self.start {
+            Start::At(at) => text += &format!(", at_ms = [{}]", at.as_millis()),
+            Start::When { trigger, by, from, until } => {
+                text += &format!(", when = '{trigger}'");
+                text.extend(by.map(|by| format!(", by = '{by}'")));
+                text += &format!(", from_ms = {}, until_ms = {}", from.as_millis(), until.as_millis());
+            }
+        }
+        text += &format!(", duration_ms = {}", self.lasts.as_millis());
+        text.extend(self.fault.to_toml().iter().map(|(name, value)| format!(", {name} = {value}")));
+        text + if self.keep_quorum { " }" } else { ", keep_quorum = false }" }
+    }
+}
+
+impl PlannedId {
+    /// The id of the first fault of an entry with this name. An entry named `power_loss/3` stands for the third fault of
+    /// `power_loss`.
+    fn first_of(entry: &str) -> PlannedId {
+        let parts = entry.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse().ok()?)));
+        let (name, number) = parts.unwrap_or((entry, 1));
+        PlannedId { name: name.to_owned(), number }
+    }
+}
+
+impl fmt::Display for PlannedId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.name, self.number)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+    use crate::scenario::tests::{STANDARD, all_scenarios};
+
+    fn scenario(faults: &str) -> Scenario {
+        let text = format!("claim = \"Nothing.\"\ncluster.nodes = 5\n{faults}");
+        Scenario::parse("test", &text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+    }
+
+    fn schedule(faults: &str, seed: u64) -> Schedule {
+        Schedule::new(&scenario(faults), Seed(seed))
+    }
+
+    #[test]
+    fn a_schedule_is_printed_as_a_list() {
+        let faults = r#"
+            faults = [
+                { kind = "power_loss", on = "leader", every_ms = 20_000, duration_ms = [2_000, 4_000] },
+                { kind = "flapping", name = "links", on = "n2", at_ms = [7_000], duration_ms = 99, down_ms = [50, 500], up_ms = 200 },
+                { kind = "partition", shape = "bridge", at_ms = [7_000], duration_ms = 100 },
+                { kind = "partition", name = "receives_nothing", shape = "one_way_in", links = "clients", at_ms = [8_000], duration_ms = 9 },
+                { kind = "loss", on = "all", percent = [0.5, 20], every_ms = 50_000, duration_ms = 900, links = "all" },
+                { kind = "slow_fsync", on = "rolling", stalled = true, every_ms = 15_000, duration_ms = 900 },
+                { kind = "clock_drift", on = "follower", ppm = [-500, 500], every_ms = 50_000, duration_ms = 900 },
+                { kind = "clock_jump", ms = 3_600_000, every_ms = 50_000, duration_ms = 900 },
+                { kind = "kill", every_ms = 50_000, duration_ms = 900 },
+                { kind = "half_open", every_ms = 50_000, duration_ms = 900, period_ms = 90 },
+            ]
+        "#;
+        insta::assert_snapshot!(schedule(faults, 7), @"
+        # power_loss: once in every 20s from 0s to 60s, at a random time
+        # loss: once in every 50s from 0s to 60s, at a random time
+        # slow_fsync: once in every 15s from 0s to 60s, at a random time
+        # clock_drift: once in every 50s from 0s to 60s, at a random time
+        # clock_jump: once in every 50s from 0s to 60s, at a random time
+        # kill: once in every 50s from 0s to 60s, at a random time
+        # half_open: once in every 50s from 0s to 60s, at a random time
+        2.020s for 3.433s: power_loss on leader (torn = true)
+        6.698s for 900ms: slow_fsync on n5 (stalled = true)
+        7.000s for 99ms: flapping on n2 (shape = isolate, links = nodes, down_ms = 203, up_ms = 200), as links
+        7.000s for 100ms: partition on any#3165 (shape = bridge, links = nodes)
+        8.000s for 9ms: partition on any#2935 (shape = one_way_in, links = clients), as receives_nothing
+        9.986s for 900ms: clock_drift on follower#1071 (ppm = -327)
+        15.327s for 900ms: kill on any#3646
+        19.206s for 900ms: slow_fsync on n1 (stalled = true)
+        19.442s for 900ms: clock_jump on any#1789 (ms = 3600000)
+        30.024s for 3.709s: power_loss on leader (torn = true)
+        32.046s for 900ms: loss on all (percent = 8.3624, links = all)
+        42.546s for 900ms: slow_fsync on n2 (stalled = true)
+        45.168s for 900ms: half_open on any#4893 (links = nodes, period_ms = 90)
+        47.132s for 900ms: slow_fsync on n3 (stalled = true)
+        50.211s for 2.311s: power_loss on leader (torn = true)
+        ");
+    }
+
+    fn at_ms(planned: &PlannedFault) -> u64 {
+        planned.start.earliest().as_millis() as u64
+    }
+
+    /// Everything about each fault.
+    fn text(faults: &[PlannedFault]) -> Vec<String> {
+        faults.iter().map(|planned| format!("{planned:?}")).collect()
+    }
+
+    #[test]
+    fn a_schedule_depends_on_scenario_and_seed_only() {
+        for (name, scenario) in all_scenarios().into_iter().filter(|(_, scenario)| !scenario.faults.is_empty()) {
+            let schedules: Vec<_> = (0..50).map(|seed| Schedule::new(&scenario, Seed(seed))).collect();
+            for (seed, schedule) in (0..).zip(&schedules) {
+                assert_eq!(text(&Schedule::new(&scenario, Seed(seed)).faults), text(&schedule.faults), "{name}");
+            }
+            // Only random times differ for sure.
+            if schedules.iter().all(|schedule| schedule.random.is_empty()) {
+                continue;
+            }
+            let distinct: BTreeSet<_> = schedules.iter().map(|schedule| schedule.to_string()).collect();
+            assert_eq!(distinct.len(), schedules.len(), "{name}: two seeds have the same schedule");
+        }
+    }
+
+    /// Otherwise the standard scenarios could not reach what they expect.
+    #[test]
+    fn standard_scenarios_have_two_faults_of_each_entry_and_faults_for_a_sixth_of_the_time() {
+        let standard = all_scenarios().into_iter().filter(|(name, _)| STANDARD.contains(&name.as_str()));
+        for (name, scenario) in standard.filter(|(_, scenario)| !scenario.faults.is_empty()) {
+            for seed in 0..50 {
+                let schedule = Schedule::new(&scenario, Seed(seed));
+                for entry in &scenario.faults {
+                    let own = schedule.faults.iter().filter(|planned| planned.id.name == entry.name);
+                    assert!(own.count() >= 2, "{name}, seed {seed}: {}", entry.name);
+                }
+                let on: Duration = schedule.faults.iter().map(|planned| planned.lasts).sum();
+                assert!(on.as_millis() as u64 > scenario.run_ms / 6, "{name}, seed {seed}: {on:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn rolling_targets_one_node_after_another() {
+        let text = "faults = [{ kind = \"kill\", on = \"rolling\", every_ms = 6_000, duration_ms = 1_000 }]";
+        let targets = schedule(text, 4).faults.into_iter().map(|planned| planned.target.to_string());
+        assert_eq!(targets.collect::<Vec<_>>().join(" "), "n5 n1 n2 n3 n4 n5 n1 n2 n3 n4");
+    }
+
+    /// The fields of an entry of `faults`, except its name.
+    fn entry() -> impl Strategy<Value = String> {
+        let faults = [
+            "kind = \"kill\"",
+            "kind = \"partition\", shape = \"halves\"",
+            "kind = \"loss\", percent = [0.5, 20]",
+            "kind = \"flapping\", down_ms = [1, 900], up_ms = [20, 30]",
+            "kind = \"clock_jump\", ms = [-100, 100]",
+        ];
+        let times = (1..20_000u64, 1..20_000u64, 1..9_000u64, 0..20_000u64, 0..20_000u64);
+        let on = ["leader", "follower", "any", "n2", "rolling"];
+        let fault = prop::sample::select(faults.to_vec());
+        let on = prop::sample::select(on.to_vec());
+        (fault, on, times).prop_map(|(fault, on, (least, more, gap, from, until))| {
+            let (most, until) = (least + more / 2, 60_000 - until);
+            let every = (most + gap).min(until - from);
+            let (least, most) = (least.min(every - 1), most.min(every - 1));
+            let window = format!("from_ms = {from}, until_ms = {until}");
+            format!("{fault}, on = \"{on}\", every_ms = {every}, duration_ms = [{least}, {most}], {window}")
+        })
+    }
+
+    fn check_bounds(entry: &FaultEntry, faults: &[&PlannedFault]) {
+        let Timing::Every { every_ms, from_ms, until_ms } = entry.timing else { unreachable!("all are random") };
+        assert_eq!(faults.len() as u64, (until_ms - from_ms) / every_ms);
+        let within = |number: i64, span: Span| assert!((span.min..=span.max).contains(&number), "{number} of {span:?}");
+        let mut free_from = from_ms;
+        for planned in faults {
+            let (at, lasts) = (at_ms(planned), planned.lasts.as_millis() as u64);
+            assert!(at >= free_from, "{planned} overlaps");
+            free_from = at + lasts;
+            assert!(free_from <= until_ms, "{planned} is too long");
+            within(lasts as i64, entry.duration_ms);
+            for ((name, drawn), (_, range)) in planned.fault.to_toml().iter().zip(entry.fault.to_toml()) {
+                let number = |value: &toml::Value| value.as_float().or(value.as_integer().map(|number| number as f64));
+                if let (Some([min, max]), Some(drawn)) = (range.as_array().map(Vec::as_slice), number(drawn)) {
+                    assert!(number(min) <= Some(drawn) && Some(drawn) <= number(max), "{name} = {drawn} of {range}");
+                }
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn faults_are_within_their_bounds_and_independent_of_others(
+            entries in vec(entry(), 1..5),
+            seed: u64,
+            dropped: prop::sample::Index,
+        ) {
+            let named = (0..).zip(&entries).map(|(number, fields)| format!("{{ name = \"n{number}\", {fields} }}"));
+            let scenario = scenario(&format!("faults = [{}]", named.collect::<Vec<_>>().join(", ")));
+            let schedule = Schedule::new(&scenario, Seed(seed));
+            prop_assert!(schedule.faults.is_sorted_by_key(at_ms));
+            for entry in &scenario.faults {
+                let own = schedule.faults.iter().filter(|planned| planned.id.name == entry.name);
+                check_bounds(entry, &own.collect::<Vec<_>>());
+            }
+            let mut fewer = scenario.clone();
+            let dropped = fewer.faults.remove(dropped.index(entries.len()));
+            let mut others = schedule.faults;
+            others.retain(|planned| planned.id.name != dropped.name);
+            prop_assert_eq!(text(&Schedule::new(&fewer, Seed(seed)).faults), text(&others));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Storms: runs of the swarm in which one election follows another, and short faults hit each of them.
+//!
+//! Their clients do little, so that the time goes into elections. The checkers of time can judge only once the storm is over.
+use super::{Election, files, limits, retransmissions, scaled};
+use crate::world::seed::Seed;
+
+/// Of the runs that have at least three nodes and are not quick.
+pub const PERCENT: u64 = 40;
+
+/// Faults that end a leader's term. Each comes once in two election timeouts.
+const DEPOSING: [&str; 4] =
+    ["kind = 'kill'", "kind = 'power_loss'", "kind = 'power_loss', torn = false", "kind = 'stop'"];
+/// Each comes once in an election timeout.
+const SHORT: [&str; 6] = [
+    "kind = 'latency', extra_ms = [1, 1E]",
+    "kind = 'slow_fsync', extra_ms = [1, 1E]",
+    "kind = 'slow_fsync', stalled = true",
+    "kind = 'pause'",
+    "kind = 'partition', shape = 'one_way_in'",
+    "kind = 'partition', shape = 'one_way_out'",
+];
+
+pub fn draw(seed: u64, nodes: u64, election: Election) -> String {
+    let (mut draw, Election(ms)) = (Seed(seed).child("storm", 1).draws(), election);
+    let run_ms = draw.between(100, 160) * ms;
+    let fault = |name: &str, fault: &str, on: &str, every_ms: u64| {
+        let (fault, times) =
+            (scaled(fault, election), format!("every_ms = {every_ms}, duration_ms = [{}, {}]", ms / 10, ms / 2));
+        format!("  {{ name = '{name}', {fault}, on = '{on}', {times}, keep_quorum = false }},")
+    };
+    let lines = [
+        format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * ms),
+        format!(
+            "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
+            ms / 5,
+            files(&mut draw, false).join(", "),
+            limits(&mut draw, election, false).join(", ")
+        ),
+        format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
+        format!(
+            "workload = {{ watchers = 1, ops_per_second = {}, calls_at_once = 4, timeout_ms = {}, mix = {{ lease = 25, txn = 10, compact = 1 }} }}",
+            400_000 / run_ms,
+            5 * ms
+        ),
+        "faults = [".into(),
+        fault("f1", draw.one_of(&DEPOSING), "leader", 2 * ms),
+        fault("f2", draw.one_of(&SHORT), "any", ms),
+        "]\nexpect = { acknowledged_min = 40, under_fault_min = 1, must_take_effect = [] }\n".into(),
+    ];
+    lines.join("\n")
+}

@@ -1,0 +1,127 @@
+//! The users of a run: how they are set up, what clients know of them, and which of them makes a call.
+//!
+//! The users are root and `u1`, `u2` and so on. At first `u1` has the role `r1`. Root is never deleted and keeps its password,
+//! so that operators can always log in.
+use std::collections::BTreeMap;
+
+use super::{WorkloadOptions, key, keys_end};
+use crate::{
+    history::{Auth, Body, Keys, OpId, Outcome, Permission, ROOT, Request, Text, Token},
+    model::Refusal,
+    world::seed::Draw,
+};
+
+/// Each user has one of these, and at first the first.
+pub const PASSWORDS: [&str; 2] = ["first", "second"];
+/// It looks like a simple token.
+const FORGED: &str = "abcdefghijklmnop.1";
+/// A call with an earlier token has one of the last so many.
+const EARLIER_TOKENS: u64 = 12;
+
+/// What clients know of users. They share their tokens, so that a member often sees one before it has applied its log-in.
+#[derive(Default)]
+pub struct Accounts {
+    /// Whether the first users and roles exist.
+    pub is_set_up: bool,
+    /// Each token and its text, in the order of their log-ins.
+    tokens: Vec<(Token, Text)>,
+    passwords: BTreeMap<Text, Text>,
+    /// The roles and the keys of permissions that were granted.
+    pub(super) granted: Vec<(Text, Keys)>,
+}
+
+/// 0 is root.
+pub fn user(number: u64) -> Text {
+    if number == 0 { ROOT.into() } else { format!("u{number}").into() }
+}
+
+pub fn role(number: u64) -> Text {
+    if number == 0 { ROOT.into() } else { format!("r{number}").into() }
+}
+
+/// The calls that turn access control on. Each user may read the first keys and write the last ones, and some may take
+/// locks. Each call may be repeated.
+pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
+    let mut calls = Vec::new();
+    for number in 0..=options.users {
+        let (user, role) = (user(number), role(number));
+        calls.extend([Auth::AddUser(user.clone(), PASSWORDS[0].into()), Auth::AddRole(role.clone())]);
+        calls.push(Auth::GrantRole(user, role.clone()));
+        let grant = |start: Text, end: Text, writes| {
+            Auth::GrantPermission(
+                role.clone(),
+                Permission { keys: Keys { start, end: Some(end) }, reads: true, writes },
+            )
+        };
+        if number > 0 {
+            calls.push(grant(key((number - 1) % options.keys), keys_end(), true));
+            calls.push(if number % 2 == 1 {
+                grant("a".into(), key(0), true)
+            } else {
+                grant(key(0), keys_end(), false)
+            });
+        }
+    }
+    calls.push(Auth::Enable);
+    calls
+}
+
+impl Accounts {
+    pub fn learn(&mut self, op: OpId, request: &Request, outcome: &Outcome) {
+        let Request::Auth(request) = request else { return };
+        let refusal = outcome.trouble().and_then(Refusal::of);
+        match (request, outcome) {
+            (Auth::LogIn(user, _), Outcome::Ok(answer)) if let Body::Token(text) = &answer.body => {
+                self.tokens.push((Token { user: user.clone(), login: op.0 }, text.clone()));
+            }
+            (Auth::LogIn(user, wrong), _) if refusal == Some(Refusal::LogInFailed) && &**user != ROOT => {
+                self.passwords.insert(user.clone(), PASSWORDS[usize::from(**wrong == *PASSWORDS[0])].into());
+            }
+            (Auth::AddUser(user, password) | Auth::ChangePassword(user, password), Outcome::Ok(_)) => {
+                self.passwords.insert(user.clone(), password.clone());
+            }
+            (Auth::GrantPermission(role, permission), Outcome::Ok(_)) => {
+                self.granted.push((role.clone(), permission.keys.clone()));
+            }
+            (Auth::RevokePermission(role, keys), _) if refusal.is_none_or(|refusal| !refusal.is_denial()) => {
+                self.granted.retain(|(other, granted)| (other, granted) != (role, keys));
+            }
+            _ => {}
+        }
+    }
+
+    /// With the password that the user probably has.
+    pub fn log_in(&self, user: &Text) -> Auth {
+        Auth::LogIn(user.clone(), self.passwords.get(user).cloned().unwrap_or_else(|| PASSWORDS[0].into()))
+    }
+
+    /// The user's latest token.
+    pub fn token(&self, user: &Text) -> Option<Token> {
+        self.tokens.iter().rev().map(|(token, _)| token).find(|token| token.user == *user).cloned()
+    }
+
+    pub fn text(&self, token: &Token) -> Text {
+        let known = self.tokens.iter().rev().find(|(other, _)| other == token);
+        known.map_or_else(|| FORGED.into(), |(_, text)| text.clone())
+    }
+
+    /// No token, a forged one, or an earlier one of any user.
+    pub fn odd_token(&self, draw: &mut Draw) -> Option<Token> {
+        let earlier = self.tokens.iter().rev().nth(draw.below(EARLIER_TOKENS) as usize);
+        match draw.below(4) {
+            0 => None,
+            1 => Some(Token { user: Text::default(), login: 0 }),
+            _ => earlier.map(|(token, _)| token.clone()),
+        }
+    }
+}
+
+/// The user that makes this request. Root makes many, so that enough of them succeed even if the other users have few rights.
+pub fn draw_user(draw: &mut Draw, request: &Request, options: &WorkloadOptions) -> Text {
+    let root_percent = match request {
+        Request::Auth(request) if request.changes() => 90,
+        Request::Auth(_) | Request::Compact(_) | Request::Maintenance(_) => 60,
+        _ => 30,
+    };
+    user(if draw.chance(root_percent) { 0 } else { draw.between(1, options.users) })
+}

@@ -1,0 +1,158 @@
+//! A gRPC channel over a simulated connection, so that the generated clients of tonic can use it.
+use std::{
+    error::Error,
+    future::Future,
+    io,
+    pin::Pin,
+    task::{Context, Poll, Waker},
+    time::{Duration, Instant},
+};
+
+use detcd_node::{
+    config::KeepAlive,
+    runtime::host::{ConnectionKind, Net},
+};
+use http::{Request, Response};
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioIo;
+use tonic::body::Body;
+
+use super::gateway::Route;
+use crate::{
+    history::{NO_ANSWER, NO_CONNECTION, NodeNumber, Text},
+    world::{
+        addresses::client_url,
+        executor,
+        executor::{SimTime, SleepUntil},
+    },
+};
+
+pub type ChannelError = Box<dyn Error + Send + Sync>;
+
+/// The silence after which etcd's clients send a ping while a call is open, and the time for its answer. `etcdctl` asks for a ping
+/// after 2 s, but Go's library waits for 10.
+const KEEP_ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(6) };
+
+#[derive(Clone)]
+pub struct Channel {
+    sender: http2::SendRequest<Body>,
+    /// Whether calls go to the JSON gateway, if it has their method.
+    pub uses_gateway: bool,
+    /// Whether linearizable ranges are read with RangeStream.
+    pub streams_ranges: bool,
+    /// Each call has it.
+    pub token: Option<Text>,
+}
+
+impl From<http2::SendRequest<Body>> for Channel {
+    fn from(sender: http2::SendRequest<Body>) -> Channel {
+        Channel { sender, uses_gateway: false, streams_ranges: false, token: None }
+    }
+}
+
+impl Channel {
+    /// An error begins with [`NO_CONNECTION`], or is [`NO_ANSWER`].
+    pub async fn connect(net: &dyn Net, node: NodeNumber) -> Result<Channel, String> {
+        Channel::connect_with(net, node, KEEP_ALIVE).await
+    }
+
+    pub async fn connect_with(net: &dyn Net, node: NodeNumber, keep_alive: KeepAlive) -> Result<Channel, String> {
+        Channel::open(net, &client_url(node), keep_alive).await
+    }
+
+    /// For a member that is on no machine of the cluster.
+    pub async fn connect_to(net: &dyn Net, url: &str) -> Result<Channel, String> {
+        Channel::open(net, url, KEEP_ALIVE).await
+    }
+
+    async fn open(net: &dyn Net, url: &str, keep_alive: KeepAlive) -> Result<Channel, String> {
+        let connect = async {
+            let io = net.connect(ConnectionKind::Client, url).await?;
+            let mut builder = http2::Builder::new(Spawner);
+            builder.timer(SimTime::current()).keep_alive_interval(keep_alive.interval);
+            builder.keep_alive_timeout(keep_alive.timeout);
+            builder.handshake(TokioIo::new(io)).await.map_err(io::Error::other)
+        };
+        let (sender, connection) = connect.await.map_err(|error| match error.kind() {
+            io::ErrorKind::TimedOut => NO_ANSWER.to_owned(),
+            _ => format!("{NO_CONNECTION}: {error}"),
+        })?;
+        executor::spawn(async move {
+            let _ = connection.await; // calls fail when it ends
+        });
+        Ok(Channel::from(sender))
+    }
+
+    pub fn origin(node: NodeNumber) -> http::Uri {
+        client_url(node).parse().expect("a URL")
+    }
+}
+
+impl tower::Service<Request<Body>> for Channel {
+    type Response = Response<Body>;
+    type Error = ChannelError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Self::Error>> + Send>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.sender.poll_ready(cx).map_err(not_sent)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        if let Some(token) = &self.token {
+            request.headers_mut().insert("token", token.parse().expect("a token has only letters, digits and signs"));
+        }
+        if self.uses_gateway
+            && let Some(route) = Route::of(&request)
+        {
+            let mut direct = Channel::from(self.sender.clone());
+            return Box::pin(async move {
+                let response = direct.call(route.request(request).await?).await?;
+                Ok(route.response(response).await?)
+            });
+        }
+        let response = self.sender.try_send_request(request);
+        Box::pin(async move {
+            let mut error = match response.await {
+                Ok(response) => return Ok(response.map(Body::new)),
+                Err(error) => error,
+            };
+            // The request comes back if the connection ended before it was sent.
+            let was_sent = error.take_message().is_none();
+            let error = error.into_error();
+            if was_sent { Err(error.into()) } else { Err(not_sent(error)) }
+        })
+    }
+}
+
+fn not_sent(error: hyper::Error) -> ChannelError {
+    format!("{NO_CONNECTION}: {error}").into()
+}
+
+impl hyper::rt::Sleep for SleepUntil {}
+
+impl hyper::rt::Timer for SimTime {
+    fn sleep(&self, time: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        Box::pin(SimTime::sleep_until(self, self.now() + time))
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        hyper::rt::Timer::sleep(self, deadline.saturating_duration_since(Instant::now()))
+    }
+}
+
+/// Polls each future once and spawns a task only if it is not done then, because most are.
+#[derive(Clone, Copy)]
+struct Spawner;
+
+impl<F> hyper::rt::Executor<F> for Spawner
+where
+    F: Future + Send + 'static,
+    F::Output: Send + 'static,
+{
+    fn execute(&self, future: F) {
+        let mut future = Box::pin(future);
+        if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
+            executor::spawn(future);
+        }
+    }
+}

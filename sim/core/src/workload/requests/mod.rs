@@ -1,0 +1,356 @@
+//! Draws the requests of clients.
+//!
+//! Each request comes from a seed of its own. Everything else that it depends on is what clients have learned: the last
+//! revision and the last values that they have seen.
+mod auth;
+mod contest;
+mod maintenance;
+mod rare;
+
+use super::{Known, Mix, WorkloadOptions, key, keys_end};
+use crate::{
+    history::{
+        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
+        SortOrder, Text, Txn,
+    },
+    world::seed::{Draw, Seed},
+};
+
+/// One value in so many is long.
+const LONG_VALUES: u64 = 12;
+/// So many requests name no key, and so many transactions put a key twice. Stores reject them.
+const INVALID_PERCENT: u64 = 2;
+/// The most compares, and operations of a branch, in a transaction.
+const TXN_OPERATIONS: u64 = 3;
+/// A compaction leaves up to so many revisions.
+const KEPT_REVISIONS: u64 = 200;
+/// The times to live of leases, in seconds. Most runs see leases expire.
+const LEASE_TTLS: [i64; 4] = [1, 2, 3, 5];
+
+/// Draws one request. `name` is unique, and marks the values that the request writes.
+pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: &Known) -> Request {
+    let mut drawing = Drawing { draw: seed.draws(), name, options, known, values: 0 };
+    if let Some(request) = drawing.disarming() {
+        return Request::Maintenance(request);
+    }
+    let Mix { put, get, range, delete, compare_and_set, txn, lease, compact, contest, maintenance, alarm, rare, auth } =
+        options.mix;
+    let weights = [
+        (Kind::Put, put),
+        (Kind::Get, get),
+        (Kind::Range, range),
+        (Kind::Delete, delete),
+        (Kind::CompareAndSet, compare_and_set),
+        (Kind::Txn, txn),
+        (Kind::Lease, lease),
+        (Kind::Compact, compact),
+        (Kind::Contest, contest),
+        (Kind::Maintenance, maintenance),
+        (Kind::Alarm, alarm),
+        (Kind::Rare, rare),
+        (Kind::Auth, auth),
+    ];
+    let mut left = drawing.draw.below(weights.iter().map(|(_, weight)| u64::from(*weight)).sum());
+    let drawn = weights.into_iter().find(|(_, weight)| {
+        let is_drawn = left < u64::from(*weight);
+        left = left.wrapping_sub(u64::from(*weight));
+        is_drawn
+    });
+    let (kind, _) = drawn.expect("it is less than the sum of the weights");
+    let key = if drawing.draw.chance(INVALID_PERCENT) { "".into() } else { drawing.draw_key() };
+    let one = Keys { start: key.clone(), end: None };
+    match kind {
+        Kind::Put => drawing.put(key),
+        Kind::Get => Request::Range(drawing.range(one)),
+        Kind::Range => Request::Range(drawing.range_of_span()),
+        Kind::Delete => {
+            let keys = if drawing.draw.chance(25) { drawing.span() } else { one };
+            Request::Delete(Delete { keys, previous: drawing.draw.chance(50) })
+        }
+        Kind::CompareAndSet => {
+            let (expected, new) = (drawing.guess(&key), drawing.value());
+            Request::Txn(Txn::compare_and_set(&key, expected, new))
+        }
+        Kind::Txn => {
+            let only_reads = drawing.draw.chance(20);
+            let mut free = drawing.keys_to_write(only_reads);
+            if drawing.draw.chance(INVALID_PERCENT) {
+                free = free.into_iter().flat_map(|key| [key.clone(), key]).collect();
+            }
+            drawing.txn(&mut free, 2)
+        }
+        Kind::Lease => drawing.lease_request(),
+        Kind::Compact => {
+            // Some revisions are compacted already, and some do not exist yet.
+            let kept = drawing.draw.below(KEPT_REVISIONS) as i64 - 2;
+            Request::Compact(Compact { revision: (known.revision - kept).max(0), physical: false })
+        }
+        Kind::Contest => drawing.contest(),
+        Kind::Maintenance => Request::Maintenance(drawing.maintenance()),
+        Kind::Alarm => Request::Maintenance(drawing.alarm()),
+        Kind::Rare => drawing.rare(),
+        Kind::Auth => Request::Auth(drawing.auth()),
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Put,
+    Get,
+    Range,
+    Delete,
+    CompareAndSet,
+    Txn,
+    Lease,
+    Compact,
+    Contest,
+    Maintenance,
+    Alarm,
+    Rare,
+    Auth,
+}
+
+/// A request that is being drawn.
+struct Drawing<'a> {
+    draw: Draw,
+    name: String,
+    options: &'a WorkloadOptions,
+    known: &'a Known,
+    /// The number of values so far.
+    values: u64,
+}
+
+impl Drawing<'_> {
+    fn draw_key(&mut self) -> Text {
+        key(self.draw.below(self.options.keys))
+    }
+
+    /// Several keys, or by chance none.
+    fn span(&mut self) -> Keys {
+        let (start, end) = (self.draw_key(), self.draw_key());
+        let end = match self.draw.below(4) {
+            0 => NO_END.into(),
+            1 => end,
+            _ => keys_end(),
+        };
+        Keys { start, end: Some(end) }
+    }
+
+    /// A value that no other write has. Most are short; some are longer, up to the scenario's limit.
+    fn value(&mut self) -> Text {
+        self.values += 1;
+        let mut value = format!("{}.{}", self.name, self.values);
+        if self.draw.below(LONG_VALUES) == 0 {
+            let length = self.draw.below(self.options.value_bytes_max + 1) as usize;
+            value.extend(std::iter::repeat_n('x', length.saturating_sub(value.len())));
+        }
+        value.into()
+    }
+
+    /// The value that the key may have: the last one that any client has seen, or none. It is often wrong, so that many
+    /// compares fail.
+    fn guess(&mut self, key: &Text) -> Option<Text> {
+        let known = self.known.values.get(key).cloned();
+        if self.draw.below(8) == 0 { None } else { known }
+    }
+
+    fn put(&mut self, key: Text) -> Request {
+        let value = if self.draw.chance(5) { None } else { Some(self.value()) };
+        let lease = if self.draw.chance(25) { self.lease().unwrap_or_default() } else { 0 };
+        Request::Put(Put { key, value, lease, keeps_lease: false, previous: self.draw.chance(25) })
+    }
+
+    /// A lease that was granted lately, if there is one.
+    fn lease(&mut self) -> Option<i64> {
+        let count = self.known.leases.len() as u64;
+        (count > 0).then(|| self.known.leases[self.draw.below(count) as usize])
+    }
+
+    /// Most leases are renewed a few times, and then expire.
+    fn lease_request(&mut self) -> Request {
+        match (self.draw.below(8), self.lease()) {
+            (0..4, Some(lease)) => Request::Renew(Lease { lease }),
+            (4, Some(lease)) => Request::Revoke(Lease { lease }),
+            _ => {
+                let lease = self.draw.between(1, i64::MAX as u64) as i64;
+                Request::Grant(Grant { lease, ttl: self.draw.one_of(&LEASE_TTLS) })
+            }
+        }
+    }
+
+    /// Some reads ask for an old revision, and some for one that may not exist yet.
+    fn range(&mut self, keys: Keys) -> Range {
+        let newest = self.known.revision.max(1);
+        let revision = match self.draw.below(16) {
+            0 => 1 + self.draw.below(newest as u64) as i64,
+            // Not far back, as earlier revisions may be compacted.
+            1..3 => (newest - self.draw.below(KEPT_REVISIONS / 4) as i64).max(1),
+            3 => newest + 1 + self.draw.below(4) as i64,
+            _ => 0,
+        };
+        let serializable = self.draw.chance(u64::from(self.options.serializable_percent));
+        let what = self.draw.below(8);
+        Range { revision, serializable, keys_only: what == 0, count_only: what == 1, ..Range::new(keys) }
+    }
+
+    fn range_of_span(&mut self) -> Range {
+        let span = self.span();
+        let mut range = self.range(span);
+        range.limit = if self.draw.chance(30) { self.draw.between(1, 3) as i64 } else { 0 };
+        if self.draw.chance(25) {
+            let fields = [SortBy::Key, SortBy::Version, SortBy::Created, SortBy::Modified, SortBy::Value];
+            let orders = [SortOrder::Unspecified, SortOrder::Ascending, SortOrder::Descending];
+            range.sort = Sort { by: self.draw.one_of(&fields), order: self.draw.one_of(&orders) };
+        }
+        if self.draw.chance(15) {
+            let bounds = [(); 2].map(|()| self.draw.below(self.known.revision.max(1) as u64) as i64);
+            let bounds = if self.draw.chance(50) { bounds } else { [bounds[0], 0] };
+            *(if self.draw.chance(50) { &mut range.modified } else { &mut range.created }) = bounds;
+        }
+        range
+    }
+
+    /// Keys that one branch of a transaction may write, in random order. It may write each of them once.
+    fn keys_to_write(&mut self, only_reads: bool) -> Vec<Text> {
+        let mut left: Vec<_> = (0..self.options.keys).map(key).collect();
+        let mut keys = Vec::new();
+        while !only_reads && !left.is_empty() && keys.len() < 2 * TXN_OPERATIONS as usize {
+            keys.push(left.swap_remove(self.draw.below(left.len() as u64) as usize));
+        }
+        keys
+    }
+
+    /// A transaction that writes only to `free`, and removes from it what it may write. It has up to `depth` levels.
+    fn txn(&mut self, free: &mut Vec<Text>, depth: u64) -> Request {
+        let compares = (0..self.draw.below(TXN_OPERATIONS + 1)).map(|_| self.compare()).collect();
+        let mut free_after_success = free.clone();
+        let success = self.branch(&mut free_after_success, depth);
+        let failure = self.branch(free, depth);
+        free.retain(|key| free_after_success.contains(key));
+        Request::Txn(Txn { compares, success, failure })
+    }
+
+    fn branch(&mut self, free: &mut Vec<Text>, depth: u64) -> Vec<Request> {
+        let mut operations = Vec::new();
+        for _ in 0..self.draw.below(TXN_OPERATIONS + 1) {
+            let operation = match self.draw.below(8) {
+                0 if depth > 1 && !free.is_empty() => self.txn(free, depth - 1),
+                1 => Request::Range(self.range_of_span()),
+                2..6 if let Some(key) = free.pop() => {
+                    if self.draw.chance(75) {
+                        self.put(key)
+                    } else {
+                        // Of several keys, some may be written by the transaction, too, so that it is rejected.
+                        let keys = if self.draw.chance(25) { self.span() } else { Keys { start: key, end: None } };
+                        Request::Delete(Delete { keys, previous: self.draw.chance(50) })
+                    }
+                }
+                _ => {
+                    let keys = Keys { start: self.draw_key(), end: None };
+                    Request::Range(self.range(keys))
+                }
+            };
+            operations.push(operation);
+        }
+        operations
+    }
+
+    fn compare(&mut self) -> Compare {
+        let key = self.draw_key();
+        let newest = self.known.revision.max(1) as u64;
+        let revision = |draw: &mut Draw| if draw.chance(20) { 0 } else { draw.between(1, newest) as i64 };
+        let field = match self.draw.below(6) {
+            0 => Field::Version(0),
+            1 => Field::Version(self.draw.between(1, 4) as i64),
+            2 => Field::Created(revision(&mut self.draw)),
+            3 => Field::Modified(revision(&mut self.draw)),
+            _ => self.guess(&key).map_or(Field::Version(0), Field::Value),
+        };
+        let relations = [Relation::Equal, Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
+        let keys = if self.draw.chance(10) { self.span() } else { Keys { start: key, end: None } };
+        Compare { keys, relation: self.draw.one_of(&relations), field }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        describe,
+        model::{Refusal, validity},
+        scenario::Scenario,
+    };
+
+    fn requests(count: u64) -> Vec<Request> {
+        let scenario = Scenario::parse(
+            "test",
+            "claim = 'Nothing.'\nworkload.mix = { contest = 20, maintenance = 9, alarm = 1, rare = 9 }",
+        )
+        .unwrap();
+        let values = [("k1".into(), "v1".into()), ("k2".into(), "v2".into())].into();
+        let known = Known { revision: 100, values, leases: [10, 11].into(), ..Known::default() };
+        let request = |seed| draw_request(Seed(seed), format!("c1-{seed}"), &scenario.workload, &known);
+        (0..count).map(request).collect()
+    }
+
+    #[test]
+    fn few_requests_are_invalid() {
+        let mistakes: Vec<_> = requests(10_000).iter().filter_map(|request| validity::check(request).err()).collect();
+        for mistake in [Refusal::EmptyKey, Refusal::DuplicateKey] {
+            let count = mistakes.iter().filter(|other| **other == mistake).count();
+            assert!((10..300).contains(&count), "{count} requests have the mistake: {mistake}");
+        }
+    }
+
+    #[test]
+    fn requests_use_the_whole_api() {
+        let all: String = requests(5_000).iter().map(|request| describe::request(request) + "\n").collect();
+        let parts = [
+            "ignore-value",
+            "prev-kv",
+            "revision=",
+            "limit=",
+            "serializable",
+            "keys-only",
+            "count-only",
+            "sort=Value/Descending",
+            "sort=Modified/Unspecified",
+            "min-modified=",
+            "max-created=",
+            "compare-and-set",
+            "delete k1",
+            "..l",
+            "created > ",
+            "value != ",
+            "else {txn [",
+            "bytes more",
+            " lease=a",
+            "grant lease",
+            "renew lease b",
+            "revoke lease",
+            "compact at revision",
+            "physical",
+            "ignore-lease",
+            "lease != ",
+            "time to live",
+            "list leases",
+            "lock as",
+            "unlock",
+            "campaign as",
+            "proclaim",
+            "resign as",
+            "leader of",
+            "observe",
+            "raise alarm CORRUPT",
+            "disarm alarm",
+            "hashkv",
+            "save snapshot",
+            "GET /readyz",
+        ];
+        for part in parts {
+            assert!(all.contains(part), "no request has {part}");
+        }
+        let only_reads = |request: &&Request| matches!(request, Request::Txn(_)) && !request.writes();
+        assert!(requests(1_000).iter().any(|request| only_reads(&request)));
+    }
+}

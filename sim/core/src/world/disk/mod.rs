@@ -1,0 +1,206 @@
+//! A machine's simulated disk, together with the file system and the kernel's page cache above it.
+//!
+//! Like a real one, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable. The
+//! model has four levels:
+//! - Sectors, the unit in which a disk writes: `durable_file.rs` holds the durable bytes of one file. They are kept in
+//!   `sparse.rs`, and `extents.rs` keeps sets of sectors and blocks.
+//! - The page cache: `content.rs` holds the writes that are not durable yet, and decides what a power loss leaves of
+//!   them. The disk's own volatile write cache needs no model of its own, because an fsync empties both.
+//! - Directory entries: `tree.rs` holds the names of files, which need an fsync of their directory.
+//! - Operations: `queue.rs` has those in flight, `ops.rs` does them, and `handle.rs` is what a process calls.
+//!
+//! One [`SimDisk`] outlives all processes of its machine. Each process gets its own handle from
+//! [`SimDisk::new_process`]. The handle ends with `kill`, with `power_loss`, or with the next `new_process`. From then
+//! on its operations fail and change nothing, and none that is in flight is acknowledged.
+//!
+//! Operations are queued when they are called. There is one queue for each file, and one for all directories. An
+//! operation takes effect when its time has come, even if nothing awaits it.
+//!
+//! The disk can fail in every way in which real ones do: `faults.rs` has errors, syncs without effect and delays,
+//! `space.rs` the full disk, `damage.rs` bit rot and unreadable sectors, `misdirected.rs` misdirected writes,
+//! `image.rs` a disk that is replaced by an older copy, and `crash.rs` a power loss at any chosen step. [`DiskStats`]
+//! counts the effects of each.
+//!
+//! Invariants:
+//! - What a sync has acknowledged survives every power loss. The exceptions are injected: syncs without effect,
+//!   misdirected writes, damage, and writes whose own sync failed before.
+//! - Operations of one queue take effect in the order of their calls.
+//! - The faults that apply to an operation are those at the time at which it takes effect.
+//! - Effects are applied, and reported to the observer, when the disk is next used after their time. Those of one queue
+//!   are reported in their order. No lock is held then, so the observer may call the disk.
+mod content;
+mod crash;
+mod damage;
+mod faults;
+mod handle;
+mod image;
+mod medium;
+mod misdirected;
+mod ops;
+mod queue;
+mod report;
+mod space;
+mod state;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::{io, mem, path::Path, sync::Arc, time::Duration};
+
+use detcd_node::runtime::host::Disk;
+use parking_lot::Mutex;
+
+pub use self::{
+    crash::{StepKind, Unsynced},
+    damage::{BitRot, CorruptedRange},
+    faults::{FaultId, FaultSpan, IoKind, Paths},
+    image::Image,
+    medium::durable_file::{BLOCK, SECTOR},
+    report::{DiskEvent, DiskObserver, DiskStats},
+};
+use self::{handle::DiskHandle, state::DiskState};
+use super::{
+    clock::Delay,
+    executor::SimTime,
+    seed::{Rng, Seed},
+};
+
+/// The duration of operations.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskTiming {
+    pub read: Delay,
+    pub write: Delay,
+    pub sync: Delay,
+    /// Opening, listing, and changes of directory entries.
+    pub entry: Delay,
+    /// The bandwidth of reads and writes, in bytes per microsecond, which is megabytes per second.
+    pub bytes_per_us: u32,
+}
+
+impl Default for DiskTiming {
+    /// A cloud volume without other load.
+    fn default() -> DiskTiming {
+        DiskTiming {
+            read: Delay::new(10, 40),
+            write: Delay::new(5, 20),
+            sync: Delay::new(150, 400),
+            entry: Delay::new(10, 50),
+            bytes_per_us: 400,
+        }
+    }
+}
+
+/// One machine's disk. Clones are handles to the same one.
+#[derive(Clone)]
+pub struct SimDisk(Arc<Shared>);
+
+struct Shared {
+    node: u64,
+    time: SimTime,
+    observer: Arc<dyn DiskObserver>,
+    state: Mutex<DiskState>,
+}
+
+impl Shared {
+    /// Runs `f` on the current state, then reports the resulting events, then calls the callbacks of a crash point.
+    fn with<R>(&self, f: impl FnOnce(&mut DiskState, Duration) -> R) -> R {
+        let (result, events, callbacks) = {
+            let mut state = self.state.lock();
+            let result = f(&mut state, self.time.now());
+            (result, mem::take(&mut state.events), mem::take(&mut state.crash_callbacks))
+        };
+        for event in events {
+            self.observer.disk(self.node, event);
+        }
+        callbacks.into_iter().for_each(|callback| callback());
+        result
+    }
+}
+
+impl SimDisk {
+    /// An empty disk. `seed` decides the duration of its operations, and how much of a failed write is done.
+    pub fn new(node: u64, time: SimTime, timing: DiskTiming, seed: Seed, observer: Arc<dyn DiskObserver>) -> SimDisk {
+        let state = Mutex::new(DiskState::new(timing, seed));
+        SimDisk(Arc::new(Shared { node, time, observer, state }))
+    }
+
+    /// The disk for a new process. Ends the handles of an earlier process, but completes the operations that it had in
+    /// flight.
+    pub fn new_process(&self) -> Arc<dyn Disk> {
+        let epoch = self.0.with(|state, _| {
+            state.resolve_crash();
+            state.end_process(|in_flight| in_flight);
+            state.epoch
+        });
+        Arc::new(DiskHandle { shared: self.0.clone(), epoch })
+    }
+
+    /// Drops clean pages of some files from the page cache. That matters after a failed sync: the kernel takes its
+    /// pages for clean although they were never written, and once they are dropped a read returns the old bytes.
+    pub fn evict(&self, rng: &mut impl Rng) {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            state.evict(rng);
+        });
+    }
+
+    /// Kills the process. The machine keeps running, and keeps what was written. Of the operations in flight in each
+    /// queue, some first ones take effect. Of the next one, if it is a write, some first pages may be written.
+    pub fn kill(&self, rng: &mut impl Rng) {
+        self.0.with(|state, now| state.kill(now, rng));
+    }
+
+    /// Cuts the machine's power. Any part of what was not synced is lost.
+    pub fn power_loss(&self, rng: &mut impl Rng) {
+        self.0.with(|state, now| state.power_loss(now, rng));
+    }
+
+    pub fn set_timing(&self, timing: DiskTiming) {
+        self.0.with(|state, _| state.timing = timing);
+    }
+
+    pub fn stats(&self) -> DiskStats {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            state.stats
+        })
+    }
+
+    /// Makes a directory that is durable at once. For directories that exist before the first start of a process.
+    pub fn prepare_dir(&self, path: &Path) -> io::Result<()> {
+        self.0.with(|state, _| {
+            state.tree.create_dir_all(path)?;
+            state.tree.sync_all();
+            Ok(())
+        })
+    }
+
+    /// A file's bytes as a process would read them now. Takes no simulated time. For tests.
+    pub fn contents(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            Ok(state.content(state.tree.file(path)?).read(0, usize::MAX))
+        })
+    }
+
+    /// The names in a directory, as a process would list them now. Takes no simulated time.
+    pub fn names(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            state.tree.list(dir)
+        })
+    }
+
+    /// The number of files that have a name.
+    pub fn files(&self) -> usize {
+        self.0.with(|state, now| {
+            state.complete_due(now);
+            state.tree.walk().len()
+        })
+    }
+
+    /// The simulator's memory for the content of all files, in bytes.
+    pub fn memory_bytes(&self) -> u64 {
+        self.0.with(|state, _| state.memory_bytes())
+    }
+}

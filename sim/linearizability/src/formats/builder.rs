@@ -1,0 +1,153 @@
+//! Makes a history from calls and returns.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Display,
+};
+
+use super::events::{Event, Phase};
+use crate::{
+    excerpt::{Excerpt, ParseError},
+    history::{Call, History, Outcome, Stamp},
+    time::Time,
+};
+
+/// How an operation ended for its client.
+pub enum Ending<O> {
+    Answered(O),
+    /// It certainly had no effect.
+    NoEffect,
+    /// It may have an effect, or not.
+    Unknown,
+}
+
+/// An event in its file.
+pub struct Place<'a> {
+    pub excerpt: Excerpt<'a>,
+    pub time: Option<Time>,
+}
+
+/// Matches calls and returns by an id: that of a call, or of a process, which has one open call at a time. After an
+/// unknown outcome, the next call with the id of a process is that of a new process.
+pub struct HistoryBuilder<O> {
+    history: History<O>,
+    clients: BTreeMap<String, usize>,
+    open: BTreeMap<String, usize>,
+    /// Ids that must not be used again: by these clients, or by any.
+    used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
+    last_position: u64,
+}
+
+impl<O> HistoryBuilder<O> {
+    pub fn new(has_whole_lines: bool) -> Self {
+        HistoryBuilder {
+            history: History { clients: Vec::new(), calls: Vec::new(), has_whole_lines, repeats_ids: false },
+            clients: BTreeMap::new(),
+            open: BTreeMap::new(),
+            used_ids: BTreeMap::new(),
+            last_position: 0,
+        }
+    }
+
+    /// Adds a call.
+    pub fn call(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
+        if self.open.insert(id.to_owned(), self.history.calls.len()).is_some() {
+            return Err(place.excerpt.expected(format!(
+                "no call with the id {id} before its open call has ended (if that one never did, end it with an unknown outcome)"
+            )));
+        }
+        let call = Call { client: self.client(client), op, called: self.stamp(place), end: None };
+        self.history.calls.push(call);
+        Ok(())
+    }
+
+    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only with times,
+    /// because nothing else orders them.
+    pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
+        let scope = place.time.is_some().then(|| self.client(client));
+        let users = self.used_ids.entry(id.to_owned()).or_default();
+        self.history.repeats_ids |= !users.is_empty();
+        if !users.insert(scope) {
+            return Err(place.excerpt.expected(format!(
+                "no call with the id {id} again (give each call its own; in logs that were joined, give each line a `time`)"
+            )));
+        }
+        self.call(place, id, client, op)
+    }
+
+    /// Ends the open call with this id. `ending` gets the called operation.
+    pub fn end(
+        &mut self,
+        place: Place,
+        id: &str,
+        ending: impl FnOnce(&O) -> Result<Ending<O>, ParseError>,
+    ) -> Result<(), ParseError> {
+        let open = self.open.remove(id);
+        let slot = open.ok_or_else(|| place.excerpt.expected(format!("an open call with the id {id} before this")))?;
+        let stamp = self.stamp(place);
+        let call = &mut self.history.calls[slot];
+        let outcome = match ending(&call.op)? {
+            Ending::Answered(op) => {
+                call.op = op;
+                Outcome::Ok
+            }
+            Ending::NoEffect => Outcome::Failed,
+            Ending::Unknown => Outcome::Unknown,
+        };
+        call.end = Some((outcome, stamp));
+        Ok(())
+    }
+
+    /// Leaves the open call with this id without an end.
+    pub fn abandon(&mut self, id: &str) {
+        self.open.remove(id);
+    }
+
+    fn client(&mut self, name: &str) -> usize {
+        *self.clients.entry(name.to_owned()).or_insert_with(|| {
+            // A control character could change what the terminal shows.
+            self.history.clients.push(name.replace(char::is_control, " "));
+            self.history.clients.len() - 1
+        })
+    }
+
+    fn stamp(&mut self, Place { excerpt, time }: Place) -> Stamp {
+        self.last_position = excerpt.line.max(self.last_position + 1);
+        Stamp { line: excerpt.line, position: self.last_position, time }
+    }
+
+    pub fn finish(self) -> History<O> {
+        self.history
+    }
+}
+
+/// The history of processes. `operation` reads the operation of an event, and the return of a successful one repeats the
+/// call.
+pub fn history_of<O: PartialEq + Display>(
+    events: &[Event],
+    operation: impl Fn(&Event) -> Result<O, ParseError>,
+    without_answer: fn(&O) -> O,
+) -> Result<History<O>, ParseError> {
+    let mut history = HistoryBuilder::new(false);
+    for event in events {
+        let Event { excerpt, ref process, phase, .. } = *event;
+        let answered = |called: &O| {
+            let answered = operation(event)?;
+            if without_answer(&answered) == *called {
+                Ok(Ending::Answered(answered))
+            } else {
+                Err(excerpt.expected(format!("a return of `{called}`")))
+            }
+        };
+        let place = Place { excerpt, time: event.time.map(Time::of_text) };
+        match phase {
+            Phase::Invoke => history.call(place, process, process, operation(event)?)?,
+            Phase::Ok => history.end(place, process, answered)?,
+            Phase::Fail => history.end(place, process, |_| Ok(Ending::NoEffect))?,
+            Phase::Info if history.open.contains_key(process) => {
+                history.end(place, process, |_| Ok(Ending::Unknown))?
+            }
+            Phase::Info => {}
+        }
+    }
+    Ok(history.finish())
+}

@@ -1,0 +1,277 @@
+//! Reads EDN, the notation of Clojure's data, in which Jepsen writes histories.
+//!
+//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those that
+//! it needs. So unknown fields cost little, also large ones.
+//!
+//! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at once.
+use crate::excerpt::{Excerpt, ParseError};
+
+/// [`canonical`] calls itself for each level.
+const DEPTH_MAX: usize = 100;
+
+/// The forms of a text, one after another. Blanks, comments and forms that `#_` discards are skipped.
+pub struct Forms<'a> {
+    rest: Excerpt<'a>,
+}
+
+impl<'a> Forms<'a> {
+    pub fn new(text: Excerpt<'a>) -> Self {
+        Forms { rest: text }
+    }
+}
+
+impl<'a> Iterator for Forms<'a> {
+    type Item = Result<Excerpt<'a>, ParseError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            self.rest = after(self.rest, blank_len(self.rest.text));
+            if self.rest.text.is_empty() {
+                return None;
+            }
+            let len = match form_len(self.rest) {
+                Ok(len) => len,
+                Err(error) => {
+                    self.rest.text = "";
+                    return Some(Err(error));
+                }
+            };
+            let form = Excerpt { text: &self.rest.text[..len], ..self.rest };
+            self.rest = after(self.rest, len);
+            if !form.text.starts_with("#_") {
+                return Some(Ok(form));
+            }
+        }
+    }
+}
+
+fn after(excerpt: Excerpt, len: usize) -> Excerpt {
+    let (skipped, text) = excerpt.text.split_at(len);
+    let lines = skipped.bytes().filter(|byte| *byte == b'\n').count() as u64;
+    Excerpt { line: excerpt.line + lines, text, ..excerpt }
+}
+
+enum Token {
+    /// A bracket, with the one that closes it.
+    Open(char),
+    Close(char),
+    /// Belongs to the form after it, such as `#inst`.
+    Tag,
+    /// `#_`
+    Discard,
+    /// A number, text, keyword or symbol.
+    Atom,
+    OpenText,
+}
+
+/// The first token of a text that does not begin with blanks, and its length in bytes.
+fn token(text: &str) -> (Token, usize) {
+    let mut chars = text.chars();
+    match (chars.next(), chars.next()) {
+        (Some('('), _) => (Token::Open(')'), 1),
+        (Some('['), _) => (Token::Open(']'), 1),
+        (Some('{'), _) => (Token::Open('}'), 1),
+        (Some('#'), Some('{')) => (Token::Open('}'), 2),
+        (Some(closer @ (')' | ']' | '}')), _) => (Token::Close(closer), 1),
+        (Some('#'), Some('_')) => (Token::Discard, 2),
+        (Some('"'), _) => text_len(text).map_or((Token::OpenText, text.len()), |len| (Token::Atom, len)),
+        (Some('\\'), Some(char)) => {
+            let start = 1 + char.len_utf8();
+            (Token::Atom, start + atom_len(&text[start..]))
+        }
+        (Some('#'), Some(next)) if next != '#' => (Token::Tag, atom_len(text)),
+        _ => (Token::Atom, atom_len(text)),
+    }
+}
+
+/// The length of the blanks and comments at the beginning. A comma is a blank.
+fn blank_len(text: &str) -> usize {
+    let is_blank = |char: char| char == ',' || char.is_whitespace();
+    let mut rest = text.trim_start_matches(is_blank);
+    while rest.starts_with(';') {
+        let end = rest.find('\n').unwrap_or(rest.len());
+        rest = rest[end..].trim_start_matches(is_blank);
+    }
+    text.len() - rest.len()
+}
+
+fn atom_len(text: &str) -> usize {
+    let ends = |char: char| char.is_whitespace() || ",;\"()[]{}".contains(char);
+    text.find(ends).unwrap_or(text.len())
+}
+
+/// The length of a text with its quotation marks; `None` if it does not end.
+fn text_len(text: &str) -> Option<usize> {
+    let mut escaped = false;
+    let end = text.bytes().skip(1).position(|byte| {
+        let ends = byte == b'"' && !escaped;
+        escaped = byte == b'\\' && !escaped;
+        ends
+    });
+    end.map(|end| end + 2)
+}
+
+/// The length of the first form. That of a discarded form includes its `#_`.
+fn form_len(from: Excerpt) -> Result<usize, ParseError> {
+    let (mut at, mut closers) = (0, Vec::new());
+    let mut missing_forms = usize::from(!from.text.starts_with("#_"));
+    loop {
+        at += blank_len(&from.text[at..]);
+        let rest = &from.text[at..];
+        let here = || after(from, at);
+        if rest.is_empty() {
+            let closer = closers.last().map_or("another form".to_owned(), |closer| format!("`{closer}`"));
+            return Err(from.expected(format!("{closer} at the end of this, which may have been cut off")));
+        }
+        let (token, len) = token(rest);
+        match token {
+            Token::Open(_) if closers.len() == DEPTH_MAX => {
+                return Err(here().expected(format!("at most {DEPTH_MAX} brackets in each other")));
+            }
+            Token::Open(closer) => closers.push(closer),
+            Token::Close(found) => match closers.pop() {
+                Some(closer) if closer == found => {}
+                Some(closer) => return Err(here().expected(format!("`{closer}`"))),
+                None => return Err(here().expected("no closing bracket, as none is open")),
+            },
+            Token::Discard if closers.is_empty() => missing_forms += 1,
+            Token::OpenText => return Err(here().expected("a quotation mark at the end of a text")),
+            Token::Tag | Token::Discard | Token::Atom => {}
+        }
+        at += len;
+        if closers.is_empty() && matches!(token, Token::Close(_) | Token::Atom) {
+            missing_forms -= 1;
+            if missing_forms == 0 {
+                return Ok(at);
+            }
+        }
+    }
+}
+
+/// Whether the first form is a map, or a vector or list that begins with one.
+pub fn begins_with_map(mut text: &str) -> bool {
+    loop {
+        text = &text[blank_len(text)..];
+        let len = match text.chars().next() {
+            Some('[' | '(') => 1,
+            Some('#') => atom_len(text),
+            first => return first == Some('{'),
+        };
+        text = &text[len..];
+    }
+}
+
+/// The form without its tags: `{:process 0}` for `#jepsen.history.Op{:process 0}`.
+fn untagged(mut form: Excerpt) -> Excerpt {
+    while let (Token::Tag, len) = token(form.text) {
+        form = after(form, len);
+        form = after(form, blank_len(form.text));
+    }
+    form
+}
+
+/// What is between the brackets of this form, if it begins with `open`.
+fn inside<'a>(form: Excerpt<'a>, open: &str) -> Option<Forms<'a>> {
+    let text = form.text.strip_prefix(open)?;
+    Some(Forms::new(Excerpt { text: &text[..text.len() - 1], ..form }))
+}
+
+/// The elements of a vector or list.
+pub fn elements(form: Excerpt) -> Option<Forms> {
+    let form = untagged(form);
+    inside(form, "[").or_else(|| inside(form, "("))
+}
+
+/// The two elements of a pair such as `[1 2]`.
+pub fn pair(form: Excerpt) -> Option<[Excerpt; 2]> {
+    let mut elements = elements(form)?;
+    let pair = [elements.next()?.ok()?, elements.next()?.ok()?];
+    elements.next().is_none().then_some(pair)
+}
+
+/// The keys and values of a map.
+pub fn fields(form: Excerpt) -> Option<Result<Vec<[Excerpt; 2]>, ParseError>> {
+    let mut forms = inside(untagged(form), "{")?;
+    let mut fields = Vec::new();
+    while let Some(key) = forms.next() {
+        let value = forms.next().unwrap_or_else(|| Err(form.expected("a value after each key")));
+        match (key, value) {
+            (Ok(key), Ok(value)) => fields.push([key, value]),
+            (Err(error), _) | (_, Err(error)) => return Some(Err(error)),
+        }
+    }
+    Some(Ok(fields))
+}
+
+/// The name of a keyword without its namespace: `read` for `:register/read`.
+pub fn name(keyword: &str) -> Option<&str> {
+    let name = keyword.strip_prefix(':')?;
+    Some(name.rsplit_once('/').map_or(name, |(_, name)| name))
+}
+
+/// The characters that a text such as `"a\n"` stands for.
+pub fn text(form: Excerpt) -> Result<String, ParseError> {
+    let quoted = form.text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    let quoted = quoted.ok_or_else(|| form.expected("a text in quotation marks"))?;
+    if !quoted.contains('\\') {
+        return Ok(quoted.to_owned());
+    }
+    // An escape can be half of a character, as Java's texts are UTF-16.
+    let (mut units, mut rest) = (Vec::new(), quoted);
+    while let Some((plain, escape)) = rest.split_once('\\') {
+        units.extend(plain.encode_utf16());
+        let (unit, len) = unescaped(escape).ok_or_else(|| form.expected("only escapes that EDN has, such as `\\n`"))?;
+        units.push(unit);
+        rest = &escape[len..];
+    }
+    units.extend(rest.encode_utf16());
+    String::from_utf16(&units).map_err(|_| form.expected("only whole characters"))
+}
+
+/// What the escape after a backslash stands for, and its length.
+fn unescaped(escape: &str) -> Option<(u16, usize)> {
+    let plain = match escape.chars().next()? {
+        'n' => '\n',
+        't' => '\t',
+        'r' => '\r',
+        'b' => '\u{8}',
+        'f' => '\u{c}',
+        same @ ('"' | '\\' | '/') => same,
+        'u' => {
+            let digits = escape.get(1..5).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))?;
+            return Some((u16::from_str_radix(digits, 16).ok()?, 5));
+        }
+        _ => return None,
+    };
+    Some((plain as u16, 1))
+}
+
+/// A text that is the same for all forms of one value: `[1 "a"]` for `( 1N, "\u0061" )`.
+pub fn canonical(form: Excerpt) -> Result<String, ParseError> {
+    let body = untagged(form);
+    let tags = &form.text[..form.text.len() - body.text.len()];
+    let tags: String = tags.split_whitespace().map(|tag| format!("{tag} ")).collect();
+    let all = |forms: Forms| forms.map(|form| canonical(form?)).collect::<Result<Vec<_>, _>>();
+    let value = if let Some(elements) = elements(body) {
+        format!("[{}]", all(elements)?.join(" "))
+    } else if let Some(fields) = fields(body) {
+        let field = |[key, value]: [Excerpt; 2]| Ok(format!("{} {}", canonical(key)?, canonical(value)?));
+        let mut fields = fields?.into_iter().map(field).collect::<Result<Vec<_>, _>>()?;
+        fields.sort();
+        format!("{{{}}}", fields.join(", "))
+    } else if let Some(elements) = inside(body, "#{") {
+        let mut elements = all(elements)?;
+        elements.sort();
+        format!("#{{{}}}", elements.join(" "))
+    } else if body.text.starts_with('"') {
+        serde_json::to_string(&text(body)?).expect("a text is valid JSON")
+    } else {
+        integer(body.text).map_or_else(|| body.text.to_owned(), |number| number.to_string())
+    };
+    Ok(tags + &value)
+}
+
+/// An integer such as `4`, `+4` or `4N`.
+pub fn integer(text: &str) -> Option<i128> {
+    text.strip_suffix('N').unwrap_or(text).parse().ok()
+}

@@ -1,0 +1,201 @@
+//! The calls and returns in the files of Jepsen and Porcupine.
+//!
+//! `history.edn` has a record for each, and perhaps a vector around all. The fields have any order, and more of them do not
+//! matter:
+//!
+//! ```text
+//! {:process 3, :type :invoke, :f :cas, :value [1 2], :index 7, :time 1209}
+//! ```
+//!
+//! `history.txt` has a line for each, with the process, the phase, the function, the value and perhaps an error. In
+//! `jepsen.log`, the time and the logger come before them, and other lines are between them:
+//!
+//! ```text
+//! 3  :invoke  :cas  [1 2]
+//! INFO  jepsen.util - 3  :invoke  :cas  [1 2]
+//! ```
+//!
+//! A process is a number, a text or a keyword. `:nemesis` is no client, and neither is another keyword unless it calls a function of
+//! a store. Their events are left out.
+use super::{edn, edn::Forms};
+use crate::excerpt::{Excerpt, ParseError};
+
+const FUNCTIONS: [&str; 7] = ["read", "write", "cas", "get", "put", "append", "delete"];
+
+/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found nothing.
+pub const OTHER_NAMES_OF_VALUE: [&str; 12] =
+    ["result", "res", "output", "out", "response", "val", "values", "v", "data", "read", "got", "ret"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Invoke,
+    Ok,
+    /// The operation had no effect.
+    Fail,
+    /// The operation may have an effect, or not. An event of a process without an open call is only a remark.
+    Info,
+}
+
+impl Phase {
+    fn named(keyword: &str) -> Option<Phase> {
+        match edn::name(keyword)? {
+            "invoke" => Some(Phase::Invoke),
+            "ok" => Some(Phase::Ok),
+            "fail" => Some(Phase::Fail),
+            "info" => Some(Phase::Info),
+            _ => None,
+        }
+    }
+}
+
+pub struct Event<'a> {
+    /// The whole record or line.
+    pub excerpt: Excerpt<'a>,
+    pub process: String,
+    pub phase: Phase,
+    pub function: &'a str,
+    /// Only Porcupine's files have this field.
+    pub key: Option<Excerpt<'a>>,
+    pub value: Option<Excerpt<'a>>,
+    /// In a line, more follows the value.
+    pub has_more: bool,
+    /// `None` also if an `:index` confirms the order of the records.
+    pub time: Option<&'a str>,
+}
+
+/// The name of a client; `None` if the process is no client.
+fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
+    if process.starts_with(':') {
+        let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.contains(&name));
+        return Ok((uses_store && edn::name(process) != Some("nemesis")).then(|| process.to_owned()));
+    }
+    if process.starts_with('"') {
+        return Ok((process != "\"nemesis\"").then(|| process.to_owned()));
+    }
+    let number = edn::integer(process).and_then(|number| u64::try_from(number).ok());
+    number.map(|number| Some(number.to_string())).ok_or_else(|| {
+        let kinds = "a keyword, a text in quotation marks or a number from 0 to 2^64 - 1";
+        event.expected(format!("a process, which is {kinds}, instead of `{process}`"))
+    })
+}
+
+pub fn of_records<'a>(text: Excerpt<'a>) -> Result<Vec<Event<'a>>, ParseError> {
+    let (mut events, mut last_index) = (Vec::new(), None);
+    let mut add = |record: Excerpt<'a>| {
+        let (event, index) = of_record(record)?;
+        if index.is_some() && index < last_index {
+            return Err(record.expected("the records in the order of their `:index`"));
+        }
+        last_index = index.or(last_index);
+        events.extend(event);
+        Ok(())
+    };
+    for form in Forms::new(text) {
+        let form = form?;
+        match edn::elements(form) {
+            Some(mut records) => records.try_for_each(|record| add(record?))?,
+            None => add(form)?,
+        }
+    }
+    Ok(events)
+}
+
+/// The event, if its process is a client, and its index.
+fn of_record(record: Excerpt) -> Result<(Option<Event>, Option<i128>), ParseError> {
+    let fields = edn::fields(record).ok_or_else(|| record.expected("`{:process 0, :type :invoke, :f :read}`"))??;
+    let field = |name: &str| {
+        let plain = fields.iter().find(|[key, _]| key.text.strip_prefix(':') == Some(name));
+        let found = plain.or_else(|| fields.iter().find(|[key, _]| edn::name(key.text) == Some(name)));
+        found.map(|[_, value]| *value)
+    };
+    let required = |name| field(name).ok_or_else(|| record.expected(format!("a field `:{name}`")));
+    let index = field("index").and_then(|index| edn::integer(index.text));
+    let called = field("f").map_or("", |function| function.text);
+    let Some(process) = client(record, required("process")?.text, called)? else {
+        return Ok((None, index));
+    };
+    let phase = phase(record, required("type")?.text)?;
+    let function = function(record, required("f")?.text)?;
+    for name in ["process", "type", "f", "key", "value"] {
+        if fields.iter().filter(|[key, _]| key.text.strip_prefix(':') == Some(name)).nth(1).is_some() {
+            return Err(record.expected(format!("the field `:{name}` only once, and a record for each event")));
+        }
+    }
+    let value = field("value");
+    let is_filled = |name: &str| field(name).is_some_and(|form| form.text != "nil");
+    if phase == Phase::Ok
+        && value.is_none()
+        && let Some(name) = OTHER_NAMES_OF_VALUE.into_iter().find(|name| is_filled(name))
+    {
+        return Err(record.expected(format!("the answer in the field `:value` instead of `:{name}`")));
+    }
+    let time = field("time").filter(|time| index.is_none() && time.text != "nil");
+    let time = time.map(|time| time.text.trim_start_matches("#inst").trim().trim_matches('"').trim_end_matches('N'));
+    let key = field("key");
+    Ok((Some(Event { excerpt: record, process, phase, function, key, value, has_more: false, time }), index))
+}
+
+fn phase(event: Excerpt, keyword: &str) -> Result<Phase, ParseError> {
+    Phase::named(keyword).ok_or_else(|| event.expected(format!(":invoke, :ok, :fail or :info instead of `{keyword}`")))
+}
+
+fn function<'a>(event: Excerpt, keyword: &'a str) -> Result<&'a str, ParseError> {
+    edn::name(keyword).ok_or_else(|| event.expected(format!("a function such as :read instead of `{keyword}`")))
+}
+
+/// In a `history.txt`, each line must be an event. In a log, which begins in another way, other lines are skipped.
+pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
+    let mut events = Vec::new();
+    let first = text.lines().next();
+    let is_log = first.is_some_and(|line| event_start(line.text) != Some(0));
+    let mut in_error = false;
+    for line in text.lines() {
+        let Some(start) = event_start(line.text) else {
+            // An error may have several lines.
+            if (is_log || in_error) && !is_damaged_event(line.text) {
+                continue;
+            }
+            return Err(line.expected("a process, a phase, a function and a value, with tabs between them"));
+        };
+        let event = Excerpt { text: &line.text[start..], ..line };
+        in_error = event.text.split('\t').nth(4).is_some();
+        events.extend(of_line(line, event)?);
+    }
+    Ok(events)
+}
+
+/// Whether a line that is no event begins like one. Without it the history would be another one.
+fn is_damaged_event(line: &str) -> bool {
+    let mut words = line.split_whitespace();
+    words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))
+}
+
+/// Where the process stands that a phase and a function follow.
+fn event_start(line: &str) -> Option<usize> {
+    const BLANKS: [char; 2] = [' ', '\t'];
+    let is_phase = |at: usize| {
+        let rest = [":invoke", ":ok", ":fail", ":info"].iter().find_map(|phase| line[at..].strip_prefix(phase));
+        let has_function = rest.is_some_and(|rest| rest.starts_with(BLANKS) && rest.trim_start().starts_with(':'));
+        has_function && line[..at].ends_with(BLANKS)
+    };
+    let phase = line.match_indices(':').map(|(at, _)| at).find(|at| is_phase(*at))?;
+    let process = line[..phase].trim_end();
+    Some(process.rfind(BLANKS).map_or(0, |blank| blank + 1))
+}
+
+fn of_line<'a>(line: Excerpt<'a>, event: Excerpt<'a>) -> Result<Option<Event<'a>>, ParseError> {
+    let mut words = event.text.split_whitespace();
+    let mut word = || words.next().expect("an event begins with three words");
+    let [process, phase_word, function_word] = [word(), word(), word()];
+    let Some(process) = client(line, process, function_word)? else { return Ok(None) };
+    let phase = phase(line, phase_word)?;
+    let function = function(line, function_word)?;
+    // The value of a failed operation, and an error after the value, may be any text.
+    let has_value = matches!(phase, Phase::Invoke | Phase::Ok);
+    let value = if has_value { Forms::new(event).nth(3).transpose()? } else { None };
+    if phase == Phase::Ok && value.is_none() {
+        return Err(line.expected("a value after the function, or nil"));
+    }
+    let has_more = has_value && Forms::new(event).nth(4).is_some();
+    Ok(Some(Event { excerpt: line, process, phase, function, key: None, value, has_more, time: None }))
+}

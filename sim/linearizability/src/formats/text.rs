@@ -1,0 +1,91 @@
+//! The text of a file, however it is encoded: UTF-8, UTF-16 with a byte order mark, and either of them compressed with
+//! gzip.
+use std::io::{self, Read};
+
+use flate2::read::MultiGzDecoder;
+
+use crate::excerpt::{Excerpt, ParseError};
+
+/// How files begin that are not read, and what to do.
+const OTHERS: [(&[u8], &str); 5] = [
+    (b"JEPSEN", "a text instead of Jepsen's own format, such as the file history.edn in the same folder"),
+    (b"PK\x03\x04", "a text instead of a ZIP archive: unpack it first, for example with `unzip -p`"),
+    (b"BZh", "a text instead of a file of bzip2: unpack it first, for example with `bzcat`"),
+    (b"\xfd7zXZ", "a text instead of a file of xz: unpack it first, for example with `xzcat`"),
+    (b"\x28\xb5\x2f\xfd", "a text instead of a file of zstd: unpack it first, for example with `zstdcat`"),
+];
+
+/// The size of a history, also after unpacking.
+const BYTES_MAX: u64 = 2 << 30;
+
+/// Reads a history's bytes, up to its limit.
+pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
+    read_up_to(source, BYTES_MAX)
+}
+
+fn read_up_to(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut source) = (Vec::new(), source.take(bytes_max));
+    source.read_to_end(&mut bytes)?;
+    match source.into_inner().read(&mut [0])? {
+        0 => Ok(bytes),
+        _ => {
+            Err(io::Error::other(format!("it has more than {} MiB; check its keys in several files", bytes_max >> 20)))
+        }
+    }
+}
+
+/// `file` is the file's name in errors.
+pub fn decode(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
+    let text = characters(file, bytes)?;
+    // If a carriage return alone ends the lines, all but the first event of a history.txt would be taken for its error.
+    Ok(if text.contains('\r') && !text.trim_end().contains('\n') { text.replace('\r', "\n") } else { text })
+}
+
+fn characters(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
+    let start = Excerpt { file, line: 1, text: "" };
+    if bytes.starts_with(b"\x1f\x8b") {
+        let unpacked = read_all(MultiGzDecoder::new(&bytes[..]));
+        bytes = unpacked
+            .map_err(|error| start.expected(format!("a whole file of gzip, but unpacking failed ({error})")))?;
+    }
+    if let Some((_, expected)) = OTHERS.iter().find(|(begin, _)| bytes.starts_with(begin)) {
+        return Err(start.expected(*expected));
+    }
+    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return utf8(file, bytes),
+    };
+    let (pairs, rest) = bytes[2..].as_chunks();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
+    text.ok_or_else(|| start.expected("only whole characters, as the file begins as UTF-16 does"))
+}
+
+fn utf8(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
+    let mut text = String::from_utf8(bytes).map_err(|error| {
+        let (valid, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
+        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count() as u64;
+        let begin = valid.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
+        let text = String::from_utf8_lossy(&error.as_bytes()[begin..valid.len() + end]);
+        let expected =
+            format!("UTF-8 instead of the byte 0x{:02x}: convert the file, for example with `iconv`", rest[0]);
+        Excerpt { file, line, text: &text }.expected(expected)
+    })?;
+    if text.starts_with('\u{feff}') {
+        text.drain(..'\u{feff}'.len_utf8());
+    }
+    Ok(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        assert_eq!(read_up_to(io::repeat(b' ').take(1 << 20), 1 << 20).unwrap().len(), 1 << 20);
+        assert!(read_up_to(io::repeat(b' '), 1 << 20).unwrap_err().to_string().contains("more than 1 MiB"));
+    }
+}

@@ -1,0 +1,191 @@
+//! A history as its file has it: with the names of its clients, and the line and perhaps the time of each event.
+use std::{collections::BTreeSet, fmt};
+
+use serde::Serialize;
+
+use crate::{
+    operation::{Model, Operation},
+    time::Time,
+};
+
+/// What tells which of two events came first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub enum Order {
+    /// The lines are in the order of time. If a line is a whole operation, it ended before the next one began
+    Lines,
+    /// The times of the events, which must be those of one clock
+    Time,
+}
+
+/// Where and when a call or its end is.
+#[derive(Debug, Clone)]
+pub struct Stamp {
+    pub line: u64,
+    /// Rises with each event: its line, or the position of the event before it plus 1, whichever is greater.
+    pub position: u64,
+    pub time: Option<Time>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Ok,
+    /// It certainly had no effect.
+    Failed,
+    /// It may have an effect, or not.
+    Unknown,
+}
+
+#[derive(Debug)]
+pub struct Call<O> {
+    /// An index of [`History::clients`].
+    pub client: usize,
+    pub op: O,
+    pub called: Stamp,
+    pub end: Option<(Outcome, Stamp)>,
+}
+
+impl<O> Call<O> {
+    pub fn outcome(&self) -> Option<Outcome> {
+        self.end.as_ref().map(|(outcome, _)| *outcome)
+    }
+
+    /// Its end, if that has an answer. No other end limits when it took effect.
+    pub fn returned(&self) -> Option<&Stamp> {
+        self.end.as_ref().filter(|(outcome, _)| *outcome == Outcome::Ok).map(|(_, stamp)| stamp)
+    }
+
+    /// The events that the search uses.
+    pub fn stamps(&self) -> impl Iterator<Item = &Stamp> {
+        let called = (self.outcome() != Some(Outcome::Failed)).then_some(&self.called);
+        called.into_iter().chain(self.returned())
+    }
+}
+
+#[derive(Debug)]
+pub struct History<O> {
+    pub clients: Vec<String>,
+    pub calls: Vec<Call<O>>,
+    /// Whether any line has both the call and the end of an operation.
+    pub has_whole_lines: bool,
+    /// Whether different clients have used the same id of a call.
+    pub repeats_ids: bool,
+}
+
+/// The operations of a history in one [`Order`].
+pub struct Timeline<O> {
+    /// Without those that failed. `client` is an index of [`History::calls`], by which a report finds name and lines.
+    pub operations: Vec<Operation<O>>,
+    /// How many calls have the time of another operation's return.
+    pub ties: usize,
+}
+
+impl<O: Clone> History<O> {
+    pub fn timeline(&self, order: Order) -> Timeline<O> {
+        let mut events = Vec::new();
+        if order == Order::Time {
+            events.extend(self.calls.iter().flat_map(|call| call.stamps().zip([false, true])));
+        }
+        // At one time the calls come first, because then the operations are concurrent.
+        let key = |(stamp, is_return): &(&Stamp, bool)| (stamp.time.clone(), *is_return, stamp.position);
+        events.sort_by_key(key);
+        let position = |stamp: &Stamp, is_return| match order {
+            Order::Lines => stamp.position,
+            Order::Time => events.binary_search_by_key(&key(&(stamp, is_return)), key).expect("it is there") as u64,
+        };
+        let with_effect = (0..).zip(&self.calls).filter(|(_, call)| call.outcome() != Some(Outcome::Failed));
+        let operations = with_effect.map(|(call_index, call)| {
+            let called_at = position(&call.called, false);
+            let returned_at = call.returned().map(|stamp| position(stamp, true));
+            Operation { client: call_index, op: call.op.clone(), called_at, returned_at, guess: called_at }
+        });
+        Timeline { operations: operations.collect(), ties: if order == Order::Time { self.ties() } else { 0 } }
+    }
+
+    fn ties(&self) -> usize {
+        let mut returns: Vec<_> = self.calls.iter().filter_map(|call| Some(&call.returned()?.time)).collect();
+        returns.sort();
+        let is_tied = |call: &&Call<O>| {
+            let time = &call.called.time;
+            let equal = returns.partition_point(|at| *at <= time) - returns.partition_point(|at| *at < time);
+            equal > usize::from(call.returned().is_some_and(|own| own.time == *time))
+        };
+        self.calls.iter().filter(|call| call.outcome() != Some(Outcome::Failed)).filter(is_tied).count()
+    }
+
+    /// Whether a report names events by their lines, and not by their positions.
+    pub fn shows_lines(&self, order: Order) -> bool {
+        order == Order::Time || self.has_whole_lines
+    }
+
+    /// An operation of the timeline, in the terms of the file.
+    pub fn describe(&self, operation: &Operation<O>, order: Order) -> String
+    where
+        O: fmt::Display,
+    {
+        let call = &self.calls[operation.client as usize];
+        let by_lines = self.shows_lines(order);
+        let noun = if by_lines { "line" } else { "event" };
+        let number = |stamp: &Stamp| if by_lines { stamp.line } else { stamp.position };
+        let called = number(&call.called);
+        let place = match call.returned().map(number) {
+            Some(returned) if returned == called => format!("{noun} {called}"),
+            Some(returned) => format!("{noun}s {called} to {returned}"),
+            None => format!("{noun} {called}, no return"),
+        };
+        format!("client {}: {} ({place})", self.clients[call.client], operation.op)
+    }
+
+    pub fn counts<M: Model<Op = O>>(&self, model: &M, has_answer: fn(&O) -> bool) -> Counts {
+        let ended = |outcome| self.calls.iter().filter(|call| call.outcome() == outcome).count();
+        Counts {
+            operations: self.calls.len(),
+            clients: self.clients.len(),
+            keys: self.calls.iter().map(|call| model.partition(&call.op)).collect::<BTreeSet<_>>().len(),
+            ok: ended(Some(Outcome::Ok)),
+            failed: ended(Some(Outcome::Failed)),
+            unknown: ended(Some(Outcome::Unknown)),
+            without_end: ended(None),
+            observed: self.calls.iter().filter(|call| has_answer(&call.op)).count(),
+        }
+    }
+}
+
+/// What was read. `ok`, `failed`, `unknown` and `without_end` add up to `operations`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub struct Counts {
+    pub operations: usize,
+    pub clients: usize,
+    pub keys: usize,
+    pub ok: usize,
+    pub failed: usize,
+    pub unknown: usize,
+    pub without_end: usize,
+    /// The operations with an answer that could be wrong: reads, compare-and-sets, and writes with a version.
+    pub observed: usize,
+}
+
+impl Counts {
+    /// Why any store would pass with such a history.
+    pub fn nothing_to_decide(&self) -> Option<&'static str> {
+        if self.operations == 0 {
+            Some("the history has no operation of a client; check that it was recorded")
+        } else if self.without_end == self.operations {
+            Some("no operation has ended; record the end of each, with `return` and `outcome` in JSON or as :ok in EDN")
+        } else if self.observed == 0 {
+            Some("no read or compare-and-set has succeeded, so no answer could be wrong; let the clients read")
+        } else {
+            None
+        }
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let Counts { ok, failed, unknown, without_end, .. } = self;
+        let counted = |count: usize, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+        write!(f, "{} of {}", counted(self.operations, "operation"), counted(self.clients, "client"))?;
+        write!(f, " on {}: {ok} ok, {failed} failed, {unknown} unknown,", counted(self.keys, "key"))?;
+        write!(f, " {without_end} without an end; {} to check", counted(self.observed, "answer"))
+    }
+}

@@ -1,0 +1,128 @@
+//! Gives the history of a file its verdict, in the terms of that file.
+use std::collections::BTreeMap;
+
+use crate::{
+    excerpt::{Excerpt, ParseError},
+    history::{Counts, History, Order},
+    operation::{Model, Operation},
+    order,
+    order::Choice,
+    search::{Budget, check_history},
+    verdict::Verdict,
+};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options<'a> {
+    /// The first value of every key or register, as the file writes it.
+    pub initial: Option<&'a str>,
+    /// Without one, it grows with the history.
+    pub budget: Option<Budget>,
+    /// Without one, the file must make it clear.
+    pub order: Option<Order>,
+}
+
+#[derive(Debug)]
+pub struct Judgement {
+    pub verdict: Verdict,
+    pub counts: Counts,
+    pub order: Order,
+    /// What the user must know of how the file was read.
+    pub notes: Vec<String>,
+}
+
+/// `has_answer` tells whether an operation has an answer that could be wrong.
+pub fn judge<M: Model<Op: Clone>>(
+    text: Excerpt,
+    model: &M,
+    history: &History<M::Op>,
+    has_answer: fn(&M::Op) -> bool,
+    options: Options,
+) -> Result<Judgement, ParseError> {
+    let counts = history.counts(model, has_answer);
+    let choice = order::choose(text, history, options.order)?;
+    let in_order = |order, note: Option<String>| {
+        let timeline = history.timeline(order);
+        let verdict = match counts.nothing_to_decide() {
+            Some(why) => Verdict::Undecided { why: why.to_owned() },
+            None => InFile::new(model, history, order, &timeline.operations).search(&timeline.operations, options),
+        };
+        let ties = (timeline.ties > 0).then(|| {
+            let ties = timeline.ties;
+            format!(
+                "calls at the very time of another's return count as concurrent with it: {ties}; finer times show more"
+            )
+        });
+        Judgement { verdict, counts, order, notes: note.into_iter().chain(ties).collect() }
+    };
+    let back = |line, then: &str| Some(format!("the time goes back in line {line}, {then}"));
+    match choice {
+        Choice::Only(order) => Ok(in_order(order, None)),
+        Choice::Joined(line) => {
+            Ok(in_order(Order::Time, back(line, "and the numbers of calls repeat, so these are logs that were joined")))
+        }
+        Choice::LinesDespite(line) => Ok(in_order(Order::Lines, back(line, "but the times do not order all events"))),
+        Choice::Either(line) => {
+            let by_lines = in_order(Order::Lines, back(line, "but the verdict by the times is the same"));
+            let [lines, times] = [by_lines.verdict.name(), in_order(Order::Time, None).verdict.name()];
+            if lines == times {
+                return Ok(by_lines);
+            }
+            Err(text.line_at(line).expected(format!(
+                "no time that goes back, as the history is {lines} by its lines and {times} by its times (give \
+                 `--order time` if the times are those of one clock, or `--order lines`)"
+            )))
+        }
+    }
+}
+
+/// A model whose reports have the names and the lines of a file.
+struct InFile<'a, M: Model> {
+    model: &'a M,
+    history: &'a History<M::Op>,
+    order: Order,
+    /// The line of each return by its position. Empty if reports show positions.
+    lines: BTreeMap<u64, u64>,
+}
+
+impl<'a, M: Model<Op: Clone>> InFile<'a, M> {
+    fn new(model: &'a M, history: &'a History<M::Op>, order: Order, operations: &[Operation<M::Op>]) -> Self {
+        let line = |operation: &Operation<M::Op>| {
+            Some((operation.returned_at?, history.calls[operation.client as usize].returned()?.line))
+        };
+        let lines = operations.iter().filter(|_| history.shows_lines(order)).filter_map(line).collect();
+        InFile { model, history, order, lines }
+    }
+
+    fn search(&self, operations: &[Operation<M::Op>], options: Options) -> Verdict {
+        check_history(self, operations, options.budget.unwrap_or_else(|| Budget::of(operations.len())))
+    }
+}
+
+impl<M: Model<Op: Clone>> Model for InFile<'_, M> {
+    type State = M::State;
+    type Op = M::Op;
+
+    fn initial(&self) -> M::State {
+        self.model.initial()
+    }
+
+    fn step(&self, state: &M::State, op: &M::Op) -> Option<M::State> {
+        self.model.step(state, op)
+    }
+
+    fn partition<'a>(&self, op: &'a M::Op) -> Option<&'a str> {
+        self.model.partition(op)
+    }
+
+    fn expected(&self, state: &M::State, op: &M::Op) -> String {
+        self.model.expected(state, op)
+    }
+
+    fn describe(&self, operation: &Operation<M::Op>) -> String {
+        self.history.describe(operation, self.order)
+    }
+
+    fn name_of_event(&self, position: u64) -> String {
+        self.lines.get(&position).map_or_else(|| self.model.name_of_event(position), |line| format!("line {line}"))
+    }
+}

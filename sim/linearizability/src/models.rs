@@ -1,0 +1,330 @@
+//! The sequential models of registers and of a key-value store.
+//!
+//! - [`Registers`] hold values of any kind: read, write, compare-and-set. There is one, or one for each key.
+//! - [`Kv`] has keys with text values: get, put, append, compare-and-set, delete.
+//!
+//! Each key is a partition of its own, so a state is that of one key.
+use std::{fmt, sync::Arc};
+
+use crate::operation::Model;
+
+/// The answer that the client got; `None` if it got none. Then any answer is right, and only the effect matters.
+pub type Answer<T> = Option<T>;
+
+/// The value of a register, such as `4` or `"a"`; `None` for nil. Equal values have equal texts.
+pub type Value = Option<Arc<str>>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RegisterOp {
+    /// `None` if there is only one register.
+    pub key: Option<Arc<str>>,
+    pub action: RegisterAction,
+    /// The version that was read or written.
+    pub version: Answer<u64>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RegisterAction {
+    Read { result: Answer<Value> },
+    Write { value: Value },
+    Cas { from: Value, to: Value, swapped: Answer<bool> },
+}
+
+impl RegisterOp {
+    /// The same operation without its answer.
+    pub fn without_answer(&self) -> RegisterOp {
+        let mut call = RegisterOp { version: None, ..self.clone() };
+        match &mut call.action {
+            RegisterAction::Read { result } => *result = None,
+            RegisterAction::Write { .. } => {}
+            RegisterAction::Cas { swapped, .. } => *swapped = None,
+        }
+        call
+    }
+}
+
+impl fmt::Display for RegisterOp {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        if let Some(key) = &self.key {
+            write!(f, "key {key}: ")?;
+        }
+        match &self.action {
+            RegisterAction::Read { result } => write!(f, "read -> {}", show_answer(result, nil_or))?,
+            RegisterAction::Write { value } => write!(f, "write {}", nil_or(value))?,
+            RegisterAction::Cas { from, to, swapped } => {
+                write!(f, "cas {} to {} -> {}", nil_or(from), nil_or(to), show_answer(swapped, swapped_text))?;
+            }
+        }
+        self.version.map_or(Ok(()), |version| write!(f, " (version {version})"))
+    }
+}
+
+/// `initial` is the first value of every register.
+#[derive(Debug, Clone, Default)]
+pub struct Registers {
+    pub initial: Value,
+    /// Each write makes a new version, from 1.
+    pub has_versions: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct RegisterState {
+    pub value: Value,
+    /// `None` if the registers have no versions.
+    pub version: Option<u64>,
+}
+
+impl Model for Registers {
+    type State = RegisterState;
+    type Op = RegisterOp;
+
+    fn initial(&self) -> RegisterState {
+        RegisterState { value: self.initial.clone(), version: self.has_versions.then_some(0) }
+    }
+
+    fn step(&self, state: &RegisterState, op: &RegisterOp) -> Option<RegisterState> {
+        let written = |value: &Value| {
+            let version = state.version.map(|version| version + 1);
+            RegisterState { value: value.clone(), version }
+        };
+        let next = match &op.action {
+            RegisterAction::Read { result } => is_right(result.as_ref(), &state.value).then(|| state.clone()),
+            RegisterAction::Write { value } => Some(written(value)),
+            RegisterAction::Cas { from, to, swapped } => {
+                let swaps = state.value == *from;
+                let next = if swaps { written(to) } else { state.clone() };
+                is_right(swapped.as_ref(), &swaps).then_some(next)
+            }
+        };
+        next.filter(|next| op.version.is_none() || next.version.is_none() || op.version == next.version)
+    }
+
+    fn partition<'a>(&self, op: &'a RegisterOp) -> Option<&'a str> {
+        op.key.as_deref()
+    }
+
+    fn expected(&self, state: &RegisterState, op: &RegisterOp) -> String {
+        let value = nil_or(&state.value);
+        let version = state.version.map_or_else(String::new, |version| format!(" in version {version}"));
+        match &op.action {
+            RegisterAction::Read { .. } => value + &version,
+            RegisterAction::Write { .. } => format!("a write after {value}{version}"),
+            RegisterAction::Cas { from, .. } => {
+                format!("{}, as the value is {value}{version}", swapped_text(&(state.value == *from)))
+            }
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KvOp {
+    pub key: String,
+    pub action: KvAction,
+}
+
+/// `None` stands for the value of a key that does not exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum KvAction {
+    Get {
+        result: Answer<Option<String>>,
+    },
+    Put {
+        value: String,
+    },
+    /// Creates the key if it does not exist.
+    Append {
+        value: String,
+    },
+    /// Compare-and-set. From nil, it creates the key. To nil, it deletes the key.
+    Cas {
+        from: Option<String>,
+        to: Option<String>,
+        swapped: Answer<bool>,
+    },
+    Delete,
+}
+
+impl KvOp {
+    /// The same operation without its answer.
+    pub fn without_answer(&self) -> KvOp {
+        let mut call = self.clone();
+        match &mut call.action {
+            KvAction::Get { result } => *result = None,
+            KvAction::Cas { swapped, .. } => *swapped = None,
+            KvAction::Put { .. } | KvAction::Append { .. } | KvAction::Delete => {}
+        }
+        call
+    }
+}
+
+impl fmt::Display for KvOp {
+    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
+        let key = &self.key;
+        match &self.action {
+            KvAction::Get { result } => write!(f, "get {key} -> {}", show_answer(result, quoted)),
+            KvAction::Put { value } => write!(f, "put {key} {value:?}"),
+            KvAction::Append { value } => write!(f, "append {key} {value:?}"),
+            KvAction::Cas { from, to, swapped } => {
+                let (from, to) = (quoted(from), quoted(to));
+                write!(f, "cas {key} {from} to {to} -> {}", show_answer(swapped, swapped_text))
+            }
+            KvAction::Delete => write!(f, "delete {key}"),
+        }
+    }
+}
+
+/// Keys with text values. `initial` is the first value of every key.
+#[derive(Debug, Clone, Default)]
+pub struct Kv {
+    pub initial: Option<String>,
+}
+
+impl Model for Kv {
+    type State = Option<String>;
+    type Op = KvOp;
+
+    fn initial(&self) -> Option<String> {
+        self.initial.clone()
+    }
+
+    fn step(&self, state: &Option<String>, op: &KvOp) -> Option<Option<String>> {
+        match &op.action {
+            KvAction::Get { result } => is_right(result.as_ref(), state).then(|| state.clone()),
+            KvAction::Put { value } => Some(Some(value.clone())),
+            KvAction::Append { value } => Some(Some(state.clone().unwrap_or_default() + value)),
+            KvAction::Cas { from, to, swapped } => {
+                let swaps = state == from;
+                let next = if swaps { to } else { state };
+                is_right(swapped.as_ref(), &swaps).then(|| next.clone())
+            }
+            KvAction::Delete => Some(None),
+        }
+    }
+
+    fn partition<'a>(&self, op: &'a KvOp) -> Option<&'a str> {
+        Some(&op.key)
+    }
+
+    fn expected(&self, state: &Option<String>, op: &KvOp) -> String {
+        match &op.action {
+            KvAction::Cas { from, .. } => {
+                format!("{}, as the value is {}", swapped_text(&(state == from)), quoted(state))
+            }
+            _ => quoted(state),
+        }
+    }
+}
+
+/// Whether the client got the right answer, or none.
+fn is_right<T: PartialEq>(answer: Option<&T>, right: &T) -> bool {
+    answer.is_none_or(|answer| answer == right)
+}
+
+fn show_answer<T>(answer: &Answer<T>, show: impl Fn(&T) -> String) -> String {
+    answer.as_ref().map_or_else(|| "unknown".to_owned(), show)
+}
+
+fn nil_or(value: &Value) -> String {
+    value.as_deref().unwrap_or("nil").to_owned()
+}
+
+fn quoted(value: &Option<String>) -> String {
+    value.as_ref().map_or_else(|| "nil".to_owned(), |value| format!("{value:?}"))
+}
+
+fn swapped_text(swapped: &bool) -> String {
+    if *swapped { "swapped" } else { "not swapped" }.to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn value(value: &str) -> Value {
+        (value != "nil").then(|| value.into())
+    }
+
+    fn cas(from: &str, to: &str, swapped: bool) -> RegisterAction {
+        RegisterAction::Cas { from: value(from), to: value(to), swapped: Some(swapped) }
+    }
+
+    #[test]
+    fn a_register_accepts_only_right_answers() {
+        #[track_caller]
+        fn check(state: &str, action: RegisterAction, next: Option<&str>) {
+            let op = RegisterOp { key: None, action, version: None };
+            let state = RegisterState { value: value(state), version: None };
+            let after = Registers::default().step(&state, &op).map(|state| state.value);
+            assert_eq!(after, next.map(value), "{op}");
+            let after_without = Registers::default().step(&state, &op.without_answer()).map(|state| state.value);
+            assert!(after_without.is_some(), "{op}: an operation without an answer fits every state");
+            assert!(after.is_none() || after_without == after, "{op}: the answer does not change the effect");
+        }
+        let read = |result| RegisterAction::Read { result: Some(value(result)) };
+        let write = |written| RegisterAction::Write { value: value(written) };
+        check("nil", read("nil"), Some("nil"));
+        check("nil", read("1"), None);
+        check("1", read("1"), Some("1"));
+        check("1", read("\"1\""), None); // a text is no number
+        check("1", write("2"), Some("2"));
+        check("1", write("nil"), Some("nil"));
+        check("1", cas("1", "2", true), Some("2"));
+        check("1", cas("1", "2", false), None);
+        check("3", cas("1", "2", false), Some("3"));
+        check("nil", cas("1", "2", true), None);
+        check("nil", cas("nil", "2", true), Some("2"));
+    }
+
+    #[test]
+    fn each_write_makes_a_new_version() {
+        let versioned = Registers { has_versions: true, ..Registers::default() };
+        let write = |version| RegisterOp { key: None, action: RegisterAction::Write { value: value("1") }, version };
+        let first = versioned.step(&versioned.initial(), &write(None)).expect("any version is right");
+        assert_eq!(first.version, Some(1));
+        assert!(versioned.step(&first, &write(Some(2))).is_some());
+        assert!(versioned.step(&first, &write(Some(3))).is_none());
+        let read = |version| RegisterOp { action: RegisterAction::Read { result: Some(value("1")) }, ..write(version) };
+        assert!(versioned.step(&first, &read(Some(1))).is_some());
+        assert!(versioned.step(&first, &read(Some(2))).is_none());
+        assert_eq!(read(Some(2)).to_string(), "read -> 1 (version 2)");
+        assert_eq!(versioned.expected(&first, &read(Some(2))), "1 in version 1");
+    }
+
+    #[test]
+    fn a_key_accepts_only_right_answers() {
+        #[track_caller]
+        fn check(state: Option<&str>, action: KvAction, next: Option<Option<&str>>) {
+            let op = KvOp { key: "a".into(), action };
+            let model = Kv::default();
+            let got = model.step(&state.map(Into::into), &op);
+            assert_eq!(got.as_ref().map(|value| value.as_deref()), next, "{op}");
+            assert!(model.step(&state.map(Into::into), &op.without_answer()).is_some(), "{op}");
+        }
+        use KvAction::{Append, Cas, Delete, Get, Put};
+        let text = |value: &str| Some(value.to_owned());
+        check(None, Get { result: Some(None) }, Some(None));
+        check(None, Get { result: Some(text("")) }, None); // a missing key is not an empty value
+        check(Some("x"), Get { result: Some(text("x")) }, Some(Some("x")));
+        check(Some("x"), Put { value: "y".into() }, Some(Some("y")));
+        check(Some("x"), Append { value: "y".into() }, Some(Some("xy")));
+        check(None, Append { value: "y".into() }, Some(Some("y")));
+        check(Some("x"), Delete, Some(None));
+        check(None, Cas { from: None, to: text("y"), swapped: Some(true) }, Some(Some("y")));
+        check(Some("x"), Cas { from: None, to: text("y"), swapped: Some(true) }, None);
+        check(Some("x"), Cas { from: text("x"), to: None, swapped: Some(true) }, Some(None));
+        check(Some("x"), Cas { from: text("y"), to: None, swapped: Some(false) }, Some(Some("x")));
+    }
+
+    #[test]
+    fn operations_and_right_answers_are_readable() {
+        let cas = RegisterOp { key: None, action: cas("1", "2", true), version: None };
+        assert_eq!(cas.to_string(), "cas 1 to 2 -> swapped");
+        assert_eq!(cas.without_answer().to_string(), "cas 1 to 2 -> unknown");
+        assert_eq!(RegisterOp { key: Some("7".into()), ..cas.clone() }.to_string(), "key 7: cas 1 to 2 -> swapped");
+        let registers = Registers::default();
+        assert_eq!(registers.expected(&registers.initial(), &cas), "not swapped, as the value is nil");
+        let get = KvOp { key: "a".into(), action: KvAction::Get { result: Some(Some("x".into())) } };
+        assert_eq!(get.to_string(), r#"get a -> "x""#);
+        assert_eq!(Kv::default().expected(&None, &get), "nil");
+    }
+}

@@ -1,8 +1,0 @@
-//! What happens in a run, in words: requests and answers in `calls.rs`, events in `events.rs`.
-mod calls;
-mod events;
-
-pub use self::{
-    calls::{answer, body, difference, identity, keys, request, result, token, watched},
-    events::{Subject, entries, event, id_of_fault, nodes_of_fault, trace},
-};
