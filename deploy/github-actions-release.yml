@@ -20,7 +20,7 @@ jobs:
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: rustup default 1.95
       - run: deploy/release
-      - run: sudo tests/installations archive package image
+      - run: sudo xtask/scripts/installations archive package image
       - name: build the simulator's image
         run: |
           version=${GITHUB_REF_NAME#v}

@@ -8,7 +8,7 @@ mod comparison;
 mod requests;
 mod watches;
 
-/// `tests/all` selects the tests with real servers by this name.
+/// `xtask/scripts/test` selects the tests with real servers by this name.
 mod real {
     mod access;
 

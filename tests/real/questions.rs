@@ -11,7 +11,7 @@ use std::{
 const ANSWER_BOUND: Duration = Duration::from_secs(120);
 
 fn dir() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("questions")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem/questions")
 }
 
 /// Runs a bash script as root in a network of its own. When the script ends, its processes are killed.

@@ -1,4 +1,4 @@
-//! Runs the blocks of `docs/runbook.md`, and compares their output. `tests/runbook` has the machines, what goes wrong
+//! Runs the blocks of `docs/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines, what goes wrong
 //! before each task, and what must hold after it.
 use detcd_tests::harness::{
     ReferenceEtcd,
@@ -70,7 +70,7 @@ fn every_block_does_its_task_and_prints_what_the_runbook_shows() {
     let reference = ReferenceEtcd::find();
     let tasks = tasks(RUNBOOK).unwrap();
     let home = files::temp_dir();
-    let runbook = Path::new(env!("CARGO_MANIFEST_DIR")).join("runbook");
+    let runbook = Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem/runbook");
     symlink(detcd(), home.path().join("detcd")).expect("a link");
     let path = [runbook.join("stand-ins"), tools(), home.path().to_owned()];
     let path = env::join_paths(path.into_iter().chain(env::split_paths(&env::var_os("PATH").expect("a PATH"))));

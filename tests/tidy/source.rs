@@ -11,7 +11,7 @@ const GENERATED_PATHS: &[&str] = &[
     "node/proto/src/generated/services",
     "target",
     ".git",
-    "tests/kubernetes/bin",
+    "tests/ecosystem/kubernetes/bin",
     "tests/reference-etcd/bin",
     "tests/histories",
     "reports/runs",

@@ -2,8 +2,8 @@
 # Calls the methods of etcd's client libraries on three members of etcd, then on three of detcd, and compares what they return. Also
 # runs the tests that some libraries ship. reports/clients.md has the results.
 #
-#   tests/clients/run.sh [clientv3|jetcd|node|python|python-old-grpc|rust|etcd-client-tests|etcd3-tests|aetcd-tests]...
-#   tests/clients/run.sh nginx haproxy traefik
+#   tests/ecosystem/clients/run.sh [clientv3|jetcd|node|python|python-old-grpc|rust|etcd-client-tests|etcd3-tests|aetcd-tests]...
+#   tests/ecosystem/clients/run.sh nginx haproxy traefik
 #
 # The second line calls the methods of clientv3 through proxies, which must be installed.
 #
@@ -11,7 +11,7 @@
 # each cluster has a network of its own. DETCD_BIN names the daemon. Without it target/release/detcd is used, and built if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")"
-here=$PWD root=$(realpath ../..) work=$(realpath -m ../../target/clients)
+here=$PWD root=$(realpath ../../..) work=$(realpath -m ../../../target/clients)
 
 fail() {
   echo "clients: $1" >&2

@@ -5,7 +5,7 @@
 # Needs Go 1.26. The first run builds kube-apiserver, which takes five minutes on two idle cores. DETCD_BIN names the daemon.
 # Without it target/release/detcd is used, and built if it is missing. The checks also pass on etcd:
 #
-#   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd tests/kubernetes/run.sh
+#   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd tests/ecosystem/kubernetes/run.sh
 #
 # With DETCD_KEEP set, the data and the logs are kept.
 set -euo pipefail
@@ -15,7 +15,7 @@ fail() {
   exit 1
 }
 
-store=$(realpath --canonicalize-missing "${DETCD_BIN:-$(dirname "$0")/../../target/release/detcd}")
+store=$(realpath --canonicalize-missing "${DETCD_BIN:-$(dirname "$0")/../../../target/release/detcd}")
 cd "$(dirname "$0")"
 command -v go >/dev/null || fail 'kube-apiserver is built with Go: install Go 1.26 or later'
 export GOFLAGS=-mod=readonly CGO_ENABLED=0
@@ -33,7 +33,7 @@ go build -trimpath -o bin/ ./checks || fail 'go build of the checks failed, see 
 
 if [ ! -x "$store" ]; then
   [ -z "${DETCD_BIN:-}" ] || fail "DETCD_BIN is $store, which is no program"
-  (cd ../.. && cargo build --release --package detcd) || fail 'cargo cannot build the daemon, see above'
+  (cd ../../.. && cargo build --release --package detcd) || fail 'cargo cannot build the daemon, see above'
 fi
 
 dir=$(mktemp -d)

@@ -18,17 +18,17 @@ if [ "${1:-}" = --our-tools ]; then
   tools=ours
   shift
 fi
-../reference-etcd/build.sh
+../../reference-etcd/build.sh
 if [ -z "${DETCD_BIN:-}" ]; then
   cargo build --release --package detcd
-  DETCD_BIN=../../target/release/detcd
+  DETCD_BIN=../../../target/release/detcd
 fi
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 mkdir "$dir/bin"
 ln -s "$(realpath "$DETCD_BIN")" "$dir/bin/etcd"
 for tool in etcdctl etcdutl; do
-  ln -s "$([ $tools = ours ] && echo etcd || echo "$PWD/../reference-etcd/bin/3.6/$tool")" "$dir/bin/$tool"
+  ln -s "$([ $tools = ours ] && echo etcd || echo "$PWD/../../reference-etcd/bin/3.6/$tool")" "$dir/bin/$tool"
 done
 go mod download go.etcd.io/etcd/tests/v3
 module=$(go list -m -f '{{.Dir}}' go.etcd.io/etcd/tests/v3)

@@ -1,4 +1,4 @@
-"""Judges the bugs that cargo-gamma has built, and writes table.md and missed.txt into the directory of the argument. See tests/plant."""
+"""Judges the bugs that cargo-gamma has built, and writes table.md and missed.txt into the directory of the argument. See xtask/plant/run."""
 
 import json
 import os
@@ -114,14 +114,14 @@ class Build:
                 resource.prlimit(process.pid, limit, (most, most))
             _, process.returncode, usage = os.wait4(process.pid, 0)
             if process.returncode in (signal.SIGINT, signal.SIGTERM):
-                sys.exit("tests/plant: interrupted; go on with --go-on")
+                sys.exit("xtask/plant/run: interrupted; go on with --go-on")
             output.seek(0)
             return process.returncode == 0, usage.ru_utime + usage.ru_stime, output.read().decode(errors="replace")
 
     def measure(self, step: Step) -> None:
         passes, seconds, output = self.run(step, 0, 3_600)
         if not passes:
-            sys.exit(f"{output}\ntests/plant: the step '{step.name}' fails without a planted bug")
+            sys.exit(f"{output}\nxtask/plant/run: the step '{step.name}' fails without a planted bug")
         print(f"{seconds:5.1f} s without a bug: {step.name}", flush=True)
         self.seconds_max[step] = int(SLOWDOWN_MAX * seconds) + SECONDS_MORE
 
@@ -178,7 +178,7 @@ def report(build: Build) -> int:
             continue
         counts.update(simulator=int(finder in SIMULATOR), together=int(bool(finder)))
         if bug.id in without_effect:
-            print(f"{bug.id} is found, so it has an effect; remove it from tests/plant.toml", file=sys.stderr)
+            print(f"{bug.id} is found, so it has an effect; remove it from xtask/plant/plant.toml", file=sys.stderr)
             is_explanation_wrong = True
         elif finder not in SIMULATOR:
             missed.append(f"{describe(bug)}: {'only the tests find it' if finder else 'MISSED'}\n")
