@@ -13,6 +13,6 @@ jobs:
           fetch-depth: 0
       - run: rustup toolchain install 1.95
       - run: cargo install --locked cargo-gamma@0.4.0
-      - run: git diff "origin/$GITHUB_BASE_REF...HEAD" -- node | xtask/plant/run --in-diff -
+      - run: git diff "origin/$GITHUB_BASE_REF...HEAD" -- node | cargo xtask plant --in-diff -
       - if: always()
         run: cat target/plant/table.md >>"$GITHUB_STEP_SUMMARY"

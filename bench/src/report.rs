@@ -4,7 +4,7 @@
 //!
 //! The measures of a row are those of the first competitor in the first round. All others must have the same.
 //!
-//! `bench/tables` reads this output by the names of its columns and measures.
+//! `cargo xtask bench-tables` reads this output by the names of its columns and measures.
 use std::{fs, path::Path};
 
 use crate::{Failure, stats::median};

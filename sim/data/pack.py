@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes etcd-directories.tar.gz anew from tests/etcd-files, for the fault `takeover_drill`.
+"""Writes etcd-directories.tar.gz anew from tests/etcd-files, for the fault `takeover_drill`: cargo xtask pack
 
 The simulator contains this archive. So it leaves out the reserved space at the end of each log and `db`, and etcd's temporary files.
 `CLUSTER/expected.json` says what the cluster served last, and `CLUSTER/MEMBER/...` are the data directories.

@@ -200,14 +200,14 @@ fn succeeds(command: &mut Command) {
 }
 
 #[test]
-#[ignore = "needs Go 1.26 and its module proxy: run tests/all"]
+#[ignore = "needs Go 1.26 and its module proxy: run cargo xtask test"]
 fn the_example_in_go_passes() {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/go");
     succeeds(Command::new("go").args(["test", "-count=1", "./..."]).current_dir(example));
 }
 
 #[test]
-#[ignore = "needs Python 3 and a package index: run tests/all"]
+#[ignore = "needs Python 3 and a package index: run cargo xtask test"]
 fn the_example_in_python_passes() {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/python");
     let (environment, requirements) = (folder("python"), format!("{example}/requirements.txt"));

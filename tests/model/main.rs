@@ -8,7 +8,7 @@ mod comparison;
 mod requests;
 mod watches;
 
-/// `xtask/scripts/test` selects the tests with real servers by this name.
+/// `cargo xtask test` selects the tests with real servers by this name.
 mod real {
     mod access;
 

@@ -1,6 +1,6 @@
 //! Members are upgraded one after another under load, and no acknowledged write is lost.
 //!
-//! `xtask/scripts/upgrade` builds the version before, and runs this test with the path of its binary in `DETCD_BEFORE`.
+//! `cargo xtask upgrade` builds the version before, and runs this test with the path of its binary in `DETCD_BEFORE`.
 use super::{
     load::{Load, read_all},
     runtime,
@@ -11,7 +11,7 @@ use std::{env, path::Path};
 const MEMBERS: usize = 3;
 
 #[test]
-#[ignore = "needs the version before: run xtask/scripts/upgrade"]
+#[ignore = "needs the version before: run cargo xtask upgrade"]
 fn members_are_upgraded_one_after_another() {
     let before = env::var_os("DETCD_BEFORE").expect("DETCD_BEFORE is the path of the version before");
     let mut cluster = Cluster::prepare(Path::new(&before), &Addresses::reserve(MEMBERS));

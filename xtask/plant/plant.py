@@ -1,4 +1,4 @@
-"""Judges the bugs that cargo-gamma has built, and writes table.md and missed.txt into the directory of the argument. See xtask/plant/run."""
+"""Judges the bugs that cargo-gamma has built, and writes table.md and missed.txt into the directory of the argument. See cargo xtask plant."""
 
 import json
 import os
@@ -114,7 +114,7 @@ class Build:
                 resource.prlimit(process.pid, limit, (most, most))
             _, process.returncode, usage = os.wait4(process.pid, 0)
             if process.returncode in (signal.SIGINT, signal.SIGTERM):
-                sys.exit("xtask/plant/run: interrupted; go on with --go-on")
+                sys.exit("cargo xtask plant: interrupted; go on with --go-on")
             output.seek(0)
             return process.returncode == 0, usage.ru_utime + usage.ru_stime, output.read().decode(errors="replace")
 

@@ -1,4 +1,4 @@
-"""Reads the output of `llvm-cov export`, and writes what was not reached to the directory in the argument. See xtask/scripts/reach."""
+"""Reads the output of `llvm-cov export`, and writes what was not reached to the directory in the argument. See cargo xtask reach."""
 
 import json
 import os

@@ -2,8 +2,8 @@
 # Calls the methods of etcd's client libraries on three members of etcd, then on three of detcd, and compares what they return. Also
 # runs the tests that some libraries ship. reports/clients.md has the results.
 #
-#   tests/ecosystem/clients/run.sh [clientv3|jetcd|node|python|python-old-grpc|rust|etcd-client-tests|etcd3-tests|aetcd-tests]...
-#   tests/ecosystem/clients/run.sh nginx haproxy traefik
+#   cargo xtask clients [clientv3|jetcd|node|python|python-old-grpc|rust|etcd-client-tests|etcd3-tests|aetcd-tests]...
+#   cargo xtask clients nginx haproxy traefik
 #
 # The second line calls the methods of clientv3 through proxies, which must be installed.
 #
@@ -33,11 +33,13 @@ install_clientv3() {
 }
 
 install_jetcd() {
+  type -P mvn >/dev/null || fail 'jetcd needs mvn: install Java 17 and Maven'
   mvn --quiet --batch-mode --file jetcd/pom.xml -DbuildDirectory="$work/jetcd" package dependency:copy-dependencies
   run=(java -cp "$work/jetcd/classes:$work/jetcd/dependency/*" Main)
 }
 
 install_node() {
+  type -P npm >/dev/null || fail 'the suite node needs npm: install Node.js 20'
   mkdir -p "$work/node" && cp node/* "$work/node"
   (cd "$work/node" && npm ci --silent --no-audit --no-fund)
   run=(node "$work/node/main.js")

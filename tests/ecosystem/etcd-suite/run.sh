@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs etcd's own tests with processes of detcd.
 #
-#   run.sh [--our-tools] [common|e2e|all] [REGULAR-EXPRESSION]
+#   cargo xtask etcd-suite [--our-tools] [common|e2e|all] [REGULAR-EXPRESSION]
 #
 # `common` has etcd's tests of a cluster, each in every variant of TLS. Takes ten minutes. `e2e` has those of flags, files, proxies, metrics,
 # curl and much else. Takes fifteen minutes. Without an argument both run. skipped.txt says what is left out, and why.
 #
 # With --our-tools, detcd is also etcdctl and etcdutl. Otherwise these are etcd's.
 #
-# Needs Go, curl, and what tests/reference-etcd/build.sh needs. DETCD_BIN names the daemon; without it, cargo builds one.
+# DETCD_BIN names the daemon; without it, cargo builds one.
 set -euo pipefail
 cd "$(dirname "$0")"
 export GOFLAGS=-mod=readonly
@@ -58,7 +58,7 @@ pattern=${2:-}
 case ${1:-all} in
 common | e2e | all) ;;
 *)
-  echo "run.sh: there is no suite '$1'; use common or e2e" >&2
+  echo "cargo xtask etcd-suite: there is no suite '$1'; use common or e2e" >&2
   exit 64
   ;;
 esac

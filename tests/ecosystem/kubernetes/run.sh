@@ -5,7 +5,7 @@
 # Needs Go 1.26. The first run builds kube-apiserver, which takes five minutes on two idle cores. DETCD_BIN names the daemon.
 # Without it target/release/detcd is used, and built if it is missing. The checks also pass on etcd:
 #
-#   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd tests/ecosystem/kubernetes/run.sh
+#   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd cargo xtask kubernetes
 #
 # With DETCD_KEEP set, the data and the logs are kept.
 set -euo pipefail

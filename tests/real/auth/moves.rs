@@ -22,7 +22,7 @@ fn users_move_from_etcd_36_and_back() {
 }
 
 #[test]
-#[ignore = "needs many versions of etcd: run xtask/scripts/takeover"]
+#[ignore = "needs many versions of etcd: run cargo xtask takeover"]
 fn users_move_from_a_release_and_back() {
     let reference = ReferenceEtcd::find();
     let from = env::var_os("DETCD_FROM").expect("DETCD_FROM is the path of the etcd to take over from");

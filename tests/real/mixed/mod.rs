@@ -1,6 +1,6 @@
 //! A cluster of etcd becomes one of detcd and one of etcd again, member by member, while it serves.
 //!
-//! `DETCD_FROM` names another etcd than the reference, as `xtask/scripts/takeover` does.
+//! `DETCD_FROM` names another etcd than the reference, as `cargo xtask takeover` does.
 mod check_move;
 mod harmless;
 mod leases;
@@ -167,7 +167,7 @@ fn a_new_member_of_either_program_joins_the_other() {
 }
 
 #[test]
-#[ignore = "takes two minutes: run xtask/scripts/takeover"]
+#[ignore = "takes two minutes: run cargo xtask takeover"]
 fn all_members_are_replaced_by_detcd_and_back() {
     replace_members(MEMBERS);
 }

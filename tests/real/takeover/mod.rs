@@ -4,7 +4,7 @@
 //! directory. It must serve each acknowledged write and the right list of members, and a majority of the voters must be needed
 //! and sufficient. Then every member starts as the same etcd again, which must serve the same.
 //!
-//! `xtask/scripts/takeover` installs more versions of etcd, and runs all histories with each.
+//! `cargo xtask takeover` installs more versions of etcd, and runs all histories with each.
 mod archives;
 mod expected;
 mod histories;
@@ -67,7 +67,7 @@ fn one_run_of_each_history() -> Vec<(&'static History, Settings)> {
 }
 
 #[test]
-#[ignore = "needs many versions of etcd: run xtask/scripts/takeover"]
+#[ignore = "needs many versions of etcd: run cargo xtask takeover"]
 fn directories_of_a_release_are_taken_over_and_given_back() {
     let from = env::var_os("DETCD_FROM").expect("DETCD_FROM is the path of the etcd to take over from");
     let to = env::var_os("DETCD_TO").expect("DETCD_TO is the path of the etcd that gets the directories back");
@@ -81,7 +81,7 @@ fn directories_of_a_release_are_taken_over_and_given_back() {
 }
 
 #[test]
-#[ignore = "writes tests/etcd-files/clusters: run xtask/scripts/takeover --archive"]
+#[ignore = "writes tests/etcd-files/clusters: run cargo xtask takeover --archive"]
 fn directories_are_archived() {
     let etcd = env::var_os("DETCD_FROM").expect("DETCD_FROM is the path of the etcd that writes the directories");
     let release = env::var("DETCD_RELEASE").expect("DETCD_RELEASE is the version of that etcd");

@@ -21,7 +21,7 @@ static ALLOCATOR: memory::Counted<System> = memory::Counted(System);
 
 fn main() -> ExitCode {
     earlier_release::LINKED.get_or_init(|| |config, host, stop, witness| Box::pin(run(config, host, stop, witness)));
-    program::OTHER_NAME.get_or_init(|| "tests/two-versions/run");
+    program::OTHER_NAME.get_or_init(|| "cargo xtask two-versions");
     cli::main()
 }
 

@@ -1,4 +1,4 @@
-//! The simulator as the judge of a bug that `xtask/plant/run` has switched on.
+//! The simulator as the judge of a bug that `cargo xtask plant` has switched on.
 use std::{env, path::Path, time::Duration};
 
 use detcd_sim_core::{
@@ -9,7 +9,7 @@ use detcd_sim_core::{
 
 /// `DETCD_RUNS` names the runs, such as `mixed/swarm#1 drill/recovery#2`. The test ends at the first violation.
 #[test]
-#[ignore = "it is for xtask/plant/run; without a planted bug, the sweeps show more"]
+#[ignore = "it is for cargo xtask plant; without a planted bug, the sweeps show more"]
 fn no_run_has_a_violation() {
     for run in env::var("DETCD_RUNS").unwrap_or_default().split_whitespace() {
         let (name, seed) = run.split_once('#').expect("a scenario and a seed");

@@ -1,0 +1,39 @@
+//! What `cargo xtask` says about its tasks.
+use crate::tasks::{self, GROUPS, Task};
+
+pub fn overview() -> String {
+    let mut text = "Usage: cargo xtask TASK [ARGUMENT...]\n       cargo xtask TASK --help\n".to_owned();
+    let width = tasks::all().map(|task| task.name.len()).max().unwrap_or(0);
+    for (title, tasks) in GROUPS {
+        text += &format!("\n{title}:\n");
+        for task in tasks {
+            text += &format!("  {:width$}  {}\n", task.name, task.summary);
+            text += &format!("  {:width$}    {}; needs {}\n", "", task.takes, needs(task));
+        }
+    }
+    text + "\nThe times are for two cores. A build needs Rust, a C compiler and make.\n"
+}
+
+pub fn of(task: &Task, script: &str) -> String {
+    format!("{}\n\nNeeds:  {}\nTakes:  {}\nScript: {}\n", head_comment(script), needs(task), task.takes, task.script)
+}
+
+/// The error for a name that no task has.
+pub fn unknown(name: &str) -> String {
+    let names: Vec<_> = tasks::all().map(|task| task.name).collect();
+    format!("there is no task '{name}'; use --help, or one of {}", names.join(", "))
+}
+
+fn needs(task: &Task) -> String {
+    [task.programs, task.also_needs].concat().join(", ")
+}
+
+/// The docstring or the comment after the line with `#!`.
+fn head_comment(script: &str) -> String {
+    let rest = script.split_once('\n').map_or("", |(_, rest)| rest);
+    if let Some((docstring, _)) = rest.strip_prefix("\"\"\"").and_then(|rest| rest.split_once("\"\"\"")) {
+        return docstring.trim_end().to_owned();
+    }
+    let lines = rest.lines().map_while(|line| line.strip_prefix("# ").or(line.strip_prefix('#')));
+    lines.collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,285 @@
+//! The list of tasks.
+use std::{
+    env,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+pub struct Task {
+    pub name: &'static str,
+    /// From the root of the repository.
+    pub script: &'static str,
+    pub summary: &'static str,
+    /// On two cores.
+    pub takes: &'static str,
+    /// The task starts only if these are in `PATH`.
+    pub programs: &'static [&'static str],
+    /// What is not found through `PATH`, or is needed only with some arguments.
+    pub also_needs: &'static [&'static str],
+}
+
+impl Task {
+    pub fn path(&self) -> PathBuf {
+        root().join(self.script)
+    }
+
+    pub fn missing_programs(&self) -> Vec<&'static str> {
+        let path = env::var_os("PATH").unwrap_or_default();
+        let is_installed = |program| env::split_paths(&path).any(|dir| is_executable(&dir.join(program)));
+        self.programs.iter().copied().filter(|program| !is_installed(*program)).collect()
+    }
+}
+
+pub fn all() -> impl Iterator<Item = &'static Task> {
+    GROUPS.into_iter().flat_map(|(_, tasks)| tasks)
+}
+
+/// Cargo's variable counts at run time too, because checkouts that share a build directory also share this program.
+fn root() -> PathBuf {
+    let own = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&own).parent().expect("this crate is in the repository").to_owned()
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+pub const GROUPS: [(&str, &[Task]); 4] =
+    [("Check a change", CHANGES), ("Check compatibility", COMPATIBILITY), ("Measure", MEASUREMENTS), ("Build", BUILDS)];
+
+const CHANGES: &[Task] = &[
+    Task {
+        name: "ci",
+        script: ".ci/run",
+        summary: "Checks everything that a change must pass",
+        takes: "40 min",
+        programs: &["git", "go", "python3", "npm"],
+        also_needs: &["root for missing packages"],
+    },
+    Task {
+        name: "test",
+        script: "xtask/scripts/test",
+        summary: "Runs every test, also those beside real etcds",
+        takes: "18 min, the first time 30",
+        programs: &["go", "python3"],
+        also_needs: &["pip"],
+    },
+    Task {
+        name: "lint",
+        script: "xtask/lint/run",
+        summary: "Lints shell, Go and Python, and checks Python's types",
+        takes: "20 s, the first time 4 min",
+        programs: &["git", "shellcheck", "go", "gofmt", "python3"],
+        also_needs: &["pip"],
+    },
+    Task {
+        name: "same-hashes",
+        script: "xtask/scripts/same-hashes",
+        summary: "Proves that a change only moves code: each scenario keeps its hash",
+        takes: "5 min, and 4 to build a commit",
+        programs: &["git"],
+        also_needs: &[],
+    },
+    Task {
+        name: "examples",
+        script: "examples/run",
+        summary: "Runs the examples of detcd-test",
+        takes: "1 min, the first time 10",
+        programs: &[],
+        also_needs: &["protoc"],
+    },
+    Task {
+        name: "plant",
+        script: "xtask/plant/run",
+        summary: "Plants bugs in the node, and counts those that are found (mutation tests)",
+        takes: "15 min, and 15 s a bug",
+        programs: &["python3"],
+        also_needs: &["cargo-gamma 0.4.0"],
+    },
+    Task {
+        name: "reach",
+        script: "xtask/scripts/reach",
+        summary: "Says which code of the node no simulated run reaches (coverage)",
+        takes: "11 min",
+        programs: &["python3"],
+        also_needs: &["rustup's llvm-tools"],
+    },
+];
+
+const COMPATIBILITY: &[Task] = &[
+    Task {
+        name: "reference-etcd",
+        script: "tests/reference-etcd/build.sh",
+        summary: "Installs etcd 3.5 and 3.6, with which tests compare detcd",
+        takes: "5 min, once",
+        programs: &["go", "python3"],
+        also_needs: &["pip"],
+    },
+    Task {
+        name: "etcd-suite",
+        script: "tests/ecosystem/etcd-suite/run.sh",
+        summary: "Runs etcd's own tests on detcd",
+        takes: "25 min",
+        programs: &["go", "python3", "curl"],
+        also_needs: &["pip"],
+    },
+    Task {
+        name: "clients",
+        script: "tests/ecosystem/clients/run.sh",
+        summary: "Compares what client libraries return on etcd and on detcd",
+        takes: "10 min",
+        programs: &["go", "python3", "unshare", "ip"],
+        also_needs: &["root", "and for some suites mvn, npm or protoc"],
+    },
+    Task {
+        name: "kubernetes",
+        script: "tests/ecosystem/kubernetes/run.sh",
+        summary: "Runs kube-apiserver on detcd while members are killed",
+        takes: "1 min, the first time 10",
+        programs: &["go"],
+        also_needs: &[],
+    },
+    Task {
+        name: "takeover",
+        script: "xtask/scripts/takeover",
+        summary: "Takes over the data of many etcd versions, and gives it back",
+        takes: "2 min a version, the first time 5",
+        programs: &["go", "python3"],
+        also_needs: &["pip", "micromamba for etcd 3.4"],
+    },
+    Task {
+        name: "upgrade",
+        script: "xtask/scripts/upgrade",
+        summary: "Upgrades a cluster from the release before, under load",
+        takes: "10 s, the first time 3 min",
+        programs: &["git"],
+        also_needs: &[],
+    },
+    Task {
+        name: "two-versions",
+        script: "tests/two-versions/run",
+        summary: "Simulates clusters that mix this version with an earlier release",
+        takes: "6 min, the first time 11",
+        programs: &["git"],
+        also_needs: &[],
+    },
+];
+
+const MEASUREMENTS: &[Task] = &[
+    Task {
+        name: "bench",
+        script: "bench/report",
+        summary: "Measures detcd beside etcd, and replaces the tables of reports/bench.md",
+        takes: "1 hour",
+        programs: &["go", "python3"],
+        also_needs: &["pip", "12 GB of memory", "perf for the profile"],
+    },
+    Task {
+        name: "bench-calls",
+        script: "bench/calls",
+        summary: "Measures scripts that call etcdctl in a loop",
+        takes: "a few minutes",
+        programs: &["unshare", "ip", "openssl", "time"],
+        also_needs: &[],
+    },
+    Task {
+        name: "bench-profile",
+        script: "bench/profile",
+        summary: "Says where the members spend their processor time",
+        takes: "under 1 min a row",
+        programs: &["python3", "perf"],
+        also_needs: &[],
+    },
+    Task {
+        name: "bench-tables",
+        script: "bench/tables",
+        summary: "Shortens the output of detcd-bench to the tables of the report",
+        takes: "1 s",
+        programs: &["python3"],
+        also_needs: &[],
+    },
+];
+
+const BUILDS: &[Task] = &[
+    Task {
+        name: "page",
+        script: "xtask/scripts/page",
+        summary: "Builds and tests the page that shows a simulated run",
+        takes: "1 min",
+        programs: &["npm"],
+        also_needs: &["Chromium"],
+    },
+    Task {
+        name: "pack",
+        script: "sim/data/pack.py",
+        summary: "Packs the directories of etcd that the simulator contains",
+        takes: "under 1 min",
+        programs: &["python3"],
+        also_needs: &[],
+    },
+    Task {
+        name: "release",
+        script: "deploy/release",
+        summary: "Builds the archive, the Debian package and the image",
+        takes: "about 10 min",
+        programs: &["git"],
+        also_needs: &["dpkg-deb for the package", "docker or buildah for the image"],
+    },
+    Task {
+        name: "installations",
+        script: "xtask/scripts/installations",
+        summary: "Installs that release in each way, and uses it",
+        takes: "about 10 min",
+        programs: &["unshare", "ip"],
+        also_needs: &["root", "dpkg for the package"],
+    },
+];
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Scripts that only another script, a test or dpkg starts, or their folders.
+    const PARTS: [&str; 7] = [
+        "deploy/debian",
+        "examples/python",
+        "tests/ecosystem/clients",
+        "tests/ecosystem/questions",
+        "tests/ecosystem/runbook",
+        "xtask/plant/plant.py",
+        "xtask/scripts/reach.py",
+    ];
+    /// Folders with files that tools have made.
+    const BUILT: [&str; 5] = [".git", ".venv", "target", "node_modules", "bin"];
+
+    fn scripts(path: &Path) -> Vec<PathBuf> {
+        if path.is_dir() {
+            let entries = fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+            let written = entries.filter(|path| !path.is_symlink() && !BUILT.iter().any(|name| path.ends_with(name)));
+            return written.flat_map(|path| scripts(&path)).collect();
+        }
+        let is_script = path.extension().is_some_and(|end| end == "sh" || end == "py")
+            || (is_executable(path) && fs::read(path).unwrap().starts_with(b"#!"));
+        Vec::from_iter(is_script.then(|| path.to_owned()))
+    }
+
+    #[test]
+    fn every_script_has_a_task() {
+        let mut left = scripts(&root());
+        left.retain(|script| all().all(|task| task.path() != *script));
+        for part in PARTS {
+            let removed = left.extract_if(.., |script| script.starts_with(root().join(part))).count();
+            assert!(removed > 0, "{part} has no script; remove it from PARTS");
+        }
+        assert!(left.is_empty(), "add a task to xtask/src/tasks.rs for each of {left:#?}");
+    }
+
+    #[test]
+    fn every_task_has_a_script() {
+        for task in all() {
+            assert!(is_executable(&task.path()), "{} is no program", task.script);
+        }
+    }
+}
