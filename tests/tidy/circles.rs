@@ -3,8 +3,6 @@
 //! A module depends on what its code names through `crate::`, `super::` or `self::`; test code does not count. Only
 //! siblings are compared: when `a::b` uses `c::d`, then `a` depends on `c`. A module and its own submodules are one
 //! unit. Items of the crate's root, re-exports included, belong to no module.
-//!
-//! The crate's top modules are checked, and the submodules of each. Deeper ones are often parts of one type.
 use super::{
     modules,
     source::{File, Tree, line_of},
@@ -15,8 +13,6 @@ use std::{
     sync::LazyLock,
 };
 
-/// The depth of the modules that are compared, where the crate's top modules have depth 1.
-const DEPTH_MAX: usize = 2;
 const TEST_ATTRIBUTE: &str = "#[cfg(test)]";
 static TEST_MODULE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"#\[cfg\(test\)\]\s*(?:pub(?:\([\w\s]+\))?\s+)?mod\s+(\w+)\s*;").expect("a valid pattern")
@@ -81,9 +77,6 @@ fn dependencies<'a>(tree: &'a Tree, root: &str) -> BTreeMap<ModulePath, Siblings
             let target = resolve(module, &names, &modules);
             let shared = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             let (Some(from), Some(to)) = (module.get(shared), target.get(shared)) else { continue };
-            if shared >= DEPTH_MAX {
-                continue;
-            }
             let siblings = found.entry(module[..shared].to_vec()).or_default();
             let (path, file) = (names.join("::"), file.path.as_str());
             let new = Dependency { from: from.clone(), to: to.clone(), file, line, path, count: 0 };
@@ -243,6 +236,8 @@ mod tests {
         // Below the crate's top modules as well.
         let inner = [("a", "mod x; mod y;"), ("a/x", "use super::y::Item;"), ("a/y", "use crate::a::x;")];
         check(&inner, &["c/src/a/x.rs:1: x -> y", "c/src/a/y.rs:1: y -> x"]);
+        let deep = [("a", "mod b;"), ("a/b", "mod x; mod y;"), ("a/b/x", "use super::y;"), ("a/b/y", "use super::x;")];
+        check(&deep, &["c/src/a/b/x.rs:1: x -> y", "c/src/a/b/y.rs:1: y -> x"]);
     }
 
     #[test]

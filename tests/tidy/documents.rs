@@ -204,7 +204,7 @@ mod tests {
             ("sim/core/src/checkers/watch.rs", "fn name(&self) -> &'static str {\n    \"watch\"\n}\nfn f() { \"x\" }");
         let list = ("sim/core/src/checkers/mod.rs", "const NAMES: [&str; 2] = [\"durability\",\n \"recovery\"];");
         let right = "## 1. A title\n- Checked by: `watch`,\n  `durability`, `recovery`\n- Attacked by: `crash/torn`\n\
-             - Kept by: `sim/src`, `sim/core/src/checkers/watch.rs`\n";
+             - Kept by: `sim/core/src`, `sim/core/src/checkers/watch.rs`\n";
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, right)], &[]);
         let wrong = "## 1. A title\n- Checked by: `watch`, `watcher`\n- Attacked by: `crash/tear`\n\
              - Kept by: `sim/source`\n\n## 2. Another\n- Checked by: `recovery`\n";

@@ -12,8 +12,7 @@ use detcd_node::runtime::host::{BoxFuture, Disk, File, Open};
 
 use super::{
     Shared,
-    ops::{DirOp, FileOp},
-    queue::{Completion, HandleId, Reply},
+    queue::{Completion, DirOp, FileOp, HandleId, Reply},
     state::process_dead,
     tree::FileId,
 };

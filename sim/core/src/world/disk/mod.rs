@@ -2,12 +2,12 @@
 //!
 //! Like a real one, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable. The
 //! model has four levels:
-//! - Sectors, the unit in which a disk writes: `durable_file.rs` holds the durable bytes of one file. They are kept in
-//!   `sparse.rs`, and `extents.rs` keeps sets of sectors and blocks.
+//! - Sectors, the unit in which a disk writes: `medium` holds the durable bytes of files.
 //! - The page cache: `content.rs` holds the writes that are not durable yet, and decides what a power loss leaves of
 //!   them. The disk's own volatile write cache needs no model of its own, because an fsync empties both.
 //! - Directory entries: `tree.rs` holds the names of files, which need an fsync of their directory.
-//! - Operations: `queue.rs` has those in flight, `ops.rs` does them, and `handle.rs` is what a process calls.
+//! - Operations: `handle.rs` is what a process calls, `queue.rs` has those in flight, `dispatch.rs` times them, and
+//!   `ops.rs` does them.
 //!
 //! One [`SimDisk`] outlives all processes of its machine. Each process gets its own handle from
 //! [`SimDisk::new_process`]. The handle ends with `kill`, with `power_loss`, or with the next `new_process`. From then
@@ -16,10 +16,7 @@
 //! Operations are queued when they are called. There is one queue for each file, and one for all directories. An
 //! operation takes effect when its time has come, even if nothing awaits it.
 //!
-//! The disk can fail in every way in which real ones do: `faults.rs` has errors, syncs without effect and delays,
-//! `space.rs` the full disk, `damage.rs` bit rot and unreadable sectors, `misdirected.rs` misdirected writes,
-//! `image.rs` a disk that is replaced by an older copy, and `crash.rs` a power loss at any chosen step. [`DiskStats`]
-//! counts the effects of each.
+//! The disk can fail in every way in which real ones do, see `faults`. [`DiskStats`] counts the effects of each.
 //!
 //! Invariants:
 //! - What a sync has acknowledged survives every power loss. The exceptions are injected: syncs without effect,
@@ -28,18 +25,15 @@
 //! - The faults that apply to an operation are those at the time at which it takes effect.
 //! - Effects are applied, and reported to the observer, when the disk is next used after their time. Those of one queue
 //!   are reported in their order. No lock is held then, so the observer may call the disk.
+mod armed;
 mod content;
-mod crash;
-mod damage;
+mod dispatch;
 mod faults;
 mod handle;
-mod image;
 mod medium;
-mod misdirected;
 mod ops;
 mod queue;
 mod report;
-mod space;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -51,12 +45,14 @@ use detcd_node::runtime::host::Disk;
 use parking_lot::Mutex;
 
 pub use self::{
-    crash::{StepKind, Unsynced},
-    damage::{BitRot, CorruptedRange},
-    faults::{FaultId, FaultSpan, IoKind, Paths},
-    image::Image,
+    armed::{FaultId, FaultSpan, IoKind, Paths},
+    faults::{
+        crash::Unsynced,
+        damage::{BitRot, CorruptedRange},
+        image::Image,
+    },
     medium::durable_file::{BLOCK, SECTOR},
-    report::{DiskEvent, DiskObserver, DiskStats},
+    report::{DiskEvent, DiskObserver, DiskStats, StepKind},
 };
 use self::{handle::DiskHandle, state::DiskState};
 use super::{

@@ -1,42 +1,18 @@
 //! The operations of the file system: what each does when it takes effect.
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use detcd_node::runtime::host::Open;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    DiskEvent,
-    crash::StepKind,
-    faults::{IoKind, unreadable},
+    DiskEvent, IoKind, StepKind,
+    faults::operations::unreadable,
     medium::durable_file::{BLOCK, SECTOR, sectors, units},
-    queue::{HandleId, Reply},
+    queue::{DirOp, FileOp, HandleId, Reply},
     state::{DiskState, Inode, normalize},
     tree::FileId,
 };
 use crate::world::seed::Rng;
-
-/// Operations on one file.
-pub enum FileOp {
-    Len,
-    Read { offset: u64, len: usize },
-    Write { offset: u64, data: Vec<u8>, sync: bool },
-    SetLen { len: u64 },
-    Allocate { len: u64 },
-    Sync,
-}
-
-/// Operations on directory entries.
-pub enum DirOp {
-    CreateDirAll(PathBuf),
-    List(PathBuf),
-    Open(PathBuf, Open),
-    Rename(PathBuf, PathBuf),
-    Remove(PathBuf),
-    SyncDir(PathBuf),
-}
 
 impl DiskState {
     pub fn run_file_op(&mut self, file: FileId, op: FileOp) -> io::Result<Reply> {

@@ -1,9 +1,30 @@
 //! Operations in flight. Each queue takes effect in order, one operation at a time.
-use std::{collections::VecDeque, io, sync::Arc, task::Waker, time::Duration};
+use std::{collections::VecDeque, io, path::PathBuf, sync::Arc, task::Waker, time::Duration};
 
+use detcd_node::runtime::host::Open;
 use parking_lot::Mutex;
 
 use super::{DiskStats, tree::FileId};
+
+/// Operations on one file.
+pub enum FileOp {
+    Len,
+    Read { offset: u64, len: usize },
+    Write { offset: u64, data: Vec<u8>, sync: bool },
+    SetLen { len: u64 },
+    Allocate { len: u64 },
+    Sync,
+}
+
+/// Operations on directory entries.
+pub enum DirOp {
+    CreateDirAll(PathBuf),
+    List(PathBuf),
+    Open(PathBuf, Open),
+    Rename(PathBuf, PathBuf),
+    Remove(PathBuf),
+    SyncDir(PathBuf),
+}
 
 /// The result of an operation.
 pub enum Reply {

@@ -1,7 +1,19 @@
 //! What a disk reports: counters, and events for its observer.
 use std::sync::Arc;
 
-use super::crash::StepKind;
+/// The kinds of steps: operations that change the medium.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum StepKind {
+    Write,
+    SetLen,
+    Allocate,
+    Sync,
+    Create,
+    CreateDir,
+    Rename,
+    Remove,
+    SyncDir,
+}
 
 /// Counters of what the disk did. Every fault has a counter of its effects, so that a run can show that the fault took
 /// effect.

@@ -29,6 +29,7 @@ mod pipe;
 mod process;
 #[cfg(test)]
 mod retransmission_tests;
+mod state;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -45,11 +46,7 @@ pub use self::{
     backoff::Backoff,
     link::{LinkParams, LinkStats},
 };
-use self::{
-    fabric::Fabric,
-    link::Link,
-    process::{ProcessNet, State},
-};
+use self::{fabric::Fabric, link::Link, process::ProcessNet, state::State};
 use super::{clock::Delay, executor::SimTime, seed::Seed};
 
 /// The parameters of all connections.

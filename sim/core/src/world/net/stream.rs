@@ -8,7 +8,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Shared, conn::Side, process::ConnIndex};
+use super::{Shared, conn::Side, state::ConnIndex};
 
 pub struct SimStream {
     pub shared: Arc<Shared>,

@@ -11,42 +11,16 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    DiskEvent,
-    faults::{FaultId, Paths},
-    medium::durable_file::{BLOCK, SECTOR, units},
-    state::DiskState,
-    tree::FileId,
+use crate::world::{
+    disk::{
+        DiskEvent,
+        armed::{Misdirection, Paths},
+        medium::durable_file::{BLOCK, SECTOR, units},
+        state::DiskState,
+        tree::FileId,
+    },
+    seed::Rng,
 };
-use crate::world::seed::{ChaCha8Rng, Rng, Seed};
-
-/// The current faults of this kind.
-#[derive(Default)]
-pub struct Misdirections(Vec<Misdirection>);
-
-struct Misdirection {
-    id: FaultId,
-    left: u64,
-    from: Paths,
-    to: Paths,
-    rng: ChaCha8Rng,
-    affected: u64,
-}
-
-impl Misdirections {
-    pub fn add(&mut self, id: FaultId, count: u64, from: Paths, to: Paths, seed: u64) {
-        self.0.push(Misdirection { id, left: count, from, to, rng: Seed(seed).child("astray", 0).rng(), affected: 0 });
-    }
-
-    /// Returns the number of writes that the fault misdirected.
-    pub fn remove_fault(&mut self, id: FaultId) -> u64 {
-        self.0.extract_if(.., |fault| fault.id == id).map(|fault| fault.affected).sum()
-    }
-
-    pub fn remove_faults(&mut self) {
-        self.0.clear();
-    }
-}
 
 impl DiskState {
     /// Misdirects this write if a fault applies to it. Returns whether it did.

@@ -8,7 +8,7 @@
 //! enough space is free.
 use std::{collections::BTreeSet, io, ops::Range};
 
-use super::{
+use crate::world::disk::{
     SimDisk,
     medium::durable_file::{BLOCK, units},
     state::DiskState,

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{
+use crate::world::disk::{
     DiskEvent, SimDisk,
     content::Content,
     medium::durable_file::DurableFile,
@@ -23,7 +23,7 @@ struct Durable {
 }
 
 impl Image {
-    pub(super) fn new<'a>(tree: &Tree, content: impl Fn(FileId) -> &'a Content) -> Image {
+    pub(crate) fn new<'a>(tree: &Tree, content: impl Fn(FileId) -> &'a Content) -> Image {
         let entries = tree.listing();
         let named = entries.values().flat_map(BTreeMap::values).filter_map(|entry| match entry {
             Entry::File(file) => Some(*file),

@@ -19,28 +19,15 @@
 //! because they are outcomes of earlier crash points.
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
-use super::{
-    DiskEvent, SimDisk,
+use super::image::Image;
+use crate::world::disk::{
+    DiskEvent, SimDisk, StepKind,
+    armed::CrashPoint,
     content::Content,
-    image::Image,
     medium::durable_file::SECTOR,
     state::{DiskState, process_dead},
     tree::Tree,
 };
-
-/// The kinds of steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum StepKind {
-    Write,
-    SetLen,
-    Allocate,
-    Sync,
-    Create,
-    CreateDir,
-    Rename,
-    Remove,
-    SyncDir,
-}
 
 /// An item that is not durable yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,36 +49,6 @@ impl fmt::Display for Unsynced {
             Unsynced::Length { path, to, .. } => write!(f, "the length {to} of {path} is not"),
             Unsynced::Sector { path, offset } => write!(f, "the {SECTOR} bytes at {offset} of {path} are not"),
         }
-    }
-}
-
-/// The steps so far, and the next crash point.
-#[derive(Default)]
-pub struct Crash {
-    steps: u64,
-    next: Option<CrashPoint>,
-    /// A crash point was reached, and its outcome is not chosen yet.
-    unresolved: bool,
-}
-
-struct CrashPoint {
-    step: u64,
-    before: bool,
-    callback: Box<dyn FnOnce() + Send>,
-}
-
-impl Crash {
-    /// The outcome of the last crash point is chosen.
-    pub fn resolve(&mut self) {
-        self.unresolved = false;
-    }
-
-    pub fn remove_fault(&mut self) {
-        self.next = None;
-    }
-
-    fn is_due(&self, before: bool) -> bool {
-        self.next.as_ref().is_some_and(|next| next.step == self.steps && next.before == before)
     }
 }
 

@@ -8,15 +8,17 @@ use std::{collections::BTreeSet, io, ops::Range, path::Path, sync::Arc};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    DiskEvent, SimDisk,
-    content::Content,
-    faults::Paths,
-    medium::durable_file::{DurableFile, SECTOR},
-    state::{DiskState, normalize},
-    tree::FileId,
+use crate::world::{
+    disk::{
+        DiskEvent, SimDisk,
+        armed::Paths,
+        content::Content,
+        medium::durable_file::{DurableFile, SECTOR},
+        state::{DiskState, normalize},
+        tree::FileId,
+    },
+    seed::Rng,
 };
-use crate::world::seed::Rng;
 
 /// Random bit rot.
 #[derive(Clone)]

@@ -1,0 +1,236 @@
+//! The faults that are armed on a disk, and the operations that each waits for. `faults` arms them and carries them out.
+use std::{path::Path, sync::Arc, time::Duration};
+
+use super::DiskStats;
+use crate::world::seed::{ChaCha8Rng, Seed};
+
+/// The paths to which a fault applies. Paths are absolute, such as `/data/wal`.
+#[derive(Clone)]
+pub struct Paths(Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl Paths {
+    pub fn all() -> Paths {
+        Paths::that(|_| true)
+    }
+
+    /// This path, and everything below it if it is a directory.
+    pub fn under(path: impl AsRef<Path>) -> Paths {
+        let root = path.as_ref().to_owned();
+        Paths::that(move |path| Path::new(path).starts_with(&root))
+    }
+
+    /// The paths for which the function returns true.
+    pub fn that(holds: impl Fn(&str) -> bool + Send + Sync + 'static) -> Paths {
+        Paths(Arc::new(holds))
+    }
+
+    pub fn contain(&self, path: &str) -> bool {
+        (self.0)(path)
+    }
+}
+
+/// The operations to which a fault applies. The time at which an operation takes effect counts, not the time of its
+/// call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultSpan {
+    /// The next so many matching operations.
+    Next(u64),
+    /// One matching operation, after so many that succeed.
+    OneAfter(u64),
+    /// All matching operations before this simulated time.
+    Until(Duration),
+}
+
+/// The kinds of operations that can fail separately.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum IoKind {
+    Read,
+    /// Includes resizes and allocations.
+    Write,
+    /// Of files and directories. A `write_sync` is a write and then a sync.
+    Sync,
+    /// Opens, lists, and changes of directory entries.
+    Entry,
+}
+
+/// Identifies one fault of one disk. Ids are never reused.
+pub type FaultId = u64;
+
+pub struct ErrorFault {
+    pub id: FaultId,
+    pub io: IoKind,
+    pub paths: Paths,
+    pub span: FaultSpan,
+    /// The `errno`.
+    pub error: i32,
+    /// The number of operations that this fault made fail.
+    pub affected: u64,
+}
+
+/// Multiplies the duration of syncs, and then adds to it.
+pub struct SlowSync {
+    pub id: FaultId,
+    pub factor: u32,
+    pub extra: Duration,
+    pub affected: u64,
+}
+
+/// Limits the capacity, in bytes.
+pub struct CapacityLimit {
+    pub id: FaultId,
+    pub bytes: u64,
+    pub affected: u64,
+}
+
+impl ErrorFault {
+    fn applies(&mut self, io: IoKind, paths: &[&str], at: Duration) -> bool {
+        if self.io != io || !paths.iter().any(|path| self.paths.contain(path)) {
+            return false;
+        }
+        match &mut self.span {
+            FaultSpan::Next(left) => {
+                let applies = *left > 0;
+                *left = left.saturating_sub(1);
+                applies
+            }
+            FaultSpan::OneAfter(0) => {
+                self.span = FaultSpan::Next(0);
+                true
+            }
+            FaultSpan::OneAfter(earlier) => {
+                *earlier -= 1;
+                false
+            }
+            FaultSpan::Until(end) => at < *end,
+        }
+    }
+}
+
+/// The current faults of a disk.
+#[derive(Default)]
+pub struct Faults {
+    pub stalled_until: Duration,
+    /// Every sync of these paths whose number is a multiple of this has no effect. 0 is for none.
+    pub ignored_one_in: u64,
+    pub ignored_paths: Option<Paths>,
+    pub syncs: u64,
+    last: FaultId,
+    pub slow: Vec<SlowSync>,
+    pub errors: Vec<ErrorFault>,
+    pub limits: Vec<CapacityLimit>,
+}
+
+impl Faults {
+    pub fn next_id(&mut self) -> FaultId {
+        self.last += 1;
+        self.last
+    }
+
+    pub fn sync_time(&mut self, drawn: Duration, stats: &mut DiskStats) -> Duration {
+        stats.slowed_syncs += u64::from(!self.slow.is_empty());
+        self.slow.iter_mut().fold(drawn, |time, slow| {
+            slow.affected += 1;
+            time.saturating_mul(slow.factor).saturating_add(slow.extra)
+        })
+    }
+
+    /// Whether this sync has no effect.
+    pub fn ignores_sync(&mut self, path: &str) -> bool {
+        if self.ignored_paths.as_ref().is_some_and(|paths| !paths.contain(path)) {
+            return false;
+        }
+        self.syncs += 1;
+        self.ignored_one_in > 0 && self.syncs.is_multiple_of(self.ignored_one_in)
+    }
+
+    /// The `errno` with which this operation fails, if it does. All matching faults with an end time count the
+    /// operation. A fault for the next operations is not used up if another one already makes this operation fail.
+    pub fn error_for(&mut self, io: IoKind, paths: &[&str], at: Duration) -> Option<i32> {
+        let mut error = None;
+        for fault in &mut self.errors {
+            let waits = error.is_some() && matches!(fault.span, FaultSpan::Next(_));
+            if !waits && fault.applies(io, paths, at) {
+                fault.affected += 1;
+                error = error.or(Some(fault.error));
+            }
+        }
+        error
+    }
+
+    /// The smallest capacity limit of all faults, in bytes.
+    pub fn limit(&self) -> Option<u64> {
+        self.limits.iter().map(|limit| limit.bytes).min()
+    }
+
+    /// An operation found no space. The fault with the smallest limit counts it.
+    pub fn count_full(&mut self) {
+        if let Some(limit) = self.limits.iter_mut().min_by_key(|limit| limit.bytes) {
+            limit.affected += 1;
+        }
+    }
+
+    pub fn remove_fault(&mut self, id: FaultId) -> u64 {
+        let errors = self.errors.extract_if(.., |fault| fault.id == id).map(|fault| fault.affected);
+        let slow = self.slow.extract_if(.., |slow| slow.id == id).map(|slow| slow.affected);
+        let limits = self.limits.extract_if(.., |limit| limit.id == id).map(|limit| limit.affected);
+        errors.chain(slow).chain(limits).sum()
+    }
+}
+
+/// The faults that misdirect writes.
+#[derive(Default)]
+pub struct Misdirections(pub Vec<Misdirection>);
+
+pub struct Misdirection {
+    pub id: FaultId,
+    pub left: u64,
+    pub from: Paths,
+    pub to: Paths,
+    pub rng: ChaCha8Rng,
+    pub affected: u64,
+}
+
+impl Misdirections {
+    pub fn add(&mut self, id: FaultId, count: u64, from: Paths, to: Paths, seed: u64) {
+        self.0.push(Misdirection { id, left: count, from, to, rng: Seed(seed).child("astray", 0).rng(), affected: 0 });
+    }
+
+    /// Returns the number of writes that the fault misdirected.
+    pub fn remove_fault(&mut self, id: FaultId) -> u64 {
+        self.0.extract_if(.., |fault| fault.id == id).map(|fault| fault.affected).sum()
+    }
+
+    pub fn remove_faults(&mut self) {
+        self.0.clear();
+    }
+}
+
+/// The steps so far, and the next crash point.
+#[derive(Default)]
+pub struct Crash {
+    pub steps: u64,
+    pub next: Option<CrashPoint>,
+    /// A crash point was reached, and its outcome is not chosen yet.
+    pub unresolved: bool,
+}
+
+pub struct CrashPoint {
+    pub step: u64,
+    pub before: bool,
+    pub callback: Box<dyn FnOnce() + Send>,
+}
+
+impl Crash {
+    /// The outcome of the last crash point is chosen.
+    pub fn resolve(&mut self) {
+        self.unresolved = false;
+    }
+
+    pub fn remove_fault(&mut self) {
+        self.next = None;
+    }
+
+    pub fn is_due(&self, before: bool) -> bool {
+        self.next.as_ref().is_some_and(|next| next.step == self.steps && next.before == before)
+    }
+}
