@@ -14,19 +14,16 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use detcd_node::proto::{etcdserverpb as kv, v3electionpb as election, v3lockpb as lock};
+use detcd_node::{
+    net::http2::frames::{DATA, HEAD_BYTES, HEADERS, Parser, RST_STREAM},
+    proto::{etcdserverpb as kv, v3electionpb as election, v3lockpb as lock},
+};
 use detcd_sim_core::{history::Event, monitor::recorder::Recorder};
 use loona_hpack::Decoder;
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// What a client sends before its first frame.
-const PREFACE_BYTES: usize = 24;
-const HEAD_BYTES: usize = 9;
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
 /// Bytes before each message: whether it is compressed, and its length.
 const MESSAGE_HEAD_BYTES: usize = 5;
 /// Longer texts are cut.
@@ -62,8 +59,8 @@ impl Calls {
         for number in lost {
             self.note(&format!("call {number} gets no answer, because its connection ended"));
         }
-        let sent = Direction { to_skip: PREFACE_BYTES, ..Direction::default() };
-        Observed { io, calls: self.clone(), member, sent, received: Direction::default(), open: BTreeMap::new() }
+        let received = Direction { parser: Parser::without_preface(), ..Direction::default() };
+        Observed { io, calls: self.clone(), member, sent: Direction::default(), received, open: BTreeMap::new() }
     }
 }
 
@@ -89,7 +86,7 @@ struct Call {
 /// The bytes that go in one direction.
 #[derive(Default)]
 struct Direction {
-    to_skip: usize,
+    parser: Parser,
     /// Less than a frame.
     rest: BytesMut,
     decoder: Decoder<'static>,
@@ -103,19 +100,19 @@ enum Frame {
 
 impl Direction {
     /// The frames that these bytes complete, each with its stream.
-    fn read(&mut self, bytes: &[u8]) -> Vec<(u32, Frame)> {
-        let skipped = self.to_skip.min(bytes.len());
-        self.to_skip -= skipped;
-        self.rest.extend_from_slice(&bytes[skipped..]);
+    fn read(&mut self, mut bytes: &[u8]) -> Vec<(u32, Frame)> {
         let mut frames = Vec::new();
-        while let Some(head) = self.rest.first_chunk::<HEAD_BYTES>() {
-            let end = HEAD_BYTES + u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-            let (kind, stream) = (head[3], u32::from_be_bytes([head[5], head[6], head[7], head[8]]));
-            if self.rest.len() < end {
+        while let Some(piece) = self.parser.piece(bytes) {
+            self.rest.extend_from_slice(&bytes[..piece.len]);
+            bytes.advance(piece.len);
+            if !piece.is_last {
                 break;
             }
-            let payload = self.rest.split_to(end).freeze().slice(HEAD_BYTES..);
-            match kind {
+            let frame = self.rest.split().freeze();
+            let Some(head) = piece.head else { continue };
+            let stream = head.stream;
+            let payload = frame.slice(HEAD_BYTES..);
+            match head.kind {
                 DATA => frames.push((stream, Frame::Data(payload))),
                 HEADERS => {
                     let headers = self.decoder.decode(&payload).unwrap_or_default();

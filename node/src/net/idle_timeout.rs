@@ -14,17 +14,14 @@ use std::{
 use hyper::rt::Timer;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::http2::frames::Parser;
 use crate::runtime::host::{Clock, Io, Sleep};
-
-/// The first bytes of an HTTP/2 connection. No HTTP/1 request begins with them.
-pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// A connection that fails with [`io::ErrorKind::TimedOut`] if the other side does not show in time whether it speaks HTTP/1 or
 /// HTTP/2. hyper waits for that without a limit; for everything later it has timeouts.
 pub struct NotSilent {
     io: Io,
-    /// Bytes of the preface received so far.
-    preface_bytes: usize,
+    parser: Parser,
     /// `None` once the protocol is known.
     timeout: Option<Sleep>,
     /// Bytes received so far.
@@ -52,7 +49,7 @@ struct HeadSleep {
 
 impl NotSilent {
     pub fn new(io: Io, timeout: Sleep) -> NotSilent {
-        NotSilent { io, preface_bytes: 0, timeout: Some(timeout), received: Arc::default() }
+        NotSilent { io, parser: Parser::default(), timeout: Some(timeout), received: Arc::default() }
     }
 
     /// To be called before anything is received.
@@ -61,10 +58,8 @@ impl NotSilent {
     }
 
     fn detect_protocol(&mut self, bytes: &[u8]) {
-        let expected = &PREFACE[self.preface_bytes..];
-        let len = bytes.len().min(expected.len());
-        self.preface_bytes += len;
-        if bytes[..len] != expected[..len] || self.preface_bytes == PREFACE.len() {
+        self.parser.piece(bytes);
+        if self.parser.is_http2().is_some() {
             self.timeout = None;
         }
     }

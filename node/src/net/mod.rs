@@ -6,5 +6,5 @@ pub(crate) mod batched_writes;
 pub(crate) mod connection;
 pub(crate) mod drain;
 pub mod happy_eyeballs;
-pub(crate) mod http2;
+pub mod http2;
 pub(crate) mod idle_timeout;

@@ -14,22 +14,13 @@ use http::uri::Authority;
 use loona_hpack::{Decoder, Encoder};
 use tokio::io::{AsyncRead, ReadBuf};
 
-use crate::net::idle_timeout::PREFACE;
+use super::frames::{
+    CONTINUATION, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED, PAYLOAD_BYTES_MAX, PRIORITY, Parser,
+};
 
 const VALID: &[u8] = b"localhost";
-/// Bytes of a frame before its payload.
-pub const HEAD_BYTES: usize = 9;
-/// The largest payload of a frame that h2 accepts by default, in bytes.
-pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The largest sum of names and values of a request's headers, in bytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
-
-const HEADERS: u8 = 1;
-const CONTINUATION: u8 = 9;
-pub const END_STREAM: u8 = 0x1;
-const END_HEADERS: u8 = 0x4;
-const PADDED: u8 = 0x8;
-const PRIORITY: u8 = 0x20;
 
 /// What a client sends, as h2 reads it.
 pub struct AnyAuthority<T> {
@@ -44,29 +35,12 @@ pub struct AnyAuthority<T> {
 struct Requests {
     /// Received, and not yet in a complete frame.
     input: BytesMut,
-    has_preface: bool,
+    parser: Parser,
     decoder: Decoder<'static>,
     /// Present once the first authority was invalid.
     encoder: Option<Encoder<'static>>,
     /// The header block that is being received: the head of its first frame, its frames as they came, and the block itself.
     block: Option<(Head, BytesMut, BytesMut)>,
-}
-
-/// What a frame begins with.
-#[derive(Clone, Copy)]
-pub struct Head {
-    pub payload_bytes: usize,
-    pub kind: u8,
-    pub flags: u8,
-    pub stream: [u8; 4],
-}
-
-impl Head {
-    pub fn read(bytes: &[u8]) -> Option<Head> {
-        let head = bytes.get(..HEAD_BYTES)?;
-        let payload_bytes = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
-        Some(Head { payload_bytes, kind: head[3], flags: head[4], stream: [head[5], head[6], head[7], head[8]] })
-    }
 }
 
 impl<T> AnyAuthority<T> {
@@ -76,34 +50,28 @@ impl<T> AnyAuthority<T> {
 }
 
 impl Requests {
-    /// Moves what is complete from `input` to `output`. Returns whether the rest of the connection can be passed on as it is.
-    fn advance(&mut self, output: &mut BytesMut) -> io::Result<bool> {
-        if !self.has_preface {
-            let len = self.input.len().min(PREFACE.len());
-            if self.input[..len] != PREFACE[..len] {
-                return Ok(true); // HTTP/1
-            }
-            if len < PREFACE.len() {
-                return Ok(false);
-            }
-            output.extend_from_slice(&self.input.split_to(len));
-            self.has_preface = true;
-        }
-        while let Some(head) = Head::read(&self.input) {
-            if head.payload_bytes > PAYLOAD_BYTES_MAX {
+    /// Takes pieces of `received`, and moves what they complete to `output`. Returns whether the rest of the connection can be passed on
+    /// as it is.
+    fn advance(&mut self, received: &mut &[u8], output: &mut BytesMut) -> io::Result<bool> {
+        while let Some(piece) = self.parser.piece(received) {
+            if piece.head.is_some_and(|head| head.payload_bytes > PAYLOAD_BYTES_MAX) {
                 return Err(malformed("a frame is too long"));
             }
-            if self.input.len() < HEAD_BYTES + head.payload_bytes {
+            self.input.extend_from_slice(&received[..piece.len]);
+            received.advance(piece.len);
+            if !piece.is_last {
                 break;
             }
-            let frame = self.input.split_to(HEAD_BYTES + head.payload_bytes);
-            if ![HEADERS, CONTINUATION].contains(&head.kind) {
+            let frame = self.input.split();
+            let Some(head) = piece.head.filter(|head| [HEADERS, CONTINUATION].contains(&head.kind)) else {
                 output.extend_from_slice(&frame);
-            } else if self.add_to_block(head, &frame)? && self.end_block(output)? {
+                continue;
+            };
+            if self.add_to_block(head, &frame)? && self.end_block(output)? {
                 return Ok(true);
             }
         }
-        Ok(false)
+        Ok(self.parser.is_http2() == Some(false))
     }
 
     /// Returns whether the header block is complete.
@@ -159,9 +127,7 @@ fn write_block(head: Head, block: &[u8], output: &mut BytesMut) {
     let count = block.len().div_ceil(PAYLOAD_BYTES_MAX);
     for (number, payload) in block.chunks(PAYLOAD_BYTES_MAX).enumerate() {
         flags |= if number + 1 == count { END_HEADERS } else { 0 };
-        output.extend_from_slice(&(payload.len() as u32).to_be_bytes()[1..]);
-        output.extend_from_slice(&[kind, flags]);
-        output.extend_from_slice(&head.stream);
+        output.extend_from_slice(&Head { payload_bytes: payload.len(), kind, flags, ..head }.to_bytes());
         output.extend_from_slice(payload);
         (kind, flags) = (CONTINUATION, 0);
     }
@@ -187,9 +153,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for AnyAuthority<T> {
             let mut space = [0; 4 << 10];
             let mut received = ReadBuf::new(&mut space);
             ready!(Pin::new(&mut this.io).poll_read(cx, &mut received))?;
-            requests.input.extend_from_slice(received.filled());
-            if received.filled().is_empty() || requests.advance(&mut this.output)? {
+            let mut received = received.filled();
+            if received.is_empty() || requests.advance(&mut received, &mut this.output)? {
                 this.output.unsplit(mem::take(&mut requests.input));
+                this.output.extend_from_slice(received);
                 this.requests = None;
             }
         }
@@ -201,6 +168,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
+    use crate::net::http2::frames::PREFACE;
 
     fn headers(authority: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
         let headers =

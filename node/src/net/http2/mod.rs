@@ -1,4 +1,5 @@
 //! Lets h2 serve the clients that etcd serves, where h2 alone would end their connections.
-pub mod authority;
-pub mod late_data;
-pub mod small_frames;
+pub(crate) mod authority;
+pub mod frames;
+pub(crate) mod late_data;
+pub(crate) mod small_frames;

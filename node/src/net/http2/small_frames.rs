@@ -18,110 +18,61 @@ use tokio::{
     sync::oneshot,
 };
 
-use super::authority::{END_STREAM, HEAD_BYTES, Head, PAYLOAD_BYTES_MAX};
-use crate::{net::idle_timeout::PREFACE, runtime::tasks};
+use super::frames::{DATA, END_STREAM, HEAD_BYTES, Head, PAYLOAD_BYTES_MAX, Parser};
+use crate::runtime::tasks;
 
-const DATA: u8 = 0;
 /// Frames that h2 gets before the calls take theirs. h2 allows thousands of small ones. `serve.rs` sets its limit for new streams that are reset already to the same number.
 pub const FRAMES_AT_ONCE: usize = 1_000;
 
 /// What a client sends, as h2 reads it.
 pub struct SmallFrames<T> {
     io: T,
-    /// `None` for HTTP/1.
-    frames: Option<Frames>,
+    parser: Parser,
+    /// Frames that h2 got since the last pause.
+    passed: usize,
     /// It ends when the other tasks have run.
     pause: Option<oneshot::Receiver<()>>,
 }
 
-/// The place of the received bytes in the frames of a connection.
-#[derive(Default)]
-struct Frames {
-    preface_bytes: usize,
-    /// The beginning of a head of which the rest has not arrived.
-    head: Vec<u8>,
-    /// Bytes of the last payload that have not arrived.
-    payload_left: usize,
-    /// Frames that h2 got since the last pause.
-    passed: usize,
-}
-
 impl<T> SmallFrames<T> {
     pub fn new(io: T) -> SmallFrames<T> {
-        SmallFrames { io, frames: Some(Frames::default()), pause: None }
-    }
-}
-
-impl Frames {
-    /// Returns whether the connection may still be one of HTTP/2, and how many bytes belong to the preface.
-    fn skip_preface(&mut self, bytes: &[u8]) -> (bool, usize) {
-        let expected = &PREFACE[self.preface_bytes..];
-        let len = bytes.len().min(expected.len());
-        self.preface_bytes += len;
-        (bytes[..len] == expected[..len], len)
+        SmallFrames { io, parser: Parser::default(), passed: 0, pause: None }
     }
 
     /// Joins frames in `bytes`, which follow those of the last call. Returns their new length.
     fn join(&mut self, bytes: &mut [u8]) -> usize {
-        let mut from = self.end_frame(bytes);
-        let mut to = from;
+        let mut from = 0;
+        let mut to = 0;
         // The last frame and where it begins, if more data may be added to it.
         let mut open: Option<(usize, Head)> = None;
-        while let Some(head) = Head::read(&bytes[from..]) {
-            let (payload, end) = (from + HEAD_BYTES, from + HEAD_BYTES + head.payload_bytes);
-            if end > bytes.len() {
-                break;
-            }
-            let is_open = head.kind == DATA && head.flags == 0;
-            let is_data = is_open || head.kind == DATA && head.flags == END_STREAM;
-            let before = open.filter(|(_, before)| {
-                is_data
-                    && before.stream == head.stream
-                    && before.payload_bytes + head.payload_bytes <= PAYLOAD_BYTES_MAX
-            });
-            if let Some((start, before)) = before {
-                bytes.copy_within(payload..end, to);
-                to += head.payload_bytes;
-                let joined = Head { payload_bytes: before.payload_bytes + head.payload_bytes, ..head };
-                bytes[start..start + 3].copy_from_slice(&(joined.payload_bytes as u32).to_be_bytes()[1..]);
-                bytes[start + 4] = joined.flags;
-                open = is_open.then_some((start, joined));
-            } else if !is_open || head.payload_bytes > 0 {
-                if from != to {
-                    bytes.copy_within(from..end, to);
+        while let Some(piece) = self.parser.piece(&bytes[from..]) {
+            let end = from + piece.len;
+            let whole = piece.head.filter(|_| piece.begins_frame && piece.is_last);
+            let data = whole.filter(|head| head.kind == DATA && [0, END_STREAM].contains(&head.flags));
+            match (open, data) {
+                (Some((start, before)), Some(head))
+                    if before.stream == head.stream
+                        && before.payload_bytes + head.payload_bytes <= PAYLOAD_BYTES_MAX =>
+                {
+                    bytes.copy_within(from + HEAD_BYTES..end, to);
+                    to += head.payload_bytes;
+                    let joined = Head { payload_bytes: before.payload_bytes + head.payload_bytes, ..head };
+                    bytes[start..start + HEAD_BYTES].copy_from_slice(&joined.to_bytes());
+                    open = (head.flags == 0).then_some((start, joined));
                 }
-                open = is_open.then_some((to, head));
-                to += end - from;
-                self.passed += 1;
+                (_, Some(Head { payload_bytes: 0, flags: 0, .. })) => {}
+                _ => {
+                    if from != to {
+                        bytes.copy_within(from..end, to);
+                    }
+                    open = data.filter(|head| head.flags == 0).map(|head| (to, head));
+                    to += piece.len;
+                    self.passed += usize::from(piece.begins_frame);
+                }
             }
             from = end;
         }
-        self.begin_frame(&bytes[from..]);
-        bytes.copy_within(from.., to);
-        to + bytes.len() - from
-    }
-
-    /// Returns how many bytes belong to a frame that began earlier.
-    fn end_frame(&mut self, bytes: &[u8]) -> usize {
-        let mut len = 0;
-        if !self.head.is_empty() {
-            len = bytes.len().min(HEAD_BYTES - self.head.len());
-            self.head.extend_from_slice(&bytes[..len]);
-            let Some(head) = Head::read(&self.head) else { return len };
-            (self.head, self.payload_left) = (Vec::new(), head.payload_bytes);
-        }
-        let payload = self.payload_left.min(bytes.len() - len);
-        self.payload_left -= payload;
-        len + payload
-    }
-
-    /// `bytes`: the beginning of a frame, or nothing.
-    fn begin_frame(&mut self, bytes: &[u8]) {
-        self.passed += usize::from(!bytes.is_empty());
-        match Head::read(bytes) {
-            Some(head) => self.payload_left = HEAD_BYTES + head.payload_bytes - bytes.len(),
-            None => self.head.extend_from_slice(bytes),
-        }
+        to
     }
 }
 
@@ -136,17 +87,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for SmallFrames<T> {
                 this.pause = None;
             }
             ready!(Pin::new(&mut this.io).poll_read(cx, buf))?;
-            let Some(frames) = &mut this.frames else { return Poll::Ready(Ok(())) };
             let received = &mut buf.filled_mut()[before..];
-            let (is_http2, preface) = frames.skip_preface(received);
-            if received.is_empty() || !is_http2 {
-                this.frames = None;
+            if received.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            let len = preface + frames.join(&mut received[preface..]);
+            let len = this.join(received);
             buf.set_filled(before + len);
-            if frames.passed >= FRAMES_AT_ONCE {
-                frames.passed = 0;
+            if this.passed >= FRAMES_AT_ONCE {
+                this.passed = 0;
                 this.pause = Some(tasks::spawn_for(tasks::yield_now()));
             }
             // No bytes would mean that the client has left.
@@ -162,9 +110,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
-
-    const HEADERS: u8 = 1;
-    const PADDED: u8 = 0x8;
+    use crate::net::http2::frames::{HEADERS, PADDED, PREFACE};
 
     fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
         let len = (payload.len() as u32).to_be_bytes();
@@ -188,12 +134,12 @@ mod tests {
         let (mut rest, mut streams) = (bytes.strip_prefix(PREFACE).unwrap(), Vec::<(u8, u8, Vec<u8>)>::new());
         while let Some(head) = Head::read(rest) {
             let (payload, after) = rest[HEAD_BYTES..].split_at(head.payload_bytes);
-            match streams.iter_mut().find(|(stream, ..)| *stream == head.stream[3]) {
+            match streams.iter_mut().find(|(stream, ..)| *stream == head.stream as u8) {
                 Some((_, flags, data)) => {
                     *flags = head.flags;
                     data.extend_from_slice(payload);
                 }
-                None => streams.push((head.stream[3], head.flags, payload.to_vec())),
+                None => streams.push((head.stream as u8, head.flags, payload.to_vec())),
             }
             rest = after;
         }
