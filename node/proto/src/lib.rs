@@ -2,5 +2,6 @@
 //!
 //! A test generates the folder `generated` from the `.proto` files. It is committed, so that a build needs no `protoc`.
 mod generated;
+pub mod wire;
 
 pub use self::generated::*;

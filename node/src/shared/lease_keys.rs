@@ -2,10 +2,8 @@
 //!
 //! There may be a million. So they stay in one buffer, as an answer has them, and the thread that serves the client handles no single key.
 use bytes::Bytes;
-use prost::encoding::{WireType, encode_key, encode_varint};
 
-/// The field of `LeaseTimeToLiveResponse`. It is the last one.
-const KEYS: u32 = 5;
+use crate::proto::{etcdserverpb::LeaseTimeToLiveResponse, wire};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaseKeys(Bytes);
@@ -14,9 +12,7 @@ impl<'a> FromIterator<&'a [u8]> for LeaseKeys {
     fn from_iter<I: IntoIterator<Item = &'a [u8]>>(keys: I) -> LeaseKeys {
         let mut encoded = Vec::new();
         for key in keys {
-            encode_key(KEYS, WireType::LengthDelimited, &mut encoded);
-            encode_varint(key.len() as u64, &mut encoded);
-            encoded.extend_from_slice(key);
+            wire::put_delimited(LeaseTimeToLiveResponse::KEYS, key, &mut encoded);
         }
         LeaseKeys(encoded.into())
     }

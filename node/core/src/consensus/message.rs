@@ -2,7 +2,6 @@
 use std::io;
 
 use bytes::Bytes;
-use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use protobuf::Message as _;
 use raft::eraftpb::{self, MessageType};
 
@@ -10,6 +9,7 @@ use super::conf_state;
 use crate::{
     event::NodeEvent,
     limits::SNAPSHOT_MESSAGE_BYTES_MAX,
+    proto::{raftpb, wire},
     state_machine::membership::Configuration,
     types::{Index, MemberId, Term},
 };
@@ -160,28 +160,13 @@ impl Message {
 
 /// Bytes of a message beside the data of its entries. Each of them may take 50 bytes of memory when it is decoded.
 const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;
-/// The fields with a message's entries, and with an entry's data.
-const ENTRIES: u32 = 7;
-const DATA: u32 = 4;
 
 /// Whether it is within [`STRUCTURE_BYTES_MAX`]. Allocates nothing.
 fn has_little_structure(message: &[u8]) -> bool {
-    let data_bytes = fields(message, ENTRIES).flat_map(|entry| fields(entry, DATA)).map(<[u8]>::len).sum::<usize>();
+    let entries = wire::repeated(message, raftpb::Message::ENTRIES);
+    let data_bytes =
+        entries.flat_map(|entry| wire::repeated(entry, raftpb::Entry::DATA)).map(<[u8]>::len).sum::<usize>();
     message.len() - data_bytes <= STRUCTURE_BYTES_MAX
-}
-
-/// The values of a field of bytes, up to the first damage.
-fn fields(mut message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        loop {
-            let (tag, kind) = decode_key(&mut message).ok()?;
-            if (tag, kind) == (wanted, WireType::LengthDelimited) {
-                let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
-                return message.split_off(..length);
-            }
-            skip_field(kind, tag, &mut message, DecodeContext::default()).ok()?;
-        }
-    })
 }
 
 /// Collects what protobuf writes. Protobuf writes a large field from where it is, so its bytes can be shared.

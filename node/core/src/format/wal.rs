@@ -21,17 +21,17 @@
 //!
 //! This module does not know about files and fsync. It works on bytes in memory.
 use bytes::Bytes;
-use prost::{
-    Message,
-    encoding::{WireType, decode_varint, encode_key, encode_varint, encoded_len_varint},
-};
+use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::position;
 use crate::{
     image,
     limits::RECORD_BYTES_MAX,
-    proto::{etcdserverpb, raftpb, walpb},
+    proto::{
+        etcdserverpb, raftpb, walpb,
+        wire::{self, Value},
+    },
     types::{ClusterId, Index, MemberId, Term},
 };
 
@@ -82,9 +82,6 @@ const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// The field numbers of the data in `walpb.Record` and in `raftpb.Entry`. Both are the last field of their message.
-const RECORD_DATA: u32 = 3;
-const ENTRY_DATA: u32 = 4;
 /// Bytes of an entry's fields before its data, at most: three numbers, and the length of the data, with their keys.
 const ENTRY_HEAD_BYTES_MAX: usize = 4 * (1 + 10);
 
@@ -138,8 +135,8 @@ impl Writer {
         let mut rest = &mut space[..];
         before_data.encode(&mut rest).expect("three numbers fit");
         if size > 0 {
-            encode_key(ENTRY_DATA, WireType::LengthDelimited, &mut rest);
-            encode_varint(size as u64, &mut rest);
+            // The data is the last field, here and in a record.
+            wire::put_prefix(raftpb::Entry::DATA, size, &mut rest);
         }
         let unused = rest.len();
         self.frame(out, ENTRY, &[&space[..ENTRY_HEAD_BYTES_MAX - unused], &entry.data]);
@@ -166,7 +163,7 @@ impl Writer {
         let before_data = walpb::Record { r#type: Some(kind), crc: Some(self.crc), data: None };
         let mut length = before_data.encoded_len();
         if !data.is_empty() {
-            length += 1 + encoded_len_varint(size as u64) + size;
+            length += wire::delimited_len(walpb::Record::DATA, size);
         }
         assert!(length > 0 && length <= RECORD_BYTES_MAX, "a record of {length} bytes");
         let pad = length.wrapping_neg() % 8;
@@ -175,8 +172,7 @@ impl Writer {
         out.extend_from_slice(&(length as u64 | flag).to_le_bytes());
         before_data.encode(out).expect("a Vec grows");
         if !data.is_empty() {
-            encode_key(RECORD_DATA, WireType::LengthDelimited, out);
-            encode_varint(size as u64, out);
+            wire::put_prefix(walpb::Record::DATA, size, out);
             data.iter().for_each(|part| out.extend_from_slice(part));
         }
         out.extend_from_slice(&[0; 7][..pad]);
@@ -314,15 +310,11 @@ impl<'a> Reader<'a> {
 /// Splits a record off the front of `bytes`: its type, its checksum and its data. Returns `None` unless the record and
 /// its padding are complete.
 fn split_record(bytes: &[u8]) -> Option<(i64, u32, &[u8])> {
-    let field = |tag: u8, rest: &mut &[u8]| {
-        *rest = rest.strip_prefix(&[tag])?;
-        decode_varint(rest).ok()
-    };
     let mut rest = bytes;
-    let kind = field(0x08, &mut rest)?;
-    let crc = u32::try_from(field(0x10, &mut rest)?).ok()?;
-    let length = if rest.first() == Some(&0x1a) { field(0x1a, &mut rest)? } else { 0 };
-    let (data, rest) = rest.split_at_checked(usize::try_from(length).ok()?)?;
+    let (walpb::Record::TYPE, Value::Number(kind)) = wire::take(&mut rest)? else { return None };
+    let (walpb::Record::CRC, Value::Number(crc)) = wire::take(&mut rest)? else { return None };
+    let crc = u32::try_from(crc).ok()?;
+    let data = if wire::begins_with(rest, walpb::Record::DATA) { wire::take_delimited(&mut rest)?.1 } else { &[] };
     let pad = (bytes.len() - rest.len()).wrapping_neg() % 8;
     (rest.len() >= pad).then_some((kind as i64, crc, data))
 }

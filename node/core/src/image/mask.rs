@@ -2,13 +2,10 @@
 //!
 //! Other bytes of the same length take their place, so all limits are reached at the same moments. Equal values stay equal, so most
 //! compares have the same result. Those that ask for the greater value do not.
-use prost::{
-    Message,
-    encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
-};
+use prost::Message;
 use sha1::{Digest, Sha1};
 
-use crate::proto::etcdserverpb as pb;
+use crate::proto::{etcdserverpb as pb, wire};
 
 /// No member applies a command with more levels of protobuf.
 const DEPTH_MAX: usize = 100;
@@ -40,17 +37,21 @@ impl Part {
     fn field(self, number: u32) -> Option<Part> {
         use Part::*;
         Some(match (self, number) {
-            (Request, 2) => OldRequest,
-            (Request, 4) | (Operation, 2) => Put,
-            (Request, 6) | (Operation, 4) => Txn,
-            (Request, 1012) => LogIn,
-            (Request, 1100) => AddUser,
-            (Request, 1103) => ChangePassword,
-            (Txn, 1) => Compare,
-            (Txn, 2 | 3) => Operation,
-            (Put, 2) | (Compare, 7) => Value,
-            (LogIn | AddUser | ChangePassword, 2) | (LogIn, 3) => Credential,
-            (ChangePassword, 3) | (AddUser, 4) | (OldRequest, 4 | 6) => PasswordHash,
+            (Request, pb::InternalRaftRequest::V2) => OldRequest,
+            (Request, pb::InternalRaftRequest::PUT) | (Operation, pb::RequestOp::REQUEST_PUT) => Put,
+            (Request, pb::InternalRaftRequest::TXN) | (Operation, pb::RequestOp::REQUEST_TXN) => Txn,
+            (Request, pb::InternalRaftRequest::AUTHENTICATE) => LogIn,
+            (Request, pb::InternalRaftRequest::AUTH_USER_ADD) => AddUser,
+            (Request, pb::InternalRaftRequest::AUTH_USER_CHANGE_PASSWORD) => ChangePassword,
+            (Txn, pb::TxnRequest::COMPARE) => Compare,
+            (Txn, pb::TxnRequest::SUCCESS | pb::TxnRequest::FAILURE) => Operation,
+            (Put, pb::PutRequest::VALUE) | (Compare, pb::Compare::VALUE) => Value,
+            (LogIn, pb::InternalAuthenticateRequest::PASSWORD | pb::InternalAuthenticateRequest::SIMPLE_TOKEN)
+            | (AddUser, pb::AuthUserAddRequest::PASSWORD)
+            | (ChangePassword, pb::AuthUserChangePasswordRequest::PASSWORD) => Credential,
+            (AddUser, pb::AuthUserAddRequest::HASHEDPASSWORD)
+            | (ChangePassword, pb::AuthUserChangePasswordRequest::HASHEDPASSWORD)
+            | (OldRequest, pb::Request::VAL | pb::Request::PREVVALUE) => PasswordHash,
             _ => return None,
         })
     }
@@ -99,12 +100,9 @@ fn hide(mask: Option<&Mask>, part: Part, mut bytes: &mut [u8], depth: usize) {
 /// Its number, the bytes before its content, and the bytes of its content. Only a field with a length has content.
 fn first_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = message;
-    let (number, kind) = decode_key(&mut rest).ok()?;
-    let len = match kind {
-        WireType::LengthDelimited => usize::try_from(decode_varint(&mut rest).ok()?).ok()?,
-        _ => skip_field(kind, number, &mut rest, DecodeContext::default()).ok().map(|()| 0)?,
-    };
-    (len <= rest.len()).then_some((number, message.len() - rest.len(), len))
+    let (number, value) = wire::take(&mut rest)?;
+    let len = if let wire::Value::Delimited(content) = value { content.len() } else { 0 };
+    Some((number, message.len() - rest.len() - len, len))
 }
 
 #[cfg(test)]

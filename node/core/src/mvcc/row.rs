@@ -14,11 +14,10 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
-use prost::encoding::{encode_varint, encoded_len_varint};
 
 use super::{Fields, Position, Record};
 use crate::{
-    proto::mvccpb,
+    proto::{mvccpb::KeyValue, wire, wire::Inexact},
     types::{LeaseId, Revision},
 };
 
@@ -26,14 +25,6 @@ use crate::{
 const REVISION_MAX: i64 = i64::MAX - (1 << 48);
 const KEY_BYTES: usize = 17;
 const TOMBSTONE_KEY_BYTES: usize = 18;
-
-/// The protobuf tags of mvccpb.KeyValue's fields, in ascending order.
-const KEY: u8 = 0x0a;
-const CREATED: u8 = 0x10;
-const MODIFIED: u8 = 0x18;
-const VERSION: u8 = 0x20;
-const VALUE: u8 = 0x2a;
-const LEASE: u8 = 0x30;
 
 /// The key of a row, stored without an allocation.
 #[derive(Debug, Clone, Copy)]
@@ -88,17 +79,17 @@ impl Record {
     }
 
     pub fn row_value_len(&self) -> usize {
-        if self.is_tombstone() { text_len(self.key()) } else { self.fields().proto_len() }
+        if self.is_tombstone() { wire::bytes_len(KeyValue::KEY, self.key()) } else { self.fields().proto_len() }
     }
 
     /// Appends the value of the row.
     pub fn put_row_value(&self, out: &mut Vec<u8>) {
-        if self.is_tombstone() { put_text(KEY, self.key(), out) } else { self.fields().put_proto(out) }
+        if self.is_tombstone() { wire::put_bytes(KeyValue::KEY, self.key(), out) } else { self.fields().put_proto(out) }
     }
 
-    pub fn to_proto(&self) -> mvccpb::KeyValue {
+    pub fn to_proto(&self) -> KeyValue {
         let Fields { key, created, version, lease, .. } = self.fields();
-        mvccpb::KeyValue {
+        KeyValue {
             key: Bytes::copy_from_slice(key),
             create_revision: created.0,
             mod_revision: self.modified().0,
@@ -113,45 +104,30 @@ impl Record {
 impl Fields<'_> {
     /// The number of bytes.
     pub fn proto_len(&self) -> usize {
-        let numbers = self.numbers().iter().map(|(_, number)| varint_field_len(*number)).sum::<usize>();
-        numbers + text_len(self.key) + text_len(self.value)
+        let numbers = self.numbers().iter().map(|(field, number)| wire::number_len(*field, *number)).sum::<usize>();
+        numbers + wire::bytes_len(KeyValue::KEY, self.key) + wire::bytes_len(KeyValue::VALUE, self.value)
     }
 
     /// Appends the bytes.
     pub fn put_proto(&self, out: &mut Vec<u8>) {
-        put_text(KEY, self.key, out);
+        wire::put_bytes(KeyValue::KEY, self.key, out);
         let [created, modified, version, lease] = self.numbers();
-        [created, modified, version].into_iter().for_each(|field| put_number(field, out));
-        put_text(VALUE, self.value, out);
-        put_number(lease, out);
+        [created, modified, version].into_iter().for_each(|(field, number)| wire::put_number(field, number, out));
+        wire::put_bytes(KeyValue::VALUE, self.value, out);
+        wire::put_number(lease.0, lease.1, out);
     }
 
-    fn numbers(&self) -> [(u8, u64); 4] {
+    fn numbers(&self) -> [(u32, u64); 4] {
         // The row of a bump record is empty. Only its key is.
         let modified = if self.key.is_empty() { 0 } else { self.position.main };
-        [(CREATED, self.created.0), (MODIFIED, modified), (VERSION, self.version), (LEASE, self.lease.0)]
-            .map(|(tag, number)| (tag, number as u64))
+        [
+            (KeyValue::CREATE_REVISION, self.created.0),
+            (KeyValue::MOD_REVISION, modified),
+            (KeyValue::VERSION, self.version),
+            (KeyValue::LEASE, self.lease.0),
+        ]
+        .map(|(field, number)| (field, number as u64))
     }
-}
-
-fn varint_field_len(number: u64) -> usize {
-    if number == 0 { 0 } else { 1 + encoded_len_varint(number) }
-}
-
-fn text_len(text: &[u8]) -> usize {
-    if text.is_empty() { 0 } else { varint_field_len(text.len() as u64) + text.len() }
-}
-
-fn put_number((tag, number): (u8, u64), out: &mut Vec<u8>) {
-    if number != 0 {
-        out.push(tag);
-        encode_varint(number, out);
-    }
-}
-
-fn put_text(tag: u8, text: &[u8], out: &mut Vec<u8>) {
-    put_number((tag, text.len() as u64), out);
-    out.extend_from_slice(text);
 }
 
 /// The parsed value of a row. It borrows from the row's bytes.
@@ -169,46 +145,23 @@ impl<'a> RowValue<'a> {
     /// Accepts only the encoding that etcd writes: each field at most once, in ascending order, and no field with a
     /// zero value.
     pub fn parse(mut bytes: &'a [u8]) -> Result<RowValue<'a>, String> {
-        let rest = &mut bytes;
-        let key = text(KEY, rest)?;
-        let [created, modified, version] = [number(CREATED, rest)?, number(MODIFIED, rest)?, number(VERSION, rest)?];
-        let (value, lease) = (text(VALUE, rest)?, LeaseId(number(LEASE, rest)?));
-        match rest.first() {
-            None => {
-                Ok(RowValue { key, created: Revision(created), modified: Revision(modified), version, value, lease })
-            }
-            Some(tag) => Err(format!("field {tag:#04x} is duplicate, unknown or out of order")),
+        match (RowValue::take(&mut bytes), bytes.first()) {
+            (Ok(row), None) => Ok(row),
+            (Ok(_), Some(tag)) => Err(format!("field {tag:#04x} is duplicate, unknown or out of order")),
+            (Err(Inexact::Number(tag)), _) => Err(format!("field {tag:#04x} is not a number as etcd encodes it")),
+            (Err(Inexact::CutOff(tag)), _) => Err(format!("field {tag:#04x} ends after the row")),
         }
     }
-}
 
-fn number(tag: u8, rest: &mut &[u8]) -> Result<i64, String> {
-    if rest.first() != Some(&tag) {
-        return Ok(0);
-    }
-    let end = rest[1..].iter().position(|byte| *byte < 0x80).map(|last| last + 2);
-    let digits = &rest[1..end.unwrap_or(rest.len())];
-    let number = digits.iter().rev().try_fold(0u64, |number, byte| {
-        let shifted = number.checked_mul(1 << 7)?;
-        Some(shifted | u64::from(byte & 0x7f))
-    });
-    match (end, number) {
-        (Some(end), Some(number)) if number != 0 && encoded_len_varint(number) == digits.len() => {
-            *rest = &rest[end..];
-            Ok(number as i64)
-        }
-        _ => Err(format!("field {tag:#04x} is not a number as etcd encodes it")),
-    }
-}
-
-fn text<'a>(tag: u8, rest: &mut &'a [u8]) -> Result<&'a [u8], String> {
-    let length = number(tag, rest)?;
-    match usize::try_from(length).ok().and_then(|length| rest.split_at_checked(length)) {
-        Some((text, after)) => {
-            *rest = after;
-            Ok(text)
-        }
-        None => Err(format!("field {tag:#04x} ends after the row")),
+    fn take(rest: &mut &'a [u8]) -> Result<RowValue<'a>, Inexact> {
+        Ok(RowValue {
+            key: wire::take_exact_bytes(KeyValue::KEY, rest)?,
+            created: Revision(wire::take_exact_number(KeyValue::CREATE_REVISION, rest)? as i64),
+            modified: Revision(wire::take_exact_number(KeyValue::MOD_REVISION, rest)? as i64),
+            version: wire::take_exact_number(KeyValue::VERSION, rest)? as i64,
+            value: wire::take_exact_bytes(KeyValue::VALUE, rest)?,
+            lease: LeaseId(wire::take_exact_number(KeyValue::LEASE, rest)? as i64),
+        })
     }
 }
 
@@ -241,7 +194,7 @@ mod tests {
         fn rows_are_valid_protobuf_and_are_read_back(record in record()) {
             let value = value_of(&record);
             let expected = match record.is_tombstone() {
-                true => mvccpb::KeyValue { key: Bytes::copy_from_slice(record.key()), ..Default::default() },
+                true => KeyValue { key: Bytes::copy_from_slice(record.key()), ..Default::default() },
                 false => record.to_proto(),
             };
             prop_assert_eq!(&value, &expected.encode_to_vec());
@@ -261,7 +214,7 @@ mod tests {
             if let Ok(RowValue { key, created, modified, version, value: text, lease }) = RowValue::parse(&value) {
                 let (key, text) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(text));
                 let (create_revision, mod_revision, lease) = (created.0, modified.0, lease.0);
-                let again = mvccpb::KeyValue { key, create_revision, mod_revision, version, value: text, lease };
+                let again = KeyValue { key, create_revision, mod_revision, version, value: text, lease };
                 prop_assert_eq!(again.encode_to_vec(), value);
             }
         }

@@ -5,16 +5,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use prost::{
-    Message as _,
-    encoding::{encode_varint, encoded_len_varint},
-};
+use prost::Message as _;
 
 use crate::{
     image,
     image::{Image, ImageError, Reader, Writer},
     mvcc::{Position, Record},
-    proto::mvccpb,
+    proto::{etcdserverpb::WatchResponse, mvccpb, mvccpb::event::EventType, wire},
 };
 
 /// A change of one key.
@@ -35,15 +32,6 @@ impl Event {
 
     /// Appends this event as an element of `etcdserverpb.WatchResponse.events`.
     fn encode(&self, out: &mut Vec<u8>) {
-        const EVENTS: u8 = 11 << 3 | 2;
-        const DELETE: &[u8] = &[1 << 3, mvccpb::event::EventType::Delete as u8];
-        const KV: u8 = 2 << 3 | 2;
-        const PREVIOUS: u8 = 3 << 3 | 2;
-        let prefix = |tag: u8, len: usize, out: &mut Vec<u8>| {
-            out.push(tag);
-            encode_varint(len as u64, out);
-        };
-        let field_len = |len: usize| 1 + encoded_len_varint(len as u64) + len;
         let record = &self.record;
         // The event of a deletion has only the key and the revision.
         let deleted = record.is_tombstone().then(|| mvccpb::KeyValue {
@@ -53,16 +41,19 @@ impl Event {
         });
         let len = deleted.as_ref().map_or_else(|| record.fields().proto_len(), |deleted| deleted.encoded_len());
         let previous_len = self.previous.as_ref().map(|previous| previous.fields().proto_len());
-        let kind: &[u8] = if deleted.is_some() { DELETE } else { &[] };
-        prefix(EVENTS, kind.len() + field_len(len) + previous_len.map_or(0, field_len), out);
-        out.extend_from_slice(kind);
-        prefix(KV, len, out);
+        let kind = if deleted.is_some() { EventType::Delete } else { EventType::Put } as u64;
+        let event_len = wire::number_len(mvccpb::Event::TYPE, kind)
+            + wire::delimited_len(mvccpb::Event::KV, len)
+            + previous_len.map_or(0, |len| wire::delimited_len(mvccpb::Event::PREV_KV, len));
+        wire::put_prefix(WatchResponse::EVENTS, event_len, out);
+        wire::put_number(mvccpb::Event::TYPE, kind, out);
+        wire::put_prefix(mvccpb::Event::KV, len, out);
         match deleted {
             Some(deleted) => deleted.encode(out).expect("a vector grows"),
             None => record.fields().put_proto(out),
         }
         if let (Some(previous), Some(len)) = (&self.previous, previous_len) {
-            prefix(PREVIOUS, len, out);
+            wire::put_prefix(mvccpb::Event::PREV_KV, len, out);
             previous.fields().put_proto(out);
         }
     }

@@ -4,6 +4,8 @@
 /// All messages and methods of the services, as an encoded `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!("services/types.bin");
 
+include!("messages/field_numbers.rs");
+
 pub mod authpb {
     include!("messages/authpb.rs");
 }

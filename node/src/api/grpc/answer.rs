@@ -9,12 +9,14 @@ use detcd_core::{
     mvcc::{Fields, RangeResult, Record},
     state_machine::{OpResponse, Response},
 };
-use prost::{
-    Message as _,
-    encoding::{encode_varint, encoded_len_varint},
-};
+use prost::Message as _;
 
-use crate::proto::etcdserverpb::ResponseHeader;
+use crate::proto::{
+    etcdserverpb::{
+        DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, ResponseHeader, ResponseOp, TxnResponse,
+    },
+    wire,
+};
 
 /// An answer is sent in chunks of this size.
 pub const CHUNK_BYTES: usize = 64 << 10;
@@ -42,7 +44,7 @@ enum Part {
 
 /// A repeated field of `mvccpb.KeyValue`.
 struct Records {
-    field: u8,
+    field: u32,
     keys_only: bool,
     /// The length of all records that are left, in bytes.
     len: usize,
@@ -61,12 +63,12 @@ impl Records {
     /// The length of one record with its tag and length.
     fn len_of(&self, record: &Record) -> usize {
         let len = self.fields(record).proto_len();
-        1 + encoded_len_varint(len as u64) + len
+        wire::delimited_len(self.field, len)
     }
 
     fn put(&self, record: &Record, out: &mut Vec<u8>) {
         let fields = self.fields(record);
-        put_prefix(self.field, fields.proto_len(), out);
+        wire::put_prefix(self.field, fields.proto_len(), out);
         fields.put_proto(out);
     }
 }
@@ -76,18 +78,12 @@ pub fn memory_of(records: usize) -> usize {
     records * size_of::<Record>()
 }
 
-/// The tag and the length of a nested message or a string.
-fn put_prefix(field: u8, len: usize, out: &mut Vec<u8>) {
-    out.push(field << 3 | 2);
-    encode_varint(len as u64, out);
-}
-
 impl Answer {
     pub fn range(header: &ResponseHeader, result: RangeResult, keys_only: bool) -> Answer {
         let mut answer = Answer::with_header(header);
-        answer.records(2, result.records, keys_only);
-        answer.number(3, u64::from(result.more));
-        answer.number(4, result.count as u64);
+        answer.records(RangeResponse::KVS, result.records, keys_only);
+        answer.number(RangeResponse::MORE, u64::from(result.more));
+        answer.number(RangeResponse::COUNT, result.count as u64);
         answer
     }
 
@@ -98,7 +94,7 @@ impl Answer {
         for record in std::mem::take(&mut result.records) {
             if bytes >= STREAMED_BYTES || result.records.len() == STREAMED_RECORDS {
                 let mut part = Answer::default();
-                part.records(2, std::mem::take(&mut result.records), keys_only);
+                part.records(RangeResponse::KVS, std::mem::take(&mut result.records), keys_only);
                 stream.streamed(part);
                 bytes = 0;
             }
@@ -111,10 +107,10 @@ impl Answer {
 
     /// Adds a message with this `RangeResponse`.
     fn streamed(&mut self, response: Answer) {
-        let len = 1 + encoded_len_varint(response.len() as u64) + response.len();
+        let len = wire::delimited_len(RangeStreamResponse::RANGE_RESPONSE, response.len());
         self.bytes().push(0);
         self.bytes().extend_from_slice(&(len as u32).to_be_bytes());
-        self.nested(1, response);
+        self.nested(RangeStreamResponse::RANGE_RESPONSE, response);
     }
 
     pub fn encoded(message: Vec<u8>) -> Answer {
@@ -139,24 +135,24 @@ impl Answer {
 
     pub fn put(header: &ResponseHeader, previous: Option<Record>) -> Answer {
         let mut answer = Answer::with_header(header);
-        answer.records(2, previous.into_iter().collect(), false);
+        answer.records(PutResponse::PREV_KV, previous.into_iter().collect(), false);
         answer
     }
 
     pub fn delete(header: &ResponseHeader, deleted: i64, previous: Vec<Record>) -> Answer {
         let mut answer = Answer::with_header(header);
-        answer.number(2, deleted as u64);
-        answer.records(3, previous, false);
+        answer.number(DeleteRangeResponse::DELETED, deleted as u64);
+        answer.records(DeleteRangeResponse::PREV_KVS, previous, false);
         answer
     }
 
     pub fn txn(header: &ResponseHeader, succeeded: bool, responses: Vec<OpResponse>) -> Answer {
         let mut answer = Answer::with_header(header);
-        answer.number(2, u64::from(succeeded));
+        answer.number(TxnResponse::SUCCEEDED, u64::from(succeeded));
         for response in responses {
             match response.response {
                 Response::Put { previous: None } => answer.put_in_txn(response.revision.0),
-                _ => answer.nested(3, Answer::op(response)),
+                _ => answer.nested(TxnResponse::RESPONSES, Answer::op(response)),
             }
         }
         answer
@@ -165,9 +161,11 @@ impl Answer {
     /// Adds what [`Answer::op`] makes of a put without a previous version, and allocates nothing. There may be 160,000.
     fn put_in_txn(&mut self, revision: i64) {
         let header = ResponseHeader { revision, ..ResponseHeader::default() };
-        let (len, bytes) = (header.encoded_len(), self.bytes());
-        [(3, len + 4), (2, len + 2), (1, len)].into_iter().for_each(|(field, len)| put_prefix(field, len, bytes));
-        header.encode_raw(bytes);
+        let put_len = wire::delimited_len(PutResponse::HEADER, header.encoded_len());
+        let bytes = self.bytes();
+        wire::put_prefix(TxnResponse::RESPONSES, wire::delimited_len(ResponseOp::RESPONSE_PUT, put_len), bytes);
+        wire::put_prefix(ResponseOp::RESPONSE_PUT, put_len, bytes);
+        wire::put_message(PutResponse::HEADER, &header, bytes);
     }
 
     /// The response of one operation in a transaction. Its header has a revision and nothing else. That of an inner transaction is
@@ -175,12 +173,18 @@ impl Answer {
     fn op(OpResponse { revision, response }: OpResponse) -> Answer {
         let header = ResponseHeader { revision: revision.0, ..ResponseHeader::default() };
         let (field, response) = match response {
-            Response::Range { result, keys_only } => (1, Answer::range(&header, result, keys_only)),
-            Response::DeferredRange(range) => (1, Answer::range(&header, range.read(), range.keys_only())),
-            Response::Put { previous } => (2, Answer::put(&header, previous)),
-            Response::Delete { deleted, previous } => (3, Answer::delete(&header, deleted, previous)),
+            Response::Range { result, keys_only } => {
+                (ResponseOp::RESPONSE_RANGE, Answer::range(&header, result, keys_only))
+            }
+            Response::DeferredRange(range) => {
+                (ResponseOp::RESPONSE_RANGE, Answer::range(&header, range.read(), range.keys_only()))
+            }
+            Response::Put { previous } => (ResponseOp::RESPONSE_PUT, Answer::put(&header, previous)),
+            Response::Delete { deleted, previous } => {
+                (ResponseOp::RESPONSE_DELETE_RANGE, Answer::delete(&header, deleted, previous))
+            }
             Response::Txn { succeeded, responses } => {
-                (4, Answer::txn(&ResponseHeader::default(), succeeded, responses))
+                (ResponseOp::RESPONSE_TXN, Answer::txn(&ResponseHeader::default(), succeeded, responses))
             }
             other => unreachable!("{other:?} is not the response of an operation in a transaction"),
         };
@@ -191,9 +195,8 @@ impl Answer {
 
     pub fn with_header(header: &ResponseHeader) -> Answer {
         let mut answer = Answer::default();
-        let bytes = answer.bytes();
-        put_prefix(1, header.encoded_len(), bytes);
-        header.encode(bytes).expect("encoding into a Vec cannot fail");
+        // Every response has its header in this field.
+        wire::put_message(RangeResponse::HEADER, header, answer.bytes());
         answer
     }
 
@@ -206,14 +209,13 @@ impl Answer {
         bytes
     }
 
-    fn number(&mut self, field: u8, number: u64) {
+    fn number(&mut self, field: u32, number: u64) {
         if number != 0 {
-            self.bytes().push(field << 3);
-            encode_varint(number, self.bytes());
+            wire::put_number(field, number, self.bytes());
         }
     }
 
-    fn records(&mut self, field: u8, records: Vec<Record>, keys_only: bool) {
+    fn records(&mut self, field: u32, records: Vec<Record>, keys_only: bool) {
         let mut records = Records { field, keys_only, len: 0, longest: 0, rest: records.into_iter() };
         let lens = records.rest.as_slice().iter().map(|record| records.len_of(record));
         (records.len, records.longest) = lens.fold((0, 0), |(sum, longest), len| (sum + len, longest.max(len)));
@@ -225,8 +227,8 @@ impl Answer {
         records.rest.as_slice().iter().for_each(|record| records.put(record, bytes));
     }
 
-    fn nested(&mut self, field: u8, message: Answer) {
-        put_prefix(field, message.len(), self.bytes());
+    fn nested(&mut self, field: u32, message: Answer) {
+        wire::put_prefix(field, message.len(), self.bytes());
         for part in message.parts {
             match part {
                 Part::Bytes(bytes) => self.bytes().extend_from_slice(&bytes),
