@@ -1,6 +1,6 @@
 //! The client port: gRPC over HTTP/2 and plain HTTP/1.1 on one listener.
 //!
-//! Plain HTTP is the JSON gateway, and what `http.rs` answers.
+//! Plain HTTP is the JSON gateway, and what `web/pages.rs` answers.
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::limits::{CONNECTION_WINDOW_BYTES, REQUEST_HEAD_TIMEOUT_MS};

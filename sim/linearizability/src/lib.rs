@@ -15,11 +15,11 @@
 //! little. The checker uses calls and answers only, and no revision or log index that the cluster reports.
 //!
 //! - `operation.rs` defines operations and models, `models.rs` has the models of a register and of a key-value store.
-//! - `search.rs` is the search; `event_list.rs` and `cache.rs` are its data structures; `verdict.rs` is its result.
-//! - `text.rs` decodes files, and `formats.rs` recognises their format. `events.rs` reads the events of Jepsen and
-//!   Porcupine, with the notation of `edn.rs`. `jepsen.rs`, `porcupine.rs` and `json_lines.rs` make operations of them.
-//! - `builder.rs` puts them into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines or times
+//! - `search` is the search, and `verdict.rs` its result.
+//! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines or times
 //!   order it, and `judge.rs` gives it a verdict with counts.
+//!
+//! Uses no other crate of detcd.
 mod excerpt;
 mod formats;
 mod history;

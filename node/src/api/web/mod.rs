@@ -1,4 +1,4 @@
-//! Plain HTTP at the URLs for clients: the JSON gateway, and the pages of `http.rs`. Browsers may be limited, as in etcd.
+//! Plain HTTP at the URLs for clients: the JSON gateway, and the `pages` for monitoring. Browsers may be limited, as in etcd.
 pub mod gateway;
 pub mod pages;
 
