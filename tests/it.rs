@@ -1,3 +1,4 @@
-//! All tests of this package but that of the model, in one binary.
-mod real;
+//! All tests of this package. A test's name begins with its folders, so `cargo test --test it daemon::auth` runs one folder.
+mod daemon;
+mod etcd;
 mod tidy;

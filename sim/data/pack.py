@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes etcd-directories.tar.gz anew from tests/etcd-files, for the fault `takeover_drill`: cargo xtask pack
+"""Writes etcd-directories.tar.gz anew from tests/data/etcd-files, for the fault `takeover_drill`: cargo xtask pack
 
 The simulator contains this archive. So it leaves out the reserved space at the end of each log and `db`, and etcd's temporary files.
 `CLUSTER/expected.json` says what the cluster served last, and `CLUSTER/MEMBER/...` are the data directories.
@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 HERE = Path(__file__).resolve().parent
-SOURCE = HERE.parent.parent / "tests/etcd-files"
+SOURCE = HERE.parent.parent / "tests/data/etcd-files"
 BLOCK_BYTES = 4096
 # Where both meta pages of a `db` have the number of its pages.
 PAGE_COUNT_OFFSETS = (56, BLOCK_BYTES + 56)

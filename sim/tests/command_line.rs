@@ -65,7 +65,7 @@ fn the_saved_calls_of_a_run_that_holds_are_linearizable() {
 
 #[test]
 fn a_file_that_cannot_be_read_does_not_hide_the_verdicts_of_others() {
-    let history = "tests/histories/jepsen-etcd/etcd_000.log";
+    let history = "tests/data/histories/jepsen-etcd/etcd_000.log";
     let checked = cargo_sim(&["check-history", "--json", history, "no-such-file", history]);
     assert_eq!(checked.status.code(), Some(64));
     assert_eq!(String::from_utf8_lossy(&checked.stdout).lines().count(), 2);
@@ -371,7 +371,7 @@ fn mistakes_on_the_command_line_are_usage_errors() {
         &["merge", "scenarios"],
         &["diff", CALM, "no/such.toml"],
         &["show", CALM, "--fork"],
-        &["check-history", "tests/histories/README.md"],
+        &["check-history", "tests/data/histories/README.md"],
         &["dance"],
     ];
     for args in cases {

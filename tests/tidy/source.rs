@@ -13,7 +13,7 @@ const GENERATED_PATHS: &[&str] = &[
     ".git",
     "tests/ecosystem/kubernetes/bin",
     "tests/reference-etcd/bin",
-    "tests/histories",
+    "tests/data/histories",
     "reports/runs",
     "sim/page/node_modules",
     "sim/page/dist",

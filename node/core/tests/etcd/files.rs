@@ -39,11 +39,11 @@ macro_rules! files {
     ($version:literal) => {{
         macro_rules! text {
             ($name:literal) => {
-                value(include_str!(concat!("../../../../tests/etcd-files/", $version, "/", $name)))
+                value(include_str!(concat!("../../../../tests/data/etcd-files/", $version, "/", $name)))
             };
         }
-        let archive = include_bytes!(concat!("../../../../tests/etcd-files/", $version, "/data-dir.tar.xz"));
-        let snapshot = include_bytes!(concat!("../../../../tests/etcd-files/", $version, "/snapshot.db"));
+        let archive = include_bytes!(concat!("../../../../tests/data/etcd-files/", $version, "/data-dir.tar.xz"));
+        let snapshot = include_bytes!(concat!("../../../../tests/data/etcd-files/", $version, "/snapshot.db"));
         let [wal, snap, db] = unpack(archive);
         Files {
             version: $version,

@@ -1,7 +1,7 @@
 //! The model of the API: what one correct etcd answers to requests that come one after another.
 //!
 //! It is the specification against which the checkers hold a cluster, so it uses no code of the node, and is simple
-//! rather than fast. `tests/model` compares it with a real etcd.
+//! rather than fast. `tests/etcd/random` compares it with a real etcd.
 //!
 //! [`Model::apply`] executes a write. [`Model::read`] answers any other request, in the present [`State`] or in an
 //! earlier one, because members lag behind each other. The model has no clock: a lease ends when it is revoked.

@@ -1,4 +1,4 @@
-//! Examples of the model's answers. `tests/model` compares it with etcd.
+//! Examples of the model's answers. `tests/etcd/random` compares it with etcd.
 use super::*;
 use crate::history::{
     Compact, Compare, Delete, Field, KeyValue, NO_END, OperationAnswer, Put, Range, Relation, Sort, SortBy, SortOrder,

@@ -24,7 +24,7 @@ mod files;
 mod forms;
 
 fn fixture(path: &str) -> String {
-    let histories = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/histories"));
+    let histories = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/histories"));
     let path = histories.join(path);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }

@@ -1,4 +1,4 @@
-//! `tests/model` compares the rules with etcd's. These tests are about what it cannot see.
+//! `tests/etcd/random` compares the rules with etcd's. These tests are about what it cannot see.
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 

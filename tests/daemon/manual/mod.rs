@@ -1,0 +1,3 @@
+//! The commands that operators are told to type work as they are written.
+mod questions;
+mod runbook;

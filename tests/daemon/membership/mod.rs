@@ -1,0 +1,3 @@
+//! Members are added, removed and moved to other addresses.
+mod addresses;
+mod churn;

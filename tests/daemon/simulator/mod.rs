@@ -1,0 +1,3 @@
+//! The simulator's commands for real members: `real` and `replay`.
+mod recordings;
+mod scenarios;

@@ -1,0 +1,36 @@
+//! The simulator's model of the API answers random requests as a real etcd 3.6 does.
+//!
+//! The requests are sent by the code of the simulator's clients, one after another.
+pub mod comparison;
+mod watches;
+
+use std::env;
+
+use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
+
+use self::comparison::Comparison;
+
+const REQUESTS: u64 = 20_000;
+/// Each seed has a new etcd.
+const REQUESTS_A_SEED: u64 = 10_000;
+
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn the_model_answers_as_etcd_does() {
+    let reference = ReferenceEtcd::find();
+    let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
+    let first = number("DETCD_SEED", 1);
+    for seed in first..first + number("DETCD_REQUESTS", REQUESTS).div_ceil(REQUESTS_A_SEED) {
+        let mut cluster = Cluster::prepare(&reference.server(Kind::Etcd36), &Addresses::reserve(1));
+        cluster.member(0).set("unsafe-no-fsync", "true");
+        cluster.start_all();
+        let address = cluster.members[0].address.client;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        match runtime.block_on(async { Comparison::new(address, seed).await.run(REQUESTS_A_SEED).await }) {
+            Ok(events) => {
+                println!("seed {seed}: {REQUESTS_A_SEED} answers and {events} events of watches are equal")
+            }
+            Err(difference) => panic!("DETCD_SEED={seed}: {difference}"),
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! What the tests of whole programs are built from. A part may use those that stand before it here.
+//!
+//! - `wait` waits for what happens in the background, and `net` speaks HTTP and gRPC.
+//! - `files`, `certificates`, `binaries`, `process`, `ports` and `cluster` start servers.
+//! - `clients` makes calls, and checks that no acknowledged write is lost.
+//! - `script` runs scripts of `etcdctl`, and compares their output.
+pub mod binaries;
+pub mod certificates;
+pub mod clients;
+pub mod cluster;
+pub mod files;
+pub mod net;
+pub mod ports;
+pub mod process;
+pub mod script;
+pub mod wait;
+
+pub use binaries::{Ctl, Kind, ReferenceEtcd};
+pub use certificates::Certificates;
+pub use cluster::Cluster;
+pub use ports::{Address, Addresses};
