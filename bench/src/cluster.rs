@@ -14,10 +14,8 @@ use tempfile::TempDir;
 
 use crate::{
     Failure,
-    client::{Connection, Endpoint},
-    os,
-    process::CpuTime,
-    users,
+    client::{Connection, Endpoint, auth},
+    measure::{os, process::CpuTime},
 };
 
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
@@ -151,7 +149,7 @@ impl Cluster {
     }
 
     pub async fn enable_auth(&mut self) -> Result<(), Failure> {
-        self.token = Some(users::enable(&self.members[0].address.client()).await?);
+        self.token = Some(auth::enable(&self.members[0].address.client()).await?);
         Ok(())
     }
 

@@ -10,42 +10,35 @@
 //! detcd-bench sim      measures the speed of the simulator
 //! ```
 //!
-//! Each subcommand has a module: `load`, `compare`, `turns`, `large`, `growth`, `hostile` and `simulation`. `workload` defines the clients' calls,
-//! `cluster` runs servers, `process` and `machine` read `/proc`, and `report` writes the table.
+//! A part may use those that stand before it here:
+//!
+//! - `measure` reads `/proc` and keeps latencies, and `report` writes the table.
+//! - `client` connects to servers, and `cluster` runs them.
+//! - `workload` defines ordinary calls, `load` repeats them, and `attack` makes expensive ones.
+//! - `floor` is a server that does only what no store can avoid.
+//! - `cli` reads the command line, and `commands` compares binaries.
 //!
 //! The exit code is 0 for success, 1 for a failure and 64 for a wrong command line. An error is one line on stderr.
 mod attack;
-mod audience;
-mod burn;
 mod cli;
 mod client;
 mod cluster;
-mod compare;
-mod contest;
-mod expiry;
-mod fill;
+mod commands;
 mod floor;
-mod growth;
-mod hostile;
-mod large;
 mod load;
-mod machine;
-mod os;
-mod process;
+mod measure;
 mod report;
-mod simulation;
-mod stalls;
-mod stats;
-mod turns;
-mod users;
-mod watches;
 mod workload;
 
 use std::{io, process::ExitCode};
 
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::Command;
+use crate::{
+    attack::burn,
+    cli::Command,
+    commands::{compare, growth, hostile, large, simulation, turns},
+};
 
 // The clients share the machine with the servers, so their own cost should be low.
 #[global_allocator]

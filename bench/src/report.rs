@@ -7,7 +7,7 @@
 //! `cargo xtask bench-tables` reads this output by the names of its columns and measures.
 use std::{fs, path::Path};
 
-use crate::{Failure, stats::median};
+use crate::{Failure, measure::stats::median};
 
 /// A quantity that is measured once in each round of a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 /// Rule, file and reason. An exception that no offence needs any more is an offence itself.
 const EXCEPTIONS: &[(&str, &str, &str)] =
-    &[("no_path_of_one_machine", "bench/src/machine.rs", "a sample of the mounts that the kernel lists")];
+    &[("no_path_of_one_machine", "bench/src/measure/machine.rs", "a sample of the mounts that the kernel lists")];
 
 /// File, line and what is wrong there.
 type Offence<'a> = (&'a str, usize, String);

@@ -23,8 +23,8 @@ use http_body_util::BodyExt;
 use prost::Message;
 use tonic::{Code, Status};
 
-use crate::{
-    client::Connection,
+use crate::client::{
+    Connection,
     fill::TXN_OPS,
     watches::{self, prefix},
 };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::{Session, get, range, scatter, txn};
-use crate::{client::Connection, watches::prefix};
+use crate::client::{Connection, watches::prefix};
 
 /// There is a pod for each of [`Data::keys`], and a node for so many pods.
 const PODS_PER_NODE: u64 = 10;

@@ -13,6 +13,6 @@ const KEYS: u64 = 100;
 pub async fn call(connection: &mut Connection, session: &Session, number: u64) -> Result<(), Status> {
     let key = format!("{WATCHED}{:08}", number % KEYS).into();
     let put = PutRequest { key, value: session.data.value(number), ..Default::default() };
-    let audience = session.audience.as_ref().expect("it was opened with the session");
-    audience.put(connection, put).await
+    let fan_out = session.fan_out.as_ref().expect("it was opened with the session");
+    fan_out.put(connection, put).await
 }

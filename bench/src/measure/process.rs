@@ -1,7 +1,8 @@
 //! Reads the CPU time and memory of processes from `/proc`.
 use std::{collections::BTreeMap, fs, ops::Sub, time::Duration};
 
-use crate::{Failure, os};
+use super::os;
+use crate::Failure;
 
 /// User and system CPU time of all threads since the process started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

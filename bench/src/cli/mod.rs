@@ -1,4 +1,6 @@
 //! Parses and validates the command line. A mistake becomes a [`Failure::Usage`] of one line.
+//!
+//! It may use all parts but `commands`.
 use std::{ffi::OsString, fmt, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, Parser, Subcommand, ValueEnum, error::ErrorKind};

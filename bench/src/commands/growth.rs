@@ -10,18 +10,18 @@ use detcd_node::proto::etcdserverpb::{
 use futures::{StreamExt, future::try_join_all, stream};
 use tonic::{Status, Streaming};
 
+use super::{
+    benchmark::Benchmark,
+    compare::{self, CPU, OPS, P99},
+};
 use crate::{
     Failure,
     cli::{Competitor, GrowthOptions},
-    client::{Connection, Endpoint, make_calls},
+    client::{Connection, Endpoint, fill, make_calls, watches},
     cluster::Cluster,
-    compare::{self, CPU, OPS, P99},
-    contest::Contest,
-    fill,
     load::{self, Plan, Until},
-    process::Memory,
+    measure::process::Memory,
     report::{Measure, Reading},
-    watches,
     workload::{Data, KeyOrder, Workload},
 };
 
@@ -58,7 +58,7 @@ pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
         ),
     ];
     let dir = options.dir.clone().unwrap_or_else(std::env::temp_dir);
-    let contest = Contest {
+    let benchmark = Benchmark {
         competitors: &options.competitors,
         rounds: options.rounds as usize,
         dir: &dir,
@@ -74,7 +74,7 @@ pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
         }
         Ok(rows)
     };
-    contest.run(setup, rows.collect(), round).await
+    benchmark.run(setup, rows.collect(), round).await
 }
 
 fn sizes(options: &GrowthOptions, divisor: u64) -> [u64; 2] {

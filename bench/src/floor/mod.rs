@@ -8,6 +8,8 @@
 //!
 //! It has no leader, no data and no checksums, and a batch is written only by a quorum. A member does nothing else during an
 //! `fdatasync`, so with many cores or a slow disk a store may beat it.
+//!
+//! It may use `workload`.
 mod answers;
 mod quorum;
 mod watchers;

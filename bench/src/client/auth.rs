@@ -9,10 +9,8 @@ use detcd_node::proto::{
 use http::HeaderValue;
 use tonic::Status;
 
-use crate::{
-    Failure,
-    client::{Connection, Endpoint},
-};
+use super::{Connection, Endpoint};
+use crate::Failure;
 
 /// A competitor whose name ends with this runs with authentication.
 pub const SUFFIX: &str = "+auth";

@@ -3,10 +3,8 @@ use std::ops::Range;
 
 use detcd_node::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 
-use crate::{
-    Failure,
-    client::{Connection, Endpoint, make_calls},
-};
+use super::{Connection, Endpoint, make_calls};
+use crate::Failure;
 
 /// Operations in a transaction, as etcd permits by default.
 pub const TXN_OPS: usize = 128;

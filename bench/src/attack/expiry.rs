@@ -10,8 +10,7 @@ use tonic::Status;
 
 use crate::{
     Failure,
-    client::{Connection, Endpoint, make_calls},
-    watches::prefix,
+    client::{Connection, Endpoint, make_calls, watches::prefix},
 };
 
 const LEASES: u64 = 100_000;

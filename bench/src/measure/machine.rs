@@ -6,7 +6,8 @@ use std::{
     time::Instant,
 };
 
-use crate::{Failure, stats::Latencies};
+use super::stats::Latencies;
+use crate::Failure;
 
 /// About the size of one write to a log.
 const SYNC_BYTES: usize = 4096;

@@ -1,6 +1,13 @@
 //! Connections to an etcd endpoint: tonic's generated clients on hyper's HTTP/2 client.
 //!
 //! tonic's own transport is not used, because it adds a buffer and a task switch to every call.
+//!
+//! The submodules are calls that several parts make. This folder uses no other part.
+pub mod auth;
+pub mod fan_out;
+pub mod fill;
+pub mod watches;
+
 use std::{fmt, pin::Pin, str::FromStr, task};
 
 use bytes::Bytes;

@@ -8,17 +8,15 @@ use std::time::{Duration, Instant};
 
 use detcd_node::proto::etcdserverpb::{PutRequest, SnapshotRequest};
 
+use super::benchmark::Benchmark;
 use crate::{
     Failure,
     cli::{Competitor, LargeOptions},
-    client::Connection,
+    client::{Connection, fill},
     cluster::{Cluster, End},
-    contest::Contest,
-    fill,
     load::{self, Figures, Plan, Until},
-    process::Memory,
+    measure::{process::Memory, stalls::Probe},
     report::{Measure, Reading},
-    stalls::Probe,
     workload::{Data, KeyOrder, Workload},
 };
 
@@ -60,11 +58,11 @@ const ROWS: [&str; 7] = [
 pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let rows = ROWS.map(str::to_owned).to_vec();
     let LargeOptions { competitors, rounds, dir, out, .. } = options;
-    let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
+    let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
     let round = async |competitor: &Competitor, place: &str| run_round(options, competitor, place).await;
-    let mut report = contest.measure(describe_setup(options), rows, round).await?;
+    let mut report = benchmark.measure(describe_setup(options), rows, round).await?;
     report.summary = report.render_worst_rounds(&[MAX, SYNC]);
-    report.publish(contest.out)
+    report.publish(benchmark.out)
 }
 
 /// The least number of puts before a member is killed. Most do fewer in the rows before.

@@ -1,7 +1,11 @@
 //! The attacks of `detcd-bench hostile`: requests that are legal, and that cost a careless server a lot.
 //!
 //! Each attack runs in a process of its own, so that its clients do not delay those that are measured.
+//!
+//! It may use `client` and `measure`.
+pub mod burn;
 mod calls;
+pub mod expiry;
 mod kinds;
 
 use std::{
@@ -35,10 +39,11 @@ use self::calls::{Call, large_key, range_of};
 pub use self::kinds::Attack;
 use crate::{
     Failure,
-    audience::Audience,
-    client::{Connection, Endpoint},
-    expiry,
-    watches::{self, WATCHES, WATCHES_PER_CONNECTION},
+    client::{
+        Connection, Endpoint,
+        fan_out::FanOut,
+        watches::{self, WATCHES, WATCHES_PER_CONNECTION},
+    },
 };
 
 /// Clients that repeat the same expensive call.
@@ -214,12 +219,12 @@ impl Attacker {
     }
 
     async fn watch_one_prefix(&self) -> Result<(), Failure> {
-        let audience = Audience::open(&self.endpoints, WATCHES, "watched/").await?;
+        let fan_out = FanOut::open(&self.endpoints, WATCHES, "watched/").await?;
         let mut writer = Connection::open(self.endpoint(0)).await?;
         while !self.is_over() {
             let begun = Instant::now();
             let put = PutRequest { key: "watched/x".into(), value: "a value".into(), ..Default::default() };
-            let received = timeout(Duration::from_secs(30), audience.put(&mut writer, put)).await;
+            let received = timeout(Duration::from_secs(30), fan_out.put(&mut writer, put)).await;
             self.note(begun, &received.unwrap_or_else(|_| Err(Status::deadline_exceeded("a watcher has no event"))));
             sleep_until((begun + Duration::from_millis(100)).into()).await;
         }

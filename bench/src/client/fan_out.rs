@@ -9,21 +9,18 @@ use futures::{channel::oneshot, future::join_all};
 use tokio::task::JoinSet;
 use tonic::{Status, Streaming};
 
-use crate::{
-    Failure,
-    client::{Connection, Endpoint},
-    watches,
-};
+use super::{Connection, Endpoint, watches};
+use crate::Failure;
 
 /// Dropping it ends the watches.
-pub struct Audience {
+pub struct FanOut {
     progress: Arc<Mutex<Progress>>,
     _readers: JoinSet<()>,
 }
 
-impl Audience {
+impl FanOut {
     /// Returns when all watches receive what is written from now on.
-    pub async fn open(endpoints: &[Endpoint], watchers: u64, prefix: &str) -> Result<Audience, Failure> {
+    pub async fn open(endpoints: &[Endpoint], watchers: u64, prefix: &str) -> Result<FanOut, Failure> {
         let mut streams = watches::open(endpoints, watchers, |_| watches::create(prefix)).await?;
         // The first response says that the server has the watch.
         let created = join_all(streams.iter_mut().map(Streaming::message)).await;
@@ -38,7 +35,7 @@ impl Audience {
         for stream in streams {
             readers.spawn(read(stream, progress.clone()));
         }
-        Ok(Audience { progress, _readers: readers })
+        Ok(FanOut { progress, _readers: readers })
     }
 
     /// Puts a key that all watch, and returns when each watcher has received the event.

@@ -1,4 +1,4 @@
-//! A contest of several binaries: in each round all of them do the same, one after the other.
+//! A benchmark of several binaries: in each round all of them do the same, one after the other.
 //!
 //! Each round begins with another competitor, because a competitor can affect the next one, for example by a warm cache
 //! or a busy disk.
@@ -7,11 +7,11 @@ use std::{path::Path, process::Command};
 use crate::{
     Failure,
     cli::Competitor,
-    machine, os,
+    measure::{machine, os},
     report::{Reading, Report, ReportRow},
 };
 
-pub struct Contest<'a> {
+pub struct Benchmark<'a> {
     pub competitors: &'a [Competitor],
     pub rounds: usize,
     /// Where the clusters have their data.
@@ -20,7 +20,7 @@ pub struct Contest<'a> {
     pub out: Option<&'a Path>,
 }
 
-impl Contest<'_> {
+impl Benchmark<'_> {
     /// Runs all rounds and publishes the report. `setup` describes what is measured. `run_round` returns the readings of each
     /// row for one competitor. Its second argument names the round in messages.
     pub async fn run(

@@ -4,18 +4,19 @@ use std::time::Duration;
 use detcd_node::proto::etcdserverpb::WatchResponse;
 use tonic::Streaming;
 
+use super::benchmark::Benchmark;
 use crate::{
     Failure,
     cli::{CompareOptions, Competitor, Row},
-    client::{Endpoint, metrics},
+    client::{
+        Endpoint, auth, metrics,
+        watches::{self, WATCHES},
+    },
     cluster::Cluster,
-    contest::Contest,
     floor,
     load::{self, Figures, Plan, Until, default_connections},
-    process::Memory,
+    measure::process::Memory,
     report::{Measure, Reading},
-    users,
-    watches::{self, WATCHES},
     workload::{Data, KeyOrder, Workload},
 };
 
@@ -43,8 +44,8 @@ const RESIDENT_MAX: Measure = Measure { name: "resident at its peak, MB", decima
 pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
     let rows = options.rows.iter().map(Row::to_string).collect();
     let CompareOptions { competitors, rounds, dir, out, .. } = options;
-    let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
-    contest
+    let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
+    benchmark
         .run(describe_setup(options), rows, async |competitor, place| run_round(options, competitor, place).await)
         .await
 }
@@ -120,7 +121,7 @@ pub async fn start(options: &CompareOptions, competitor: &Competitor) -> Result<
     let is_floor = options.has_floor && competitor.name == floor::NAME;
     let environment = if is_floor { floor::environment(options.value_size) } else { Vec::new() };
     let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
-    if competitor.name.ends_with(users::SUFFIX) {
+    if competitor.name.ends_with(auth::SUFFIX) {
         cluster.enable_auth().await?;
     }
     Ok(cluster)

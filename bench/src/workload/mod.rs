@@ -2,6 +2,8 @@
 //!
 //! A new workload needs a variant, a file and arms below. A call may depend only on its number, and on revisions that the
 //! servers told. So all competitors get the same calls in nearly the same order.
+//!
+//! It may use `client`.
 mod get;
 mod keep_alive;
 mod kubernetes;
@@ -20,8 +22,7 @@ use tonic::Status;
 pub use self::kubernetes::value_bytes_of;
 use crate::{
     Failure,
-    audience::Audience,
-    client::{Connection, Endpoint},
+    client::{Connection, Endpoint, fan_out::FanOut},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -114,12 +115,12 @@ pub struct Session {
     revisions: Arc<txn::Revisions>,
     streams: Arc<keep_alive::Streams>,
     /// Only [`Workload::WatchFanOut`] has one.
-    audience: Option<Arc<Audience>>,
+    fan_out: Option<Arc<FanOut>>,
 }
 
 impl Session {
     pub fn new(data: Data) -> Session {
-        Session { data, revisions: Arc::default(), streams: Arc::default(), audience: None }
+        Session { data, revisions: Arc::default(), streams: Arc::default(), fan_out: None }
     }
 
     /// The same, with calls that use all keys in order.
@@ -143,8 +144,8 @@ impl Session {
                 self.streams = Arc::new(streams.map_err(failed)?);
             }
             Workload::WatchFanOut => {
-                let audience = Audience::open(endpoints, clients.into(), watch_fan_out::WATCHED).await?;
-                self.audience = Some(Arc::new(audience));
+                let fan_out = FanOut::open(endpoints, clients.into(), watch_fan_out::WATCHED).await?;
+                self.fan_out = Some(Arc::new(fan_out));
             }
             _ => {}
         }

@@ -4,10 +4,8 @@ use detcd_node::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRes
 use futures::{StreamExt, future::join_all, stream};
 use tonic::{Status, Streaming};
 
-use crate::{
-    Failure,
-    client::{Connection, Endpoint},
-};
+use super::{Connection, Endpoint};
+use crate::Failure;
 
 /// The watches of an attack, and of a row that ends in `-watched`.
 pub const WATCHES: u64 = 10_000;

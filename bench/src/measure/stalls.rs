@@ -10,7 +10,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Failure, process::CpuTime};
+use super::process::CpuTime;
+use crate::Failure;
 
 /// Between two syncs.
 const PAUSE: Duration = Duration::from_millis(20);

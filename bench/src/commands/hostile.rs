@@ -19,20 +19,20 @@ use futures::future::try_join_all;
 use tokio::time::{sleep, sleep_until};
 use tonic::Code;
 
+use super::benchmark::Benchmark;
 use crate::{
     Failure,
-    attack::{self, Attack, Damage},
-    burn,
+    attack::{self, Attack, Damage, burn, expiry},
     cli::{Competitor, HostileOptions},
-    client::{Connection, make_calls, metrics},
+    client::{Connection, auth, fill, make_calls, metrics},
     cluster::Cluster,
-    contest::Contest,
-    expiry, fill, os,
-    process::{CpuTime, Memory},
+    measure::{
+        os,
+        process::{CpuTime, Memory},
+        stalls::Probe,
+        stats::Latencies,
+    },
     report::{Measure, Reading},
-    stalls::Probe,
-    stats::Latencies,
-    users,
 };
 
 const CLIENTS: u64 = 20;
@@ -76,11 +76,11 @@ pub async fn command(options: &HostileOptions) -> Result<(), Failure> {
         "memory is the sum of the members' peaks during the attack".into(),
     ];
     let rows = options.attacks.iter().map(|attack| attack.name()).collect();
-    let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
+    let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
     let round = async |competitor: &Competitor, place: &str| run_round(options, competitor, place).await;
-    let mut report = contest.measure(setup, rows, round).await?;
+    let mut report = benchmark.measure(setup, rows, round).await?;
     report.summary = report.render_worst_rounds(&[LONGEST, SYNCING, STOLEN]);
-    report.publish(contest.out)
+    report.publish(benchmark.out)
 }
 
 async fn run_round(
@@ -94,7 +94,7 @@ async fn run_round(
         ("ETCD_METRICS", "extensive".to_owned()),
     ];
     let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
-    if competitor.name.ends_with(users::SUFFIX) {
+    if competitor.name.ends_with(auth::SUFFIX) {
         cluster.enable_auth().await?;
     }
     write(&cluster, attack::BULK, options.keys, options.keys, 0).await?;

@@ -4,6 +4,8 @@
 //! successful calls. A run with more than a few failed calls fails.
 //!
 //! At saturation a closed loop shows lower latencies than an open one, because clients that wait send no calls.
+//!
+//! It may use `client`, `workload` and `measure`.
 use std::{
     collections::BTreeMap,
     sync::{
@@ -20,10 +22,11 @@ use tonic::Status;
 
 use crate::{
     Failure,
-    client::{Connection, Endpoint},
-    process::{CpuTime, Memory, ThreadTimes},
-    stats::Latencies,
-    watches,
+    client::{Connection, Endpoint, watches},
+    measure::{
+        process::{CpuTime, Memory, ThreadTimes},
+        stats::Latencies,
+    },
     workload::{Data, Session, Workload},
 };
 

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::{
+    benchmark::Benchmark,
+    compare::{self, CPU, FAILED_CALLS, OPS, P50, P99},
+};
 use crate::{
     Failure,
     cli::{CompareOptions, Row},
     cluster::Cluster,
-    compare::{self, CPU, FAILED_CALLS, OPS, P50, P99},
-    contest::Contest,
     load::{Clients, Figures, Until},
-    process::CpuTime,
+    measure::process::CpuTime,
     report::{Measure, Reading},
     workload::Workload,
 };
@@ -33,10 +35,10 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
     });
     let loads: Vec<_> = loads.collect::<Result<_, _>>()?;
     let CompareOptions { competitors, rounds, dir, out, .. } = options;
-    let contest = Contest { competitors, rounds: *rounds, dir, out: out.as_deref() };
+    let benchmark = Benchmark { competitors, rounds: *rounds, dir, out: out.as_deref() };
     let turns = format!("all clusters of a round run at once, and get the load in turns of {} ms", TURN.as_millis());
     let setup = compare::describe_setup(options).into_iter().take(2).chain([turns]);
-    let mut report = contest.empty_report(setup, options.rows.iter().map(Row::to_string).collect())?;
+    let mut report = benchmark.empty_report(setup, options.rows.iter().map(Row::to_string).collect())?;
     for round in 0..*rounds {
         let place = format!("round {}/{rounds}", round + 1);
         let mut clusters = Vec::new();
@@ -55,7 +57,7 @@ pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
             cluster.stop().await?;
         }
     }
-    report.publish(contest.out)
+    report.publish(benchmark.out)
 }
 
 async fn run_row(

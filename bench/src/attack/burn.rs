@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Failure, process::CpuTime};
+use crate::{Failure, measure::process::CpuTime};
 
 /// The length of a part in the argument of [`command`].
 pub const PART: Duration = Duration::from_millis(100);

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::{
     Failure,
     cli::SimOptions,
-    machine, os,
+    measure::{machine, os},
     report::{Measure, Reading, Report, ReportRow},
 };
 
