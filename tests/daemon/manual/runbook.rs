@@ -9,7 +9,7 @@ use regex::Regex;
 use std::{env, fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
 const RUNBOOK: &str = include_str!("../../../docs/runbook.md");
-const TASKS: &str = include_str!("../../runbook/tasks.sh");
+const TASKS: &str = include_str!("../../ecosystem/runbook/tasks.sh");
 const BOUND: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
