@@ -5,23 +5,16 @@
 //! |---|---|
 //! | `odd_requests.rs` | sends a member the malformed and unusual requests of `odd_requests.toml` |
 //! | `downgrade.rs` | lowers the cluster version and raises it again |
-//! | `recovery_drill.rs` | starts a copy of a member's disk as a new cluster, in spite of trouble |
-//! | `takeover_drill.rs` | starts the directories of `etcd_directories.rs`, in spite of trouble |
+//! | `drills/` | plays scripts on a copy of a member's disk, and on directories of etcd |
 //! | `rehearsal/` | plays scripts on members whose files it has made |
-//! | `large_files.rs`, `restore.rs` | rounds of the drills that make their own data |
+//! | `stage/` | the isolated machines and the steps of all scripts |
 //! | `exchange.rs` | one request and its answer, over HTTP/1, gRPC or as bare bytes |
-//! | `drill.rs`, `damage.rs` | what both drills do to a machine, and to its files |
-mod damage;
 mod downgrade;
-mod drill;
-mod etcd_directories;
+mod drills;
 mod exchange;
-mod large_files;
 mod odd_requests;
-mod recovery_drill;
 mod rehearsal;
-mod restore;
-mod takeover_drill;
+mod stage;
 
 use super::{Fault, Injection, Properties, Targets};
 use crate::{
@@ -33,8 +26,8 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![
         Box::new(odd_requests::OddRequests { requests: Span::just(1_000) }),
         Box::new(downgrade::Downgrade),
-        Box::new(recovery_drill::RecoveryDrill { rounds: Span::just(10) }),
-        Box::new(takeover_drill::TakeoverDrill { rounds: Span::just(10) }),
+        Box::new(drills::RecoveryDrill { rounds: Span::just(10) }),
+        Box::new(drills::TakeoverDrill { rounds: Span::just(10) }),
         Box::new(rehearsal::Rehearsal { scripts: Span::just(1_000) }),
     ]
 }

@@ -44,13 +44,6 @@ enum Port {
     Metrics,
     /// That of clients, if the member limits what browsers may do.
     Browsers,
-    /// That of clients, in a recovery drill.
-    Copy,
-}
-
-/// Writes that no member of the cluster gets, because the model could not know their effect. Each has its answer.
-pub fn for_copies() -> Vec<(&'static Exchange, &'static str)> {
-    TABLE.iter().filter(|row| row.to == Port::Copy).map(|row| (&row.exchange, &*row.answer)).collect()
 }
 
 #[derive(Debug, Clone)]
@@ -82,7 +75,6 @@ impl Fault for OddRequests {
         let applies = |row: &&Row| match row.to {
             Port::Clients | Port::Peers => true,
             Port::Metrics | Port::Browsers => is_monitored,
-            Port::Copy => false,
         };
         let mut left: Vec<_> = TABLE.iter().filter(applies).collect();
         let mut draw = injection.seed.child("odd_requests", 0).draws();
@@ -172,7 +164,7 @@ impl Surroundings {
 
 async fn make(injection: &Injection<'_>, exchange: &Exchange, port: Port) -> Option<Told> {
     let url = match port {
-        Port::Clients | Port::Browsers | Port::Copy => client_url(injection.target()),
+        Port::Clients | Port::Browsers => client_url(injection.target()),
         Port::Peers => peer_url(injection.target()),
         Port::Metrics => metrics_url(injection.target()),
     };

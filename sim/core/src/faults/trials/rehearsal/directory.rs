@@ -13,16 +13,16 @@ use detcd_core::{
     state_machine::backend::BUCKETS,
     types::{Index, Term},
 };
-use detcd_node::storage::directory_id::{Beginning, DirectoryId};
+use detcd_node::storage::directory_id::Beginning;
 use serde::Deserialize;
 use serde_json::json;
 use toml::{Value, toml};
 
 use super::data::bytes;
 use crate::{
-    faults::trials::{
-        damage,
-        damage::{DB, LOG, SNAPSHOTS},
+    faults::trials::stage::{
+        damage::{self, DB, LOG, SNAPSHOTS},
+        files::identify,
     },
     history::NodeNumber,
     world::{addresses::peer_url, disk::SimDisk, forged_log::frames},
@@ -101,17 +101,6 @@ pub async fn write(disk: &SimDisk, own: i64, members: &[i64], changes: &Changes)
 /// Notes that all members once had the data of this directory.
 pub async fn confirm(disk: &SimDisk, own: i64) {
     identify(disk, own as u64, Beginning::Joined).await.confirm(Index(0)).await.expect("the disk has no fault");
-}
-
-/// Does to the directory what so many starts do that end before a peer has accepted them.
-pub async fn count_starts(disk: &SimDisk, starts: u64) {
-    for start in 0..starts {
-        identify(disk, !start, Beginning::Joined).await;
-    }
-}
-
-async fn identify(disk: &SimDisk, seed: u64, beginning: Beginning) -> DirectoryId {
-    DirectoryId::open(disk.new_process(), Path::new("/data"), seed, beginning).await.expect("the disk has no fault")
 }
 
 fn log(own: i64, members: &[i64], changes: &Changes) -> Vec<u8> {

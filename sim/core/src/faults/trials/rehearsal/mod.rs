@@ -3,29 +3,31 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `script.rs`, `flag.rs` | read the scripts in `sim/data/rehearsals`; the fields of a request are in `../exchange.rs` |
+//! | `script.rs` | reads the scripts in `sim/data/rehearsals`; their steps are in `../stage` |
 //! | `directory.rs`, `data.rs` | make the files from which the members start |
-//! | `stage.rs` | plays the steps |
 mod data;
 mod directory;
-mod flag;
 mod script;
-mod stage;
 
+use detcd_node::config::Config;
 use tonic::async_trait;
 
-use self::{
-    script::{Action, SCRIPTS, Script},
-    stage::Stage,
+use self::script::{SCRIPTS, Script};
+use super::{
+    HARMLESS,
+    stage::{Stage, member, step::Action},
 };
-use super::HARMLESS;
 use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
     fields::Span,
     history::NodeNumber,
+    world::{
+        addresses::{node_ip, peer_url},
+        cluster::BCRYPT_COST,
+    },
 };
 
-const FIRST: NodeNumber = NodeNumber(1);
+const FIRST: usize = 0;
 
 #[derive(Debug, Clone)]
 pub struct Rehearsal {
@@ -75,28 +77,45 @@ impl Fault for Rehearsal {
 }
 
 async fn play(injection: &Injection<'_>, script: &Script, round: u64) {
-    let record = |when: &str, expected: &str, got: &str| {
-        let expected: Vec<_> = expected.split(" | ").collect();
-        injection.record_trial(
-            &format!("the rehearsal \"{}\", round {}, {when}", script.name, round + 1),
-            &expected,
-            got,
-        );
-    };
     let outcome = match (&script.refusal, &script.serves) {
         (Some(refusal), _) => format!("refuses: …{refusal}…"),
         (None, serves) => format!("serves {}", serves.as_deref().unwrap_or("a=1")).trim_end().to_owned(),
     };
-    let mut stage = Stage::new(script, injection.seed.child(&script.name, round)).await;
-    record("at the start", &outcome, &stage.act(FIRST, &Action::Look).await);
+    let title = format!("the rehearsal \"{}\", round {}", script.name, round + 1);
+    let mut stage = Stage::new(injection, title, injection.seed.child(&script.name, round));
+    set_up(&mut stage, script).await;
+    let told = stage.act(FIRST, &Action::Look).await;
+    stage.record("at the start", &outcome, &told);
     if script.steps.is_empty() && script.refusal.is_none() {
         stage.act(FIRST, &Action::Stop).await;
-        stage.act(FIRST, &Action::Start(script.flags.clone())).await;
-        record("after a restart", &outcome, &stage.act(FIRST, &Action::Look).await);
+        stage.act(FIRST, &Action::Run).await;
+        let told = stage.act(FIRST, &Action::Look).await;
+        stage.record("after a restart", &outcome, &told);
     }
-    for (number, step) in (1..).zip(&script.steps) {
-        for _ in 0..step.times.unwrap_or(1) {
-            record(&format!("step {number}"), &step.answer, &stage.play(step).await);
+    stage.play(&script.steps).await;
+}
+
+/// Writes the directories, and starts the members.
+async fn set_up(stage: &mut Stage<'_>, script: &Script) {
+    let ids: Vec<_> = (1..=1 + script.others.len() as i64).collect();
+    let files = || [&script.files].into_iter().chain(&script.others);
+    for (id, changes) in ids.iter().zip(files()) {
+        let number = NodeNumber(*id as usize);
+        let member = stage.add(node_ip(number.0), config(number));
+        member.set_flags(&script.flags);
+        directory::write(member.machine.disk(), *id, &ids, changes).await;
+        if script.confirmed {
+            directory::confirm(member.machine.disk(), *id).await;
         }
     }
+    for (member, _) in stage.members.iter_mut().zip(files()).filter(|(_, changes)| !changes.starts_later) {
+        member.start().await;
+    }
+}
+
+fn config(number: NodeNumber) -> Config {
+    let mut config = member::config(&format!("m{}", number.0), node_ip(number.0), &peer_url(number));
+    config.initial_cluster.clear();
+    config.auth.bcrypt_cost = BCRYPT_COST;
+    config
 }

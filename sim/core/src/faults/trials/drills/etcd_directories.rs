@@ -1,4 +1,4 @@
-//! Data directories that real clusters of etcd 3.4 to 3.7 left behind. `sim/data/pack.py` makes the archive.
+//! Data directories that real clusters of etcd 3.4 to 3.7 left behind. `cargo xtask pack` makes the archive.
 use std::{
     collections::BTreeMap,
     io::Read,
@@ -36,6 +36,20 @@ pub struct EtcdMember {
 }
 
 impl EtcdCluster {
+    pub fn voters(&self) -> Vec<u64> {
+        self.sorted_ids(|member| !member.is_learner)
+    }
+
+    pub fn learners(&self) -> Vec<u64> {
+        self.sorted_ids(|member| member.is_learner)
+    }
+
+    fn sorted_ids(&self, is_wanted: fn(&&EtcdMember) -> bool) -> Vec<u64> {
+        let mut ids: Vec<_> = self.members.iter().filter(is_wanted).map(|member| member.id).collect();
+        ids.sort();
+        ids
+    }
+
     /// Whether every log begins with the first entry, so that no member needs a snapshot to catch up.
     pub fn has_whole_logs(&self) -> bool {
         self.files.keys().all(|path| path.extension().is_none_or(|extension| extension != "snap"))
@@ -56,7 +70,7 @@ impl EtcdMember {
 }
 
 fn unpack() -> Vec<(String, EtcdCluster)> {
-    const ARCHIVE: &[u8] = include_bytes!("../../../../data/etcd-directories.tar.gz");
+    const ARCHIVE: &[u8] = include_bytes!("../../../../../data/etcd-directories.tar.gz");
     let mut clusters: Vec<(String, EtcdCluster)> = Vec::new();
     let mut archive = tar::Archive::new(GzDecoder::new(ARCHIVE));
     for entry in archive.entries().expect("the archive is valid") {

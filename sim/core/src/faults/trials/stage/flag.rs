@@ -6,6 +6,8 @@ use serde::Deserialize;
 
 /// The time between two comparisons of the members' data.
 const COMPARE_INTERVAL: Duration = Duration::from_millis(50);
+/// A peer URL that no simulated machine has.
+const NOWHERE: &str = "http://10.0.0.99:2380";
 
 #[derive(Debug, Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -34,6 +36,24 @@ pub enum Flag {
     OtherPeerUrl,
     /// Without data it asks a peer that does not exist for its cluster.
     Joins,
+    /// `--initial-cluster` has only this member.
+    ListsItself,
+    /// It has only another member.
+    ListsStranger,
+    /// It has only this member's name, with another URL.
+    ListsOtherUrl,
+    OtherLogDirectory,
+    MetricsOnClientPort,
+    HttpOnPeerPort,
+    UrlWithoutPort,
+    UrlWithoutScheme,
+    AcceptOldCopy,
+    /// It gives up a dial after 1 ms. A copy with the order for a repair first tries its peers, of which none is on the stage.
+    ShortDials,
+    /// Of 3 MiB.
+    LargeSegments,
+    /// The election timeout is 6 s, which is longer than a step waits.
+    LateElections,
 }
 
 impl Flag {
@@ -68,12 +88,30 @@ impl Flag {
             }
             Flag::NoStrictReconfig => config.strict_reconfig_check = false,
             Flag::OtherDirectory => config.data_dir = "/other".into(),
-            Flag::OtherPeerUrl => config.advertise_peer_urls = vec!["http://10.0.0.99:2380".into()],
+            Flag::OtherPeerUrl => config.advertise_peer_urls = vec![NOWHERE.into()],
             Flag::Joins => {
                 config.initial_cluster_state = ClusterState::Existing;
-                config.initial_cluster =
-                    vec![InitialMember { name: "none".into(), peer_urls: vec!["http://10.0.0.99:2380".into()] }];
+                config.initial_cluster = only("none", NOWHERE);
+            }
+            Flag::ListsItself => config.initial_cluster = only(&config.name, &config.advertise_peer_urls[0]),
+            Flag::ListsStranger => config.initial_cluster = only("other", NOWHERE),
+            Flag::ListsOtherUrl => config.initial_cluster = only(&config.name, NOWHERE),
+            Flag::OtherLogDirectory => config.wal_dir = Some("/log/of/other".into()),
+            Flag::MetricsOnClientPort => config.listen_metrics_urls = config.listen_client_urls.clone(),
+            Flag::HttpOnPeerPort => config.listen_client_http_urls = config.listen_peer_urls.clone(),
+            Flag::UrlWithoutPort => config.listen_client_urls = vec!["http://nowhere".into()],
+            Flag::UrlWithoutScheme => config.listen_client_http_urls = vec!["nowhere:1".into()],
+            Flag::AcceptOldCopy => config.accept_old_copy = true,
+            Flag::ShortDials => config.limits.peer_connect_timeout_ms = 1,
+            Flag::LargeSegments => config.segment_bytes = 3 << 20,
+            Flag::LateElections => {
+                config.heartbeat_ms = 10;
+                config.election_ms = 6_000;
             }
         }
     }
+}
+
+fn only(name: &str, peer_url: &str) -> Vec<InitialMember> {
+    vec![InitialMember { name: name.into(), peer_urls: vec![peer_url.into()] }]
 }

@@ -1,0 +1,13 @@
+//! Drills: an operator practises with real data. Each round puts that data on the stage, and plays a script of `sim/data/drills`.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `script.rs` | reads the scripts, and draws one |
+//! | `recovery.rs` | plays them on a copy of a member's disk |
+//! | `takeover.rs` | plays them on the clusters of `etcd_directories.rs`, and on empty disks for backups |
+mod etcd_directories;
+mod recovery;
+mod script;
+mod takeover;
+
+pub use self::{recovery::RecoveryDrill, takeover::TakeoverDrill};

@@ -1,0 +1,171 @@
+//! An operator practises for the day on which the quorum is lost: a copy of one member's disk is started alone, with
+//! `--force-new-cluster`.
+//!
+//! The first start has no trouble, and the checker `copies` compares what it serves with the model. Each round then plays a script
+//! on the same copy.
+use std::path::Path;
+
+use detcd_core::{event::NodeEvent, format::bbolt::CHECKSUM_PLACE, types::Index};
+use detcd_node::config::Config;
+use tonic::async_trait;
+
+use super::script::{RECOVERY, Script};
+use crate::{
+    describe,
+    faults::{
+        Fault, FaultFields, Injection, Properties,
+        trials::{
+            HARMLESS,
+            exchange::hex,
+            stage::{
+                Stage,
+                damage::{self, DB, LOG, SNAPSHOTS},
+                files,
+                flag::Flag,
+                member::{self, Member},
+            },
+        },
+    },
+    fields::Span,
+    history::{Body, Event},
+    world::{
+        addresses::{node_ip, peer_url},
+        disk::{Image, SimDisk},
+        seed::Seed,
+    },
+};
+
+/// The share of the rounds whose copy has files of format 1.
+const FORMAT_1_PERCENT: u64 = 20;
+
+#[derive(Debug, Clone)]
+pub struct RecoveryDrill {
+    pub rounds: Span,
+}
+
+struct DiskCopy<'a> {
+    injection: &'a Injection<'a>,
+    image: Image,
+    member: u64,
+}
+
+/// What the start without trouble has shown.
+struct FirstStart {
+    /// The members and the backup.
+    served: String,
+    /// The last entry in the copy's `db`.
+    applied: Index,
+}
+
+#[async_trait]
+impl Fault for RecoveryDrill {
+    fn kind(&self) -> &'static str {
+        "recovery_drill"
+    }
+
+    fn description(&self) -> &'static str {
+        "a copy of the disk is started as a new cluster elsewhere, again and again: with power losses, disk errors, damaged files \
+         and wrong flags"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.span("rounds", "how often at most the copy is started with trouble", 1..=10_000, &mut self.rounds);
+    }
+
+    fn properties(&self) -> Properties {
+        HARMLESS
+    }
+
+    /// Returns how often the copy was started.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let target = injection.target();
+        if injection.context.may_have_other_data(target) {
+            return 0;
+        }
+        let image = injection.context.disk(target).image();
+        let copy = DiskCopy { injection, image, member: injection.context.cluster.member(target) };
+        let Some(first) = copy.start_without_trouble().await else { return 0 };
+        let mut rounds = 0;
+        while rounds < self.rounds.number() as u64 && !injection.time_left().is_zero() {
+            rounds += 1;
+            copy.play_round(&first, injection.seed.child("round", rounds)).await;
+        }
+        1 + rounds
+    }
+}
+
+impl<'a> DiskCopy<'a> {
+    fn stage(&self, name: &str, seed: Seed) -> Stage<'a> {
+        let target = self.injection.target();
+        let mut stage = Stage::new(self.injection, format!("a copy of {target}: {name}"), seed);
+        // The shortest time to live of a lease follows from these.
+        let Config { heartbeat_ms, election_ms, .. } = self.injection.context.cluster.config(target);
+        let config = member::config("copy", node_ip(target.0), &peer_url(target));
+        let member = stage.add(node_ip(target.0), Config { heartbeat_ms, election_ms, ..config });
+        member.machine.disk().restore(&self.image);
+        member.inherited = files::names(member.machine.disk(), SNAPSHOTS);
+        stage.define("ID", format!("{:x}", self.member));
+        stage
+    }
+
+    async fn play_round(&self, first: &FirstStart, seed: Seed) {
+        let script = Script::draw(&RECOVERY, seed);
+        let mut stage = self.stage(&script.name, seed);
+        stage.define("SAME", first.served.clone());
+        let is_old = seed.child("format", 0).draws().chance(FORMAT_1_PERCENT);
+        if is_old && go_back_to_format_1(stage.members[0].machine.disk(), first.applied).await {
+            stage.notes.push("files of format 1".to_owned());
+        }
+        script.play(stage).await;
+    }
+
+    /// This is no script, because the state of the cluster decides what is right. `None` if the copy's log does not make it a member
+    /// yet, or not any more.
+    async fn start_without_trouble(&self) -> Option<FirstStart> {
+        let context = &self.injection.context;
+        let node = self.injection.target();
+        let mut stage = self.stage("without trouble", self.injection.seed);
+        let member = &mut stage.members[0];
+        if damage::list(member.machine.disk(), LOG).await.is_empty() {
+            return None;
+        }
+        let cluster = context.recorder.members();
+        let is_member = cluster.voters.contains(&self.member) || cluster.learners.contains(&self.member);
+        member.start_with(&[Flag::ShortDials]).await;
+        let recovered = member.wait_until_recovered().await;
+        // A new member with an empty log asks its peers first.
+        let got = recovered.as_ref().err().map_or("starts", String::as_str);
+        stage.record("as it is", "starts | refuses: cannot join the cluster…", got);
+        let NodeEvent::Recovered { commit, last, entries, applied, members, .. } = recovered.ok()? else { return None };
+        let knows_itself = members.voters.iter().chain(&members.learners).any(|id| id.0 == self.member);
+        let must_serve = is_member && (knows_itself || context.cluster.has_initial_flags(node));
+        let expected = if must_serve { "serves" } else { "refuses: …removed member…" };
+        let served = self.force(&mut stage.members[0]).await;
+        let (members, backup) = served.inspect_err(|error| stage.record("as a new cluster", expected, error)).ok()?;
+        stage.record("as a new cluster", "voters [$ID], learners []", &describe::body(&members));
+        let served = format!("{}; {}", describe::body(&members), describe::body(&backup));
+        let term = entries.last().map(|(term, _)| term.0);
+        context.recorder.record(Event::Copied { node, commit: commit.0, last: last.0, term, backup });
+        Some(FirstStart { served, applied })
+    }
+
+    /// Starts the copy as a new cluster, and returns its members and its backup.
+    async fn force(&self, member: &mut Member) -> Result<(Body, Body), String> {
+        member.machine.kill();
+        member.machine.disk().restore(&self.image);
+        member.start_with(&[Flag::ForceNewCluster]).await;
+        member.wait_until_serving().await?;
+        Ok((member.members().await?, member.backup().await?))
+    }
+}
+
+/// In format 1 the checksum of `db` is in a file beside it. Returns whether the files could be changed so.
+async fn go_back_to_format_1(disk: &SimDisk, applied: Index) -> bool {
+    let has_received = files::names(disk, SNAPSHOTS).iter().any(|name| name.ends_with(".db"));
+    let Some(db) = disk.contents(Path::new(DB)).ok().filter(|_| !has_received) else { return false };
+    let beside = format!("{SNAPSHOTS}/{:016x}.db.xxh3", applied.0);
+    damage::write(disk, Path::new(&beside), (hex(&db[CHECKSUM_PLACE]) + "\n").into()).await;
+    let place = CHECKSUM_PLACE.start as u64..CHECKSUM_PLACE.end as u64;
+    disk.zero_range(Path::new(DB), place).expect("it has just been read");
+    true
+}

@@ -1,0 +1,110 @@
+//! An operator practises the move from etcd: each round plays a script on the directories of a real cluster, or on backups.
+use std::path::Path;
+
+use detcd_node::config::Config;
+use tonic::async_trait;
+
+use super::{
+    etcd_directories::{CLUSTERS, EtcdCluster},
+    script::{BACKUPS, Need, Script, TAKEOVER},
+};
+use crate::{
+    describe,
+    faults::{
+        Fault, FaultFields, Injection, Properties,
+        trials::{
+            HARMLESS,
+            stage::{Stage, damage, member, step::On},
+        },
+    },
+    fields::Span,
+    history::{Body, NodeNumber},
+    world::{
+        addresses::{node_ip, peer_url},
+        seed::Seed,
+    },
+};
+
+/// One of so many rounds starts restored directories.
+const RESTORE_ROUNDS: u64 = 8;
+
+#[derive(Debug, Clone)]
+pub struct TakeoverDrill {
+    pub rounds: Span,
+}
+
+#[async_trait]
+impl Fault for TakeoverDrill {
+    fn kind(&self) -> &'static str {
+        "takeover_drill"
+    }
+
+    fn description(&self) -> &'static str {
+        "nothing; elsewhere, directories that etcd 3.4 to 3.7 wrote are taken over: with power losses, disk errors and damaged files"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        fields.span("rounds", "how many clusters at most are taken over", 1..=10_000, &mut self.rounds);
+    }
+
+    fn properties(&self) -> Properties {
+        HARMLESS
+    }
+
+    /// Returns how many clusters were taken over.
+    async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        let mut rounds = 0;
+        while rounds < self.rounds.number() as u64 && !injection.time_left().is_zero() {
+            rounds += 1;
+            let seed = injection.seed.child("round", rounds);
+            match rounds % RESTORE_ROUNDS {
+                0 => play_on_backups(injection, seed).await,
+                _ => play_on_directories(injection, seed).await,
+            }
+        }
+        rounds
+    }
+}
+
+async fn play_on_directories(injection: &Injection<'_>, seed: Seed) {
+    let (name, cluster) = &CLUSTERS[seed.child("cluster", 0).draws().below(CLUSTERS.len() as u64) as usize];
+    let script = script_for(cluster, seed);
+    let mut stage = Stage::new(injection, format!("directories of etcd {name}: {}", script.name), seed);
+    let mut members = Vec::from_iter(&cluster.members);
+    members.sort_by_key(|member| member.is_learner);
+    for of_etcd in &members {
+        let config = member::config(&of_etcd.name, of_etcd.ip(), &of_etcd.peer_url);
+        let member = stage.add(of_etcd.ip(), Config { force_new_cluster: cluster.is_part, ..config });
+        member.is_learner = of_etcd.is_learner;
+        for (path, bytes) in Vec::from_iter(cluster.files_of(of_etcd)) {
+            damage::write(member.machine.disk(), &Path::new("/data").join(path), bytes.to_vec()).await;
+        }
+    }
+    let listed = Body::Members { voters: cluster.voters(), learners: cluster.learners() };
+    stage.define("MEMBERS", describe::body(&listed));
+    stage.define("KEYS", member::describe_keys(&cluster.keys));
+    stage.define("KEY_COUNT", cluster.keys.len().to_string());
+    stage.define("ID", format!("{:x}", members[stage.select(On::OneVoter)[0]].id));
+    script.play(stage).await;
+}
+
+fn script_for(cluster: &EtcdCluster, seed: Seed) -> &'static Script {
+    let is_met = |need: &Need| match need {
+        Need::ThreeVoters => cluster.voters().len() >= 3,
+        Need::WholeLogs => cluster.has_whole_logs(),
+    };
+    let drawn = Script::draw(&TAKEOVER, seed);
+    if drawn.needs.iter().all(is_met) { drawn } else { &TAKEOVER[0] }
+}
+
+async fn play_on_backups(injection: &Injection<'_>, seed: Seed) {
+    for script in BACKUPS.iter() {
+        let title = format!("a restored cluster: {}", script.name);
+        let mut stage = Stage::new(injection, title, seed.child(&script.name, 0));
+        for number in 1..=3 {
+            let ip = node_ip(number);
+            stage.add(ip, member::config(&format!("r{number}"), ip, &peer_url(NodeNumber(number))));
+        }
+        script.play(stage).await;
+    }
+}
