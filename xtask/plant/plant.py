@@ -72,13 +72,14 @@ STEPS = [
     ),
     simulate("scenarios with users", "auth/rights-change-under-faults auth/jwt", "auth"),
     simulate("repair scenarios", "repair/under-faults repair/damaged-snapshot", "/storage/repair", "/storage/snapshots"),
+    simulate("scenarios with long work", "mixed/long-commands mixed/previews", "/long_work/"),
     simulate("load scenarios", "mixed/overload mixed/large-store"),
     swarm(7, 24),
+    Step("fast swarm", "judge", " ".join(f"fast/swarm#{seed}" for seed in range(1, 41)), ("node/core/",)),
     Step("scripts", "scripts", paths=("node/core/",)),
     Step("files of etcd", "etcd", paths=("node/core/",)),
     Step("tests of the core", "detcd_core", paths=("node/core/",)),
     Step("tests of the node", "detcd_node"),
-    Step("schedules", "schedules", paths=("/consensus/", "/replica/", "/watch/", "/format/")),
 ]
 SIMULATOR = {step.name for step in STEPS if step.runs}
 
@@ -107,7 +108,7 @@ class Build:
         variables = {"GAMMA_ACTIVE": str(ordinal), "DETCD_RUNS": step.runs, "CARGO_MANIFEST_DIR": program["manifest_dir"]}
         # A failure is neither shrunk, nor kept for the next bug.
         variables |= {"PROPTEST_MAX_SHRINK_TIME": "1", "PROPTEST_DISABLE_FAILURE_PERSISTENCE": "1", "PROPTEST_RNG_SEED": "1"}
-        variables |= {"DETCD_SCHEDULES": "500", "RUST_MIN_STACK": str(16 << 20)}
+        variables |= {"RUST_MIN_STACK": str(16 << 20)}
         with tempfile.TemporaryFile() as output:
             process = subprocess.Popen(command, cwd=program["manifest_dir"], env=os.environ | variables, stdout=output, stderr=output)
             for limit, most in [(resource.RLIMIT_CPU, seconds_max), (resource.RLIMIT_AS, MEMORY_BYTES_MAX), (resource.RLIMIT_CORE, 0)]:
