@@ -70,21 +70,6 @@ fn nested_operations(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(
     Ok(())
 }
 
-/// Whether [`operations`] accepts the message from which this transaction was read in its plain form.
-pub fn has_valid_operations(txn: &Txn, ops_max: usize) -> bool {
-    let Some(left) = ops_max.checked_sub(txn.compare.len().max(txn.success.len()).max(txn.failure.len())) else {
-        return false;
-    };
-    let is_valid = |op: &Op| match op {
-        Op::Put(put) => (!put.ignore_value || put.value.is_empty()) && (!put.ignore_lease || put.lease.0 == 0),
-        Op::Range(range) => !range.range.start.is_empty(),
-        Op::Delete(delete) => !delete.range.start.is_empty(),
-        Op::Txn(nested) => has_valid_operations(nested, left),
-    };
-    txn.compare.iter().all(|compare| !compare.range.start.is_empty())
-        && txn.success.iter().chain(&txn.failure).all(is_valid)
-}
-
 /// Fails if a branch writes a key twice.
 pub fn duplicates(txn: &Txn) -> Result<(), RequestError> {
     if only_puts_other_keys(txn) {
@@ -218,13 +203,12 @@ impl Duplicates {
 mod tests {
     use bytes::Bytes;
     use detcd_core::{
-        state_machine::command::{Delete, Put, decode_plain_txn},
+        state_machine::command::{Delete, Put},
         types::LeaseId,
     };
-    use prost::Message;
 
     use super::*;
-    use crate::proto::etcdserverpb::{Compare, RequestOp};
+    use crate::proto::etcdserverpb::RequestOp;
 
     fn op_put(key: &'static str) -> Op {
         Op::Put(Put {
@@ -304,36 +288,6 @@ mod tests {
         let mut duplicates = Duplicates::default();
         duplicates.branch(&tree.success).map(drop).unwrap();
         assert_eq!(duplicates.visited, (1 << (TXN_DEPTH_MAX - 1)) - 1);
-    }
-
-    #[test]
-    fn a_plain_transaction_is_valid_if_its_message_is() {
-        let mut requests = Vec::new();
-        for key in [Bytes::new(), Bytes::from("key")] {
-            let compare = vec![Compare { key: key.clone(), ..Default::default() }];
-            requests.push(Request::RequestTxn(TxnRequest { compare, ..Default::default() }));
-            requests.push(Request::RequestDeleteRange(DeleteRangeRequest { key: key.clone(), ..Default::default() }));
-            let range = |sort_order| RangeRequest { key: key.clone(), sort_order, ..Default::default() };
-            requests.extend([0, 9].map(range).map(Request::RequestRange));
-            requests.extend((0..16).map(|bits: i64| {
-                let (ignore_value, ignore_lease) = (bits & 1 != 0, bits & 2 != 0);
-                let value = if bits & 4 != 0 { "value" } else { "" }.into();
-                Request::RequestPut(PutRequest {
-                    key: key.clone(),
-                    value,
-                    lease: bits & 8,
-                    ignore_value,
-                    ignore_lease,
-                    prev_kv: false,
-                })
-            }));
-        }
-        for (request, ops_max) in requests.into_iter().flat_map(|request| [1, 2, 3].map(|max| (request.clone(), max))) {
-            let txn = TxnRequest { failure: vec![RequestOp { request: Some(request) }; 2], ..Default::default() };
-            let plain = decode_plain_txn(&txn.encode_to_vec().into());
-            let is_valid = plain.is_some_and(|plain| has_valid_operations(&plain, ops_max));
-            assert_eq!(is_valid, operations(&txn, ops_max).is_ok(), "{txn:?} with {ops_max}");
-        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ use detcd_core::{
     state_machine::{
         Preview, Response, StateMachine,
         auth::Login,
-        command::{AuthChange, Delete, Header, LoggedCommand, Op, PlainTxn, Txn},
+        command::{AuthChange, Delete, Header, LoggedCommand, Op, Txn},
     },
     types::{Index, LeaseId, Term},
 };
@@ -80,9 +80,9 @@ impl Member {
         let ann = Credentials { token: simple::token_of(&login).parse().ok(), certificate_name: None };
         let delete = Op::Delete(Delete { range: KeyRange::single(KEYS[1].into()), previous: false });
         let add = Op::Put(pb::PutRequest { key: "added".into(), lease: 4, ..Default::default() }.into());
-        let mut long = PlainTxn::of(Txn { success: vec![delete, add], ..Txn::default() }).unwrap();
-        let preview = state.preview_txn(Index(state.applied().0 + 1), Term(1), &state.auth.root(), &mut long);
-        apply(&mut state, Command::Txn(long.decode()));
+        let long = Command::Txn(Txn { success: vec![delete, add], ..Txn::default() });
+        let preview = Preview::new(&state, Term(1), &state.auth.root(), &long);
+        apply(&mut state, long);
         Member { gate, ann, login, before, preview, after: Arc::new(state) }
     }
 

@@ -1,7 +1,7 @@
 //! Leases and the keys attached to them: the replicated part.
 mod deadlines;
 
-use std::{hint::black_box, ops::Bound};
+use std::ops::Bound;
 
 use imbl::{OrdMap, OrdSet};
 
@@ -11,14 +11,12 @@ use crate::{
     image,
     image::{image_by, save_map},
     limits::LEASE_TTL_MAX,
-    mvcc::{Key, Moved},
+    mvcc::Key,
     types::LeaseId,
 };
 
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
-/// Steps from one lease to the next that take as long as the search for one.
-const STEPS_PER_SEARCH: usize = 4;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
@@ -28,14 +26,6 @@ pub struct Lease {
     pub remaining: i64,
     /// The keys whose newest version names this lease.
     pub keys: OrdSet<Key>,
-}
-
-impl Lease {
-    /// Brings the first key of each lease into the processor's cache. It waits for all of them at once, and not for one after another.
-    pub(crate) fn prefetch(leases: &[&Lease]) {
-        let firsts = Vec::from_iter(leases.iter().map(|lease| lease.keys.get_min()));
-        black_box(firsts.into_iter().flatten().fold(0, |all, key| all | key.first().unwrap_or(&0)));
-    }
 }
 
 image!(Lease { ttl, remaining, keys });
@@ -55,16 +45,6 @@ image_by!(for OrdMap<LeaseId, Lease>, |map, out| save_map(map.len(), map, out), 
 impl Leases {
     pub fn get(&self, id: LeaseId) -> Option<&Lease> {
         self.by_id.get(&id)
-    }
-
-    /// As [`Leases::get`] for each of these ids, which never descend. For many it is several times as fast.
-    pub fn get_ascending(&self, ids: impl ExactSizeIterator<Item = LeaseId>) -> impl Iterator<Item = Option<&Lease>> {
-        let mut all = (ids.len() * STEPS_PER_SEARCH > self.by_id.len()).then(|| self.iter().peekable());
-        ids.map(move |id| {
-            let Some(all) = &mut all else { return self.get(id) };
-            while all.next_if(|(other, _)| *other < id).is_some() {}
-            all.peek().filter(|(other, _)| *other == id).map(|(_, lease)| *lease)
-        })
     }
 
     pub fn is_empty(&self) -> bool {
@@ -162,15 +142,6 @@ impl Leases {
         }
     }
 
-    /// The same as [`Leases::move_key`] for each. They are in the order of keys, and then of history.
-    pub fn move_keys(&mut self, moved: &[Moved]) {
-        self.detach(moved.iter().map(|moved| (moved.from, moved.record.key())));
-        let of_each_key = moved.chunk_by(|one, next| one.record.key() == next.record.key());
-        for last in of_each_key.filter_map(<[_]>::last) {
-            self.attach(last.record.key(), last.record.lease());
-        }
-    }
-
     /// Moves `key` from one lease to another. Either may be 0, "no lease".
     pub fn move_key(&mut self, key: &[u8], from: LeaseId, to: LeaseId) {
         if from == to {
@@ -198,19 +169,6 @@ mod tests {
             b"bdef".iter().for_each(|key| leases.attach(&[*key], LeaseId(1)));
             leases.detach(leaving.as_bytes().chunks(1).map(|key| (LeaseId(1), key)));
             assert!(leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq(staying.bytes()), "{leaving}");
-        }
-    }
-
-    #[test]
-    fn few_and_many_ascending_ids_find_their_leases() {
-        let mut leases = Leases::default();
-        for id in (2..1_000).step_by(2) {
-            leases.grant(LeaseId(id), id).unwrap();
-        }
-        for ids in [vec![-1, 4, 4, 5, 998, 999], Vec::from_iter((-4..2_004).map(|twice| twice / 2))] {
-            let expected = ids.iter().map(|id| (id % 2 == 0 && (2..1_000).contains(id)).then_some(*id));
-            let found = leases.get_ascending(ids.iter().copied().map(LeaseId));
-            assert!(found.map(|lease| lease.map(|lease| lease.ttl)).eq(expected), "{} ids", ids.len());
         }
     }
 

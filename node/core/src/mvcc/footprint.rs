@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use imbl::OrdSet;
 
 use super::{
-    Key, KeyRange, RangeEnd, Store, Write,
+    Key, KeyRange, RangeEnd, Store,
     key_list::{KeyList, SortedKeys},
 };
 
@@ -63,26 +63,26 @@ pub struct WrittenKeys {
 }
 
 impl WrittenKeys {
-    pub fn add(&mut self, write: Write<'_>) {
-        match write {
-            Write::Put { key, value: Some(_), lease: Some(_) } => {
-                self.put.push(key);
-                self.before_put.push((self.starts.count(), self.kept.count()));
-            }
-            Write::Put { key, .. } => {
-                self.kept.push(key);
-                self.before_kept.push(self.starts.count());
-            }
-            Write::Delete(range) if range.is_empty() => {}
-            Write::Delete(range) => {
-                self.starts.push(&range.start);
-                match &range.end {
-                    RangeEnd::Single => self.ends.push_next_after(&range.start),
-                    RangeEnd::Before(end) => self.ends.push(end),
-                    RangeEnd::Unbounded => self.ends.push(&[]),
-                };
-            }
+    pub fn put(&mut self, key: &[u8], keeps_something: bool) {
+        if keeps_something {
+            self.kept.push(key);
+            self.before_kept.push(self.starts.count());
+        } else {
+            self.put.push(key);
+            self.before_put.push((self.starts.count(), self.kept.count()));
         }
+    }
+
+    pub fn delete(&mut self, range: &KeyRange) {
+        if range.is_empty() {
+            return;
+        }
+        self.starts.push(&range.start);
+        match &range.end {
+            RangeEnd::Single => self.ends.push_next_after(&range.start),
+            RangeEnd::Before(end) => self.ends.push(end),
+            RangeEnd::Unbounded => self.ends.push(&[]),
+        };
     }
 
     /// Whether a put keeps something of a key that an earlier write has deleted, and none has put again. `footprint` is that of these writes.
@@ -115,7 +115,7 @@ impl WrittenKeys {
 
 impl Store {
     /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
-    /// something of a key that does not exist.
+    /// something of a key that it has deleted.
     pub fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
@@ -125,9 +125,7 @@ impl Store {
             cursor.next_before(end).is_some()
         };
         let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
-        let mut stored = self.get_ascending();
-        let succeeds = !written.keeps_deleted(&footprint) && kept.iter().all(|(key, _)| stored(key).is_some());
-        (changes && succeeds).then_some(footprint)
+        (changes && !written.keeps_deleted(&footprint)).then_some(footprint)
     }
 
     /// Goes on to the next revision without its records. Only the keys outside their footprint are right afterwards.
@@ -184,7 +182,6 @@ mod tests {
     use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 
     use super::*;
-    use crate::types::LeaseId;
 
     fn key(len_min: usize) -> impl Strategy<Value = Bytes> {
         vec(0..3u8, len_min..3).prop_map(Bytes::from)
@@ -205,8 +202,7 @@ mod tests {
                 let key = &range.start;
                 let has_key = |(other, kind): &&(KeyRange, i32)| if *kind == 0 { other.contains(key) } else { other.start == key };
                 expected |= *kind == 1 && matches!(writes[..at].iter().rfind(has_key), Some((_, 0)));
-                let put = Write::Put { key, value: Some(b""), lease: (*kind > 1).then_some(LeaseId(0)) };
-                written.add(if *kind == 0 { Write::Delete(range) } else { put });
+                if *kind == 0 { written.delete(range) } else { written.put(key, *kind == 1) }
                 prop_assert_eq!(written.keeps_deleted(&Footprint::of(&written)), expected);
             }
         }
@@ -217,9 +213,9 @@ mod tests {
             puts in vec((key(1), any::<bool>()), 0..4),
             asked in vec(range(), 20),
         ) {
-            let writes = puts.iter().map(|(key, sets)| Write::Put { key, value: Some(b""), lease: sets.then_some(LeaseId(0)) });
             let mut written = WrittenKeys::default();
-            writes.chain(ranges.iter().map(Write::Delete)).for_each(|write| written.add(write));
+            puts.iter().for_each(|(key, keeps)| written.put(key, *keeps));
+            ranges.iter().for_each(|range| written.delete(range));
             let footprint = Footprint::of(&written);
             ranges.extend(puts.into_iter().map(|(key, _)| KeyRange::single(key)));
             ranges.retain(|range| !range.is_empty());

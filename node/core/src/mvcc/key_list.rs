@@ -45,7 +45,7 @@ impl KeyList {
 
     /// The places in the order of their keys. Equal keys keep their order.
     pub fn order(&self) -> Vec<u32> {
-        sort_keys(self.ends.len(), |at| self.get(at as u32)).iter().map(|ranked| ranked.at).collect()
+        sort_keys(self.ends.len(), |at| self.get(at as u32))
     }
 
     pub fn sorted(&self) -> SortedKeys {

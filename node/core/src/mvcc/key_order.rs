@@ -1,11 +1,11 @@
 //! Sorts many keys that are scattered in memory, and seldom reads them for that.
 
 #[derive(Debug, Clone, Copy)]
-pub struct Ranked {
+struct Ranked {
     /// The first eight bytes in which the keys differ. Mostly they decide.
-    pub number: u64,
+    number: u64,
     /// The place of the key before the sorting.
-    pub at: u32,
+    at: u32,
     /// The bytes from the first of `number` to the end of the key.
     len: u32,
 }
@@ -21,8 +21,8 @@ pub fn head_of(bytes: &[u8]) -> u64 {
     }
 }
 
-/// Sorts the keys at the places below `count`. Equal ones keep their order.
-pub fn sort_keys<'a>(count: usize, key: impl Fn(usize) -> &'a [u8]) -> Vec<Ranked> {
+/// The places below `count` in the order of their keys. Equal keys keep their order.
+pub fn sort_keys<'a>(count: usize, key: impl Fn(usize) -> &'a [u8]) -> Vec<u32> {
     let keys = (0..count).map(&key);
     let first = keys.clone().next().unwrap_or_default();
     let common = |most: usize, key: &[u8]| first[..most].iter().zip(key).take_while(|(a, b)| a == b).count();
@@ -41,7 +41,7 @@ pub fn sort_keys<'a>(count: usize, key: impl Fn(usize) -> &'a [u8]) -> Vec<Ranke
             alike.sort_unstable_by_key(|ranked| (key(ranked.at as usize), ranked.at));
         }
     }
-    order
+    order.iter().map(|ranked| ranked.at).collect()
 }
 
 #[cfg(test)]
@@ -58,7 +58,7 @@ mod tests {
             let keys = Vec::from_iter(ends.into_iter().map(|end| [vec![7; common], end].concat()));
             let mut expected = Vec::from_iter(0..keys.len());
             expected.sort_by_key(|at| &keys[*at]);
-            prop_assert!(sort_keys(keys.len(), |at| &keys[at]).iter().map(|ranked| ranked.at as usize).eq(expected));
+            prop_assert!(sort_keys(keys.len(), |at| &keys[at]).iter().map(|at| *at as usize).eq(expected));
         }
     }
 }

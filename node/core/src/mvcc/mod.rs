@@ -29,7 +29,6 @@ mod range;
 mod record;
 mod row;
 mod write;
-mod write_all;
 
 use std::{ops::Bound, sync::Arc};
 
@@ -47,7 +46,6 @@ pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget
 pub use record::{Fields, Record};
 pub use row::{RowKey, RowValue};
 pub use write::Writer;
-pub use write_all::{Moved, Write};
 
 use crate::{error::RequestError, types::Revision};
 

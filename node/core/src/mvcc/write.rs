@@ -8,19 +8,13 @@ use crate::types::{LeaseId, Revision};
 /// leave records beyond the store's revision. So the caller checks everything that can fail before the first change.
 #[must_use]
 pub struct Writer<'a> {
-    pub(super) store: &'a mut Store,
-    pub(super) changes: Vec<Record>,
+    store: &'a mut Store,
+    changes: Vec<Record>,
 }
 
 impl Record {
-    /// The record of a put. `before` is the newest one of its key, and must exist if the put keeps the value or the lease.
-    pub(super) fn after(
-        before: Option<&Record>,
-        key: &[u8],
-        value: Option<&[u8]>,
-        lease: Option<LeaseId>,
-        position: Position,
-    ) -> Record {
+    /// The record of a put. `before` is the newest one of its key, and must exist if the put keeps the value.
+    fn after(before: Option<&Record>, key: &[u8], value: Option<&[u8]>, lease: LeaseId, position: Position) -> Record {
         assert!(!key.is_empty(), "an empty key must be rejected before");
         let old = before.map(Record::fields).unwrap_or_default();
         let fields = Fields {
@@ -29,7 +23,7 @@ impl Record {
             position,
             created: if old.version == 0 { Revision(position.main) } else { old.created },
             version: old.version + 1,
-            lease: lease.unwrap_or(old.lease),
+            lease,
             previous: old.position,
         };
         match before.filter(|_| value.is_none()) {
@@ -39,7 +33,7 @@ impl Record {
     }
 
     /// The record that deletes this one.
-    pub(super) fn tombstone(&self, position: Position) -> Record {
+    fn tombstone(&self, position: Position) -> Record {
         Record::new(&Fields { key: self.key(), position, previous: *self.position(), ..Fields::default() })
     }
 }
@@ -62,12 +56,12 @@ impl Writer<'_> {
 
     /// Writes a new version of `key` and returns the record that it replaces. `key` must not be empty.
     pub fn put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) -> Option<Record> {
-        self.add(Record::after(self.store.keys.get(key), key, Some(value), Some(lease), self.next()))
+        self.add(Record::after(self.store.keys.get(key), key, Some(value), lease, self.next()))
     }
 
     /// The same with the key and the value of `old`, which must be the newest record of its key. A long value is not copied.
     pub fn put_again(&mut self, old: &Record, lease: LeaseId) -> Option<Record> {
-        self.add(Record::after(Some(old), old.key(), None, Some(lease), self.next()))
+        self.add(Record::after(Some(old), old.key(), None, lease, self.next()))
     }
 
     fn add(&mut self, record: Record) -> Option<Record> {
@@ -104,7 +98,7 @@ impl Writer<'_> {
         self.changes
     }
 
-    pub(super) fn next(&self) -> Position {
+    fn next(&self) -> Position {
         Position { main: self.store.revision.0 + 1, sub: self.changes.len() as u32 }
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     rare::{self, Rare},
     state_machine::{
         AppliedEntry, Preview, StateMachine,
-        command::{Command, LargeTxn, LoggedCommand, PlainTxn},
+        command::{Command, LargeTxn, LoggedCommand},
     },
     types::{Index, LeaseId, RequestId, Term},
 };
@@ -89,28 +89,24 @@ impl LongCommand {
 
     pub fn has_preview(&self) -> bool {
         match &self.commands[0].content {
-            Content::Decoded(logged) => logged.command.as_ref().is_ok_and(Command::has_preview),
+            Content::Decoded(logged) => logged.command.as_ref().is_ok_and(Preview::exists_for),
             Content::Encoded(_) => true,
         }
     }
 
-    /// This decides the command's compares and sorts its keys, so it is work for another thread, too. [`LongCommand::apply`] uses
-    /// the results of the compares.
+    /// This decides the command's compares and sorts its keys, so it is work for another thread, too.
     pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
-        let CommittedCommand { index, term, ref mut content, .. } = self.commands[0];
-        if let Content::Decoded(LoggedCommand { header, command: Ok(Command::Txn(txn)) }) = content {
-            *content = Content::Encoded(LargeTxn { header: header.clone(), txn: PlainTxn::of(txn.clone())? });
+        let last = self.last();
+        let CommittedCommand { term, content, .. } = &mut self.commands[0];
+        if let Content::Encoded(txn) = content {
+            *content = Content::Decoded(txn.decode());
         }
-        let state = &self.state_machine.0;
-        let (request, preview) = match content {
-            Content::Decoded(LoggedCommand { header, command }) => {
-                (header.request, state.preview(index, term, &header.caller, command.as_ref().ok()?)?)
-            }
-            Content::Encoded(LargeTxn { header, txn }) => {
-                (header.request, state.preview_txn(index, term, &header.caller, txn))
-            }
-        };
-        Some(PreviewedLongCommand { preview, request, last: self.last() })
+        let Content::Decoded(LoggedCommand { header, command: Ok(command) }) = content else { return None };
+        Preview::exists_for(command).then(|| PreviewedLongCommand {
+            preview: Preview::new(&self.state_machine.0, *term, &header.caller, command),
+            request: header.request,
+            last,
+        })
     }
 
     /// Applies the commands. This takes long.
@@ -142,7 +138,7 @@ impl Replica {
         if let Some(large) = LargeTxn::of(&data) {
             let serving = self.proposals.is_waiting(large.header.request);
             // The work may be more, but it is a long command in any case.
-            let work = WRITE_WORK * large.txn.operations();
+            let work = WRITE_WORK * large.operations;
             return Ok((Content::Encoded(large), serving, work));
         }
         let logged = LoggedCommand::decode(data).map_err(|error| error.to_string())?;

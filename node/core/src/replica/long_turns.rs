@@ -66,7 +66,7 @@ impl Replica {
             EntryType::EntryConfChange => return conf_change_entry::decode(&entry.data).ok().map(|_| 0),
             EntryType::EntryConfChangeV2 => return None,
         }
-        let least_work = LargeTxn::of(&entry.data).map_or(0, |large| WRITE_WORK * large.txn.operations());
+        let least_work = LargeTxn::of(&entry.data).map_or(0, |large| WRITE_WORK * large.operations);
         if least_work > PARALLEL_WRITE_WORK_MAX {
             return Some(least_work);
         }
@@ -107,8 +107,7 @@ impl Replica {
             }
         } else if self.can_begin_long_turn() {
             let (entry, _) = self.long_turns.waiting.pop_front().expect("`can_begin_long_turn` found one");
-            let slow_ms =
-                LargeTxn::of(&entry.data).map_or(0, |large| large.txn.operations() / SLOW_OPERATIONS_PER_MS) as u64;
+            let slow_ms = LargeTxn::of(&entry.data).map_or(0, |large| large.operations / SLOW_OPERATIONS_PER_MS) as u64;
             let pause = (slow_ms / self.config.heartbeat_ms).min(LONG_WRITE_PAUSE_TICKS_MAX);
             self.long_turns.pause_until = self.ticks + pause;
             self.consensus.append_own(vec![entry]);

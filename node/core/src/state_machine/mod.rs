@@ -184,17 +184,12 @@ impl StateMachine {
     /// Fails if an alarm forbids the command, or its caller lacks a right. Without space, nothing is allowed that adds data. With
     /// corrupt data, nothing is allowed that reads or changes the store.
     fn check(&self, caller: &Caller, command: &Command) -> Result<(), RequestError> {
-        self.check_alarms(command.uses_store(), || command.adds_data())?;
-        self.auth.permit(&self.leases, caller, Action::Apply(command))
-    }
-
-    fn check_alarms(&self, uses_store: bool, adds_data: impl FnOnce() -> bool) -> Result<(), RequestError> {
-        if self.alarms.is_raised(AlarmKind::CORRUPT) && uses_store {
+        if self.alarms.is_raised(AlarmKind::CORRUPT) && command.uses_store() {
             Err(RequestError::Corrupt)
-        } else if self.alarms.is_raised(AlarmKind::NO_SPACE) && adds_data() {
+        } else if self.alarms.is_raised(AlarmKind::NO_SPACE) && command.adds_data() {
             Err(RequestError::NoSpace)
         } else {
-            Ok(())
+            self.auth.permit(&self.leases, caller, Action::Apply(command))
         }
     }
 
@@ -241,6 +236,11 @@ impl StateMachine {
         result
     }
 
+    /// For a preview: counts the entry as applied, without its effects.
+    pub(crate) fn skip_entry(&mut self, index: Index, term: Term) {
+        self.begin_entry(index, term);
+    }
+
     fn begin_entry(&mut self, index: Index, term: Term) -> DigestBuilder {
         assert_eq!(index.0, self.applied.0 + 1, "entries are applied in order and without gaps");
         assert!(term >= self.applied_term, "terms never decrease in a log");
@@ -259,7 +259,7 @@ impl StateMachine {
             Command::Put(put) => self.write(serving, changes, |executor| executor.put(&put)),
             Command::Range(range) => self.write(serving, changes, |executor| executor.range(&range)),
             Command::Delete(delete) => self.write(serving, changes, |executor| Ok(executor.delete(&delete))),
-            Command::Txn(txn) if serving && txn.operations() > STEP_WORK_MAX && !txn.is_blind() => {
+            Command::Txn(txn) if serving && txn.operations() > STEP_WORK_MAX && txn.has_range() => {
                 let (store, leases) = (self.store.clone(), self.leases.clone());
                 self.txn(&txn, false, changes)?;
                 Ok(Response::DeferredTxn(Box::new(DeferredTxn { store, leases, txn })))

@@ -326,7 +326,6 @@ fn op_with_leases() -> impl Strategy<Value = Op> {
 }
 
 proptest! {
-    /// The member that answers runs the operations one after another, and the others write them together.
     #[test]
     fn a_transaction_has_the_same_effect_on_all_members(txns in vec(vec(op_with_leases(), 0..8), 1..8)) {
         let (first, _) = run([1, 2].map(|id| Command::LeaseGrant { id: LeaseId(id), ttl: 9 }).into());

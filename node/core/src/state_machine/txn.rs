@@ -1,4 +1,6 @@
 //! Executes transactions in three steps: choose the branches, check every operation, and then write.
+//!
+//! Every member runs the operations one after another, by the same code. The member that answers also keeps their results.
 use std::sync::Arc;
 
 use super::{
@@ -13,7 +15,7 @@ use crate::{
     error::RequestError,
     lease::Leases,
     limits::APPLIED_RANGE_WORK_MAX,
-    mvcc::{RangeResult, Record, Store, Write, Writer},
+    mvcc::{RangeResult, Record, Store, Writer},
     types::{LeaseId, Revision},
 };
 
@@ -63,10 +65,10 @@ pub struct OpResponse {
     pub response: Response,
 }
 
-/// A very large transaction whose answer is made after it was applied.
+/// A very large transaction with ranges, whose answer is made after it was applied.
 ///
-/// To get their results, the operations must run one after another, which takes up to eight times as long as all writes together.
-/// So the member applies such a transaction as the others do, and then runs it once more on the state before it, where no later entry waits.
+/// Each [`DeferredRange`] keeps a clone of the store, which makes the next write slow. So the member applies such a transaction without
+/// reading, and then runs it once more on the state before it, where no later entry waits.
 #[derive(Debug, Clone)]
 pub struct DeferredTxn {
     /// Both as they were before the transaction, which has succeeded.
@@ -99,7 +101,7 @@ pub(super) struct Executor<'a> {
 }
 
 /// A transaction after its compares, with the operations of the chosen branch.
-struct ChosenTxn<'a> {
+pub(crate) struct ChosenTxn<'a> {
     succeeded: bool,
     ops: &'a [Op],
     /// One for each transaction among `ops`.
@@ -116,27 +118,30 @@ fn choose<'a>(compares: &mut Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
 }
 
 impl<'a> ChosenTxn<'a> {
+    /// Chooses the branches. Checks each of their operations against the store as it is before the transaction, as etcd does.
+    pub fn of(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<ChosenTxn<'a>, RequestError> {
+        let chosen = choose(&mut Compares::of(store, txn), txn);
+        let mut result = Ok(());
+        chosen.for_each(&mut |op| result = result.and_then(|()| check(store, leases, op)));
+        result.map(|()| chosen)
+    }
+
     /// Visits the operations in order, without the transactions that contain them.
-    fn try_for_each(&self, visit: &mut impl FnMut(&'a Op) -> Result<(), RequestError>) -> Result<(), RequestError> {
+    pub fn for_each(&self, visit: &mut impl FnMut(&'a Op)) {
         let mut nested = self.nested.iter();
-        self.ops.iter().try_for_each(|op| match op {
-            Op::Txn(_) => nested.next().expect("each was chosen").try_for_each(visit),
-            op => visit(op),
-        })
+        for op in self.ops {
+            match op {
+                Op::Txn(_) => nested.next().expect("each was chosen").for_each(visit),
+                op => visit(op),
+            }
+        }
     }
 }
 
-/// Checks each operation against the store as it was before the transaction, as etcd does.
-fn check(store: &Store, leases: &Leases, chosen: &ChosenTxn<'_>) -> Result<(), RequestError> {
-    chosen.try_for_each(&mut |op| match op {
-        Op::Put(put) if put.keeps_something() && store.get(&put.key).is_none() => Err(RequestError::KeyNotFound),
-        op => check_without_keys(store, leases, op),
-    })
-}
-
-pub(super) fn check_without_keys(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
+fn check(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
     match op {
         Op::Range(range) => check_range(store, range),
+        Op::Put(put) if put.keeps_something() && store.get(&put.key).is_none() => Err(RequestError::KeyNotFound),
         Op::Put(put) => leases.check(put.lease),
         Op::Delete(_) | Op::Txn(_) => Ok(()),
     }
@@ -154,68 +159,29 @@ fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
     }
 }
 
-pub(super) fn as_write(op: &Op) -> Write<'_> {
-    match op {
-        Op::Put(put) => Write::Put {
-            key: &put.key,
-            value: (!put.ignore_value).then_some(&put.value),
-            lease: (!put.ignore_lease).then_some(put.lease),
-        },
-        Op::Delete(delete) => Write::Delete(&delete.range),
-        Op::Range(_) | Op::Txn(_) => unreachable!("only writes are queued"),
-    }
-}
-
 impl Executor<'_> {
     /// If a put keeps the value or the lease of a key that the same transaction has deleted, this fails after some writes.
     /// etcd crashes then. Other errors change nothing.
     pub fn txn(&mut self, txn: &Txn) -> Result<Response, RequestError> {
-        let store = self.writer.store();
-        let chosen = choose(&mut Compares::of(store, txn), txn);
-        check(store, self.leases, &chosen)?;
-        let mut queued = Vec::new();
-        let response = self.run(&chosen, &mut queued)?;
-        self.write_queued(&mut queued)?;
-        Ok(response)
+        let chosen = ChosenTxn::of(self.writer.store(), self.leases, txn)?;
+        self.run(&chosen)
     }
 
-    /// Writes whose results are known or not wanted are `queued` until another operation comes, and written together.
-    fn run<'t>(&mut self, chosen: &ChosenTxn<'t>, queued: &mut Vec<&'t Op>) -> Result<Response, RequestError> {
+    fn run(&mut self, chosen: &ChosenTxn<'_>) -> Result<Response, RequestError> {
         let mut nested = chosen.nested.iter();
         let mut responses = Vec::with_capacity(if self.serving { chosen.ops.len() } else { 0 });
         for op in chosen.ops {
             let response = match op {
-                Op::Txn(_) => self.run(nested.next().expect("each was chosen"), queued)?,
-                Op::Range(_) if !self.serving => continue,
-                _ if !self.serving || op.is_blind() => {
-                    queued.push(op);
-                    Response::Put { previous: None }
-                }
-                Op::Put(put) => self.write_queued(queued)?.write(put)?,
-                Op::Range(range) => self.write_queued(queued)?.range(range).expect("`check` accepted the range"),
-                Op::Delete(delete) => self.write_queued(queued)?.delete(delete),
+                Op::Txn(_) => self.run(nested.next().expect("each was chosen"))?,
+                Op::Put(put) => self.write(put)?,
+                Op::Range(range) => self.range(range).expect("`check` accepted the range"),
+                Op::Delete(delete) => self.delete(delete),
             };
             if self.serving {
-                let next = Revision(self.writer.store().revision().0 + 1);
-                let revision = if queued.is_empty() { self.writer.revision() } else { next };
-                responses.push(OpResponse { revision, response });
+                responses.push(OpResponse { revision: self.writer.revision(), response });
             }
         }
         Ok(Response::Txn { succeeded: chosen.succeeded, responses })
-    }
-
-    fn write_queued(&mut self, queued: &mut Vec<&Op>) -> Result<&mut Self, RequestError> {
-        match queued[..] {
-            [] => {}
-            [Op::Put(put)] => drop(self.write(put)?),
-            [Op::Delete(delete)] => drop(self.delete(delete)),
-            _ => {
-                let writes: Vec<_> = queued.iter().copied().map(as_write).collect();
-                self.leases.move_keys(&self.writer.write_all(&writes)?);
-            }
-        }
-        queued.clear();
-        Ok(self)
     }
 
     pub fn put(&mut self, put: &Put) -> Result<Response, RequestError> {

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
     limits::STEP_WORK_MAX,
-    state_machine::command::{Txn, count_operations, decode_plain_txn, has_only_ranges},
+    state_machine::command::{Txn, count_operations, has_only_ranges},
 };
 use tonic::{Status, metadata::MetadataMap};
 
@@ -54,7 +54,7 @@ impl Api {
             }
         };
         let permit = self.long_requests.begin().await;
-        let decoded = permit.run(&*self.host.threads, move || decode_many(message, ops_max)).await;
+        let decoded = permit.run(&*self.host.threads, move || decode(message, ops_max)).await;
         Ok((decoded.ok_or(status(RequestError::Stopped))??, turn))
     }
 }
@@ -64,14 +64,6 @@ fn content(message: Bytes, ops_max: usize) -> Result<Content, Status> {
         Some(_) => decode(message, ops_max).map(Content::FewOperations),
         None if has_only_ranges(&message) => Ok(Content::OnlyRanges),
         None => Ok(Content::Other),
-    }
-}
-
-/// The plain form needs half of the time and memory. Only the other way finds etcd's error.
-fn decode_many(message: Bytes, ops_max: usize) -> Result<Checked, Status> {
-    match decode_plain_txn(&message).filter(|txn| check::has_valid_operations(txn, ops_max)) {
-        Some(txn) => Ok(check::duplicates(&txn).map(|()| txn)),
-        None => decode(message, ops_max),
     }
 }
 

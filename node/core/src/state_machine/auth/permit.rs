@@ -1,8 +1,5 @@
 //! Decides whether a caller may do something. No other code does.
-use std::{
-    collections::BTreeSet,
-    ops::Bound::{Included, Unbounded},
-};
+use std::ops::Bound::{Included, Unbounded};
 
 use super::{Auth, Caller, ROOT, Role, User, ranges::End};
 use crate::{
@@ -10,7 +7,7 @@ use crate::{
     lease::{Lease, Leases},
     mvcc::{KeyRange, RangeEnd},
     proto::authpb,
-    state_machine::command::{Command, Compare, Delete, Op, PlainTxn, Put, Txn},
+    state_machine::command::{Command, Delete, Op, Put, Txn},
     types::LeaseId,
 };
 
@@ -47,8 +44,6 @@ enum Right {
 
 /// Searches in a role that take as long as joining one permission with the others.
 const SEARCHES_PER_PERMISSION: usize = 8;
-/// Leases for one [`Lease::prefetch`].
-const FETCHED_TOGETHER: usize = 64;
 
 type Decision = Result<(), RequestError>;
 
@@ -59,39 +54,6 @@ impl Auth {
             return Ok(());
         }
         self.case(leases, caller).decide(action)
-    }
-
-    /// Whether [`Action::Apply`] of this transaction is permitted. Its compares take long to read, so `visit` gets them on the way.
-    pub fn permits_plain(
-        &self,
-        leases: &Leases,
-        caller: &Caller,
-        txn: &PlainTxn,
-        mut visit: impl FnMut(u32, &Compare),
-    ) -> bool {
-        if !self.is_enabled() {
-            txn.for_each_compare(|id, compare| visit(id, &compare));
-            return true;
-        }
-        let case = self.case(leases, caller);
-        let joined = case.join_roles(|| txn.operations());
-        let case = Case { joined: joined.as_ref().or(case.joined), ..case };
-        let mut is_permitted = true;
-        txn.for_each_compare(|id, compare| {
-            is_permitted = is_permitted && case.range(Right::Read, &compare.range).is_ok();
-            visit(id, &compare);
-        });
-        let mut named = Vec::new();
-        txn.for_each_op(|op| {
-            let decision = match op {
-                Op::Put(put) => {
-                    case.key_of_put(&put).map(|()| named.extend((put.lease != LeaseId(0)).then_some(put.lease)))
-                }
-                op => case.op(&op, &mut BTreeSet::new()),
-            };
-            is_permitted &= decision.is_ok();
-        });
-        is_permitted && case.write_leases(named).is_ok()
     }
 
     fn case<'a>(&'a self, leases: &'a Leases, caller: &'a Caller) -> Case<'a> {
@@ -164,15 +126,21 @@ impl Case<'_> {
 
     /// Both branches count, whichever runs.
     fn txn(&self, txn: &Txn) -> Decision {
-        let joined = self.join_roles(|| txn.operations());
-        Case { joined: joined.as_ref().or(self.joined), ..*self }.nested_txn(txn, &mut BTreeSet::new())
+        let joined = self.join_roles(txn);
+        let case = Case { joined: joined.as_ref().or(self.joined), ..*self };
+        let mut leases = Vec::new();
+        case.keys_of_txn(txn, &mut leases)?;
+        // A lease takes long to check, and each put may name it.
+        leases.sort_unstable();
+        leases.dedup();
+        leases.into_iter().try_for_each(|id| case.write_lease(id))
     }
 
     /// `None` if a search in each role for each operation is faster.
-    fn join_roles(&self, operations: impl FnOnce() -> usize) -> Option<Role> {
+    fn join_roles(&self, txn: &Txn) -> Option<Role> {
         let user = self.user.filter(|user| user.row.roles.len() > 1)?;
         let lists = || self.roles_of(user).map(|role| &role.row.key_permission);
-        let searches = operations() * user.row.roles.len();
+        let searches = txn.operations() * user.row.roles.len();
         let row = || authpb::Role { key_permission: lists().flatten().cloned().collect(), ..Default::default() };
         (searches > SEARCHES_PER_PERMISSION * lists().map(Vec::len).sum::<usize>()).then(|| Role::new(row()))
     }
@@ -181,21 +149,21 @@ impl Case<'_> {
         user.row.roles.iter().filter_map(|name| self.auth.roles.get(name.as_str())).map(|role| &**role)
     }
 
-    /// A lease takes long to check, and each put may name it. `checked` are those that an earlier one has named.
-    fn nested_txn(&self, txn: &Txn, checked: &mut BTreeSet<LeaseId>) -> Decision {
+    /// Also collects the leases that the puts name.
+    fn keys_of_txn(&self, txn: &Txn, leases: &mut Vec<LeaseId>) -> Decision {
         txn.compare.iter().try_for_each(|compare| self.range(Right::Read, &compare.range))?;
-        txn.success.iter().chain(&txn.failure).try_for_each(|op| self.op(op, checked))
-    }
-
-    fn op(&self, op: &Op, checked: &mut BTreeSet<LeaseId>) -> Decision {
-        match op {
+        txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
-            // Proposals are mostly checked without leases, and then filling `checked` would take most of the time.
-            Op::Put(put) if !self.leases.is_empty() && checked.insert(put.lease) => self.put(put),
-            Op::Put(put) => self.key_of_put(put),
+            Op::Put(put) => {
+                // Proposals are mostly checked without leases.
+                if put.lease != LeaseId(0) && !self.leases.is_empty() {
+                    leases.push(put.lease);
+                }
+                self.key_of_put(put)
+            }
             Op::Delete(delete) => self.delete(delete),
-            Op::Txn(txn) => self.nested_txn(txn, checked),
-        }
+            Op::Txn(txn) => self.keys_of_txn(txn, leases),
+        })
     }
 
     fn put(&self, put: &Put) -> Decision {
@@ -216,16 +184,6 @@ impl Case<'_> {
 
     fn write_lease(&self, id: LeaseId) -> Decision {
         self.leases.get(id).map_or(Ok(()), |lease| self.keys_of(Right::Write, lease))
-    }
-
-    fn write_leases(&self, mut ids: Vec<LeaseId>) -> Decision {
-        ids.sort_unstable();
-        ids.dedup();
-        let all = Vec::from_iter(self.leases.get_ascending(ids.into_iter()).flatten());
-        all.chunks(FETCHED_TOGETHER).try_for_each(|leases| {
-            Lease::prefetch(leases);
-            leases.iter().try_for_each(|lease| self.keys_of(Right::Write, lease))
-        })
     }
 
     /// Looks at one key of the lease in each permitted range, because there may be very many.

@@ -8,7 +8,7 @@ use prost::{DecodeError, Message, encoding::message};
 use super::{
     Command, Put, Range, Txn, auth,
     convert::alarm_request,
-    plain_txn::{self, HEADER, HEADER_BYTES, PlainTxn},
+    plain_txn::{self, HEADER},
 };
 use crate::{
     error::RequestError,
@@ -22,6 +22,9 @@ use crate::{
     state_machine::Downgrade,
     types::{LeaseId, MemberId, RequestId, Revision},
 };
+
+/// A header takes about so many bytes, unless it names a user.
+const HEADER_BYTES: usize = 24;
 
 /// The user who sent a request. While authentication is off, requests have no user: the default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -119,25 +122,27 @@ impl LoggedCommand {
     }
 }
 
-/// The data of an entry with a transaction that has more operations than a step may decode. A preview gives any other long
-/// transaction this form, too.
+/// The data of an entry with a transaction that has more operations than a step may decode.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargeTxn {
     pub header: Header,
-    pub txn: PlainTxn,
+    /// See [`Txn::operations`].
+    pub operations: usize,
+    encoded: Bytes,
 }
 
 impl LargeTxn {
     /// `None` for any other entry. This takes a small part of the time of decoding it.
     pub fn of(data: &Bytes) -> Option<LargeTxn> {
         // An operation has several bytes.
-        let (txn, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
-        let txn = PlainTxn::read(txn).filter(|txn| txn.operations() > STEP_WORK_MAX)?;
-        Some(LargeTxn { header: header.into(), txn })
+        let (encoded, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
+        let operations = plain_txn::count_operations(&encoded, usize::MAX)?;
+        (operations > STEP_WORK_MAX).then(|| LargeTxn { header: header.into(), operations, encoded })
     }
 
-    pub fn decode(self) -> LoggedCommand {
-        LoggedCommand { header: self.header, command: Ok(Command::Txn(self.txn.decode())) }
+    pub fn decode(&self) -> LoggedCommand {
+        let txn = plain_txn::decode(&self.encoded).expect("what was counted can be read");
+        LoggedCommand { header: self.header.clone(), command: Ok(Command::Txn(txn)) }
     }
 }
 
@@ -153,12 +158,7 @@ pub struct LeaseFields {
 impl Command {
     /// Encodes the command for replication.
     pub fn encode(self) -> EncodedCommand {
-        let request = match self {
-            Command::Txn(txn) if txn.operations() > STEP_WORK_MAX => {
-                return EncodedCommand(plain_txn::encode_entry(txn));
-            }
-            command => command.into_request(),
-        };
+        let request = self.into_request();
         let mut bytes = Vec::with_capacity(request.encoded_len() + HEADER_BYTES);
         request.encode_raw(&mut bytes);
         EncodedCommand(bytes)

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 pub use self::auth::AuthChange;
 pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LargeTxn, LeaseFields, LoggedCommand};
-pub use self::plain_txn::{PlainTxn, count_operations, decode as decode_plain_txn, has_only_ranges};
+pub use self::plain_txn::{count_operations, has_only_ranges};
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
     state_machine::{Downgrade, alarms::Alarm},
@@ -110,21 +110,14 @@ pub struct Txn {
     pub failure: Vec<Op>,
 }
 
-impl Op {
-    /// Whether it only puts, and needs nothing of the stored keys for that or for its result.
-    pub fn is_blind(&self) -> bool {
-        match self {
-            Op::Put(put) => put.is_blind(),
-            Op::Txn(txn) => txn.is_blind(),
-            Op::Range(_) | Op::Delete(_) => false,
-        }
-    }
-}
-
 impl Txn {
-    /// Whether [`Op::is_blind`] holds for all operations in both branches. Compares do not count.
-    pub fn is_blind(&self) -> bool {
-        self.success.iter().chain(&self.failure).all(Op::is_blind)
+    /// Whether it reads a range, in either branch or in a nested transaction.
+    pub fn has_range(&self) -> bool {
+        self.success.iter().chain(&self.failure).any(|op| match op {
+            Op::Range(_) => true,
+            Op::Txn(txn) => txn.has_range(),
+            Op::Put(_) | Op::Delete(_) => false,
+        })
     }
 
     /// The number of all compares and operations, in both branches and in nested transactions.

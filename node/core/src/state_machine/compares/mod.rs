@@ -66,7 +66,7 @@ fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bo
 
 /// Compares that are decided together.
 #[derive(Default)]
-pub(super) struct CompareList {
+struct CompareList {
     keys: KeyList,
     /// One for each of `keys`.
     of_keys: Vec<Case>,
@@ -78,7 +78,7 @@ pub(super) struct CompareList {
 
 impl CompareList {
     /// A list that grows touches twice the memory, and the kernel is slow to provide it.
-    pub fn with_capacity(compares: usize) -> CompareList {
+    fn with_capacity(compares: usize) -> CompareList {
         CompareList {
             of_keys: Vec::with_capacity(compares),
             of_ranges: RangeCompares::with_capacity(compares),
@@ -87,7 +87,7 @@ impl CompareList {
     }
 
     /// `txn` is any id of its transaction.
-    pub fn push(&mut self, txn: u32, compare: &Compare) {
+    fn push(&mut self, txn: u32, compare: &Compare) {
         let demand = Demand::of(compare);
         let case = Case { demand: demand.map(|value| self.values.push(value)), txn };
         if matches!(demand, Demand::Fixed(_)) || compare.range.is_empty() {
@@ -101,7 +101,7 @@ impl CompareList {
     }
 
     /// Returns the transaction of each compare that does not hold.
-    pub fn decide(mut self, store: &Store) -> Vec<u32> {
+    fn decide(mut self, store: &Store) -> Vec<u32> {
         let mut stored = store.get_ascending();
         for (key, Case { demand, txn }) in self.keys.sorted().with(&self.of_keys) {
             if !demand.map(|at| self.values.get(at)).is_met_by(stored(key)) {

@@ -48,10 +48,6 @@ impl GrownLeases {
         self.samples_of(lease).next().is_some()
     }
 
-    pub fn all_exist(&self, leases: &Leases) -> bool {
-        leases.get_ascending(self.samples.iter().map(|sample| sample.lease)).all(|lease| lease.is_some())
-    }
-
     /// Attaches enough of the new keys of this lease to decide who may use it.
     pub fn attach(&self, lease: LeaseId, leases: &mut Leases) {
         self.samples_of(lease).for_each(|sample| leases.attach(self.keys.get(sample.key), lease));

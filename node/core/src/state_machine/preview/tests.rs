@@ -9,7 +9,7 @@ use crate::{
         OpResponse, Response,
         alarms::{Alarm, AlarmKind},
         auth::tests::with_roles,
-        command::{Compare, Delete, Header, PlainTxn, Range, Relation, Target},
+        command::{Compare, Delete, Header, Range, Relation, Target},
     },
     types::{MemberId, Revision},
 };
@@ -114,17 +114,8 @@ impl Member {
     }
 
     fn apply_long(&mut self, command: Command, is_root: bool) -> Preview {
-        let caller = self.caller(is_root);
-        let (preview, decided) = match &command {
-            Command::Txn(txn) => {
-                let mut txn = PlainTxn::of(txn.clone()).unwrap();
-                (self.0.preview_txn(self.next(), TERM, &caller, &mut txn), Command::Txn(txn.decode()))
-            }
-            _ => (self.0.preview(self.next(), TERM, &caller, &command).unwrap(), command.clone()),
-        };
-        let outcome = |applied: AppliedEntry| (applied.result.map(read_now), applied.digest);
-        let without_preview = Member(self.0.clone()).apply(command, is_root);
-        assert_eq!(outcome(self.apply(decided, is_root)), outcome(without_preview));
+        let preview = Preview::new(&self.0, TERM, &self.caller(is_root), &command);
+        self.apply(command, is_root);
         self.compare(&preview);
         preview
     }

@@ -1,22 +1,18 @@
-//! Reads and writes an encoded transaction without building its protobuf message first.
+//! Reads an encoded transaction without building its protobuf message first.
 //!
 //! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded. The message would take
 //! twice the memory, and most of the time.
 //!
 //! Only the plain form is read, which members of etcd and detcd write. For anything else the result is `None`, and prost decides.
-mod walk;
-
 use bytes::Bytes;
 use prost::{
     Message,
-    encoding::{self, WireType, decode_key, decode_varint},
+    encoding::{WireType, decode_key, decode_varint},
 };
 
-pub use self::walk::PlainTxn;
-use super::{Compare, Op, Put, Relation, Target, Txn};
+use super::{Compare, Op, Put, Txn};
 use crate::{
     limits::TXN_DEPTH_MAX,
-    mvcc::KeyRange,
     proto::etcdserverpb::{
         self as pb,
         compare::TargetUnion,
@@ -25,8 +21,6 @@ use crate::{
     types::LeaseId,
 };
 
-/// A header takes about so many bytes, unless it names a user.
-pub(super) const HEADER_BYTES: usize = 24;
 /// Fields of `InternalRaftRequest`.
 const TXN: u32 = 6;
 pub(super) const HEADER: u32 = 100;
@@ -61,63 +55,22 @@ pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
     Some((data.slice_ref(txn), header))
 }
 
-/// The data of an entry without its header. These are the bytes that prost writes.
-pub(super) fn encode_entry(txn: Txn) -> Vec<u8> {
-    let mut entry = as_field(TXN, encode(txn));
-    entry.reserve_exact(HEADER_BYTES);
-    entry
-}
-
-fn encode(txn: Txn) -> Vec<u8> {
-    let mut out = Vec::new();
-    txn.compare.into_iter().for_each(|compare| encoding::message::encode(COMPARE, &compare.into_proto(), &mut out));
-    for (field, ops) in [(SUCCESS, txn.success), (FAILURE, txn.failure)] {
-        for op in ops {
-            match op {
-                Op::Txn(nested) => encoding::bytes::encode(field, &as_field(NESTED, encode(nested)), &mut out),
-                op => encoding::message::encode(field, &op.into_proto(), &mut out),
-            }
-        }
-    }
-    out
-}
-
-fn as_field(number: u32, message: Vec<u8>) -> Vec<u8> {
-    let mut out = Vec::new();
-    encoding::bytes::encode(number, &message, &mut out);
-    out
-}
-
 /// `None` if the form is not plain.
 pub fn decode(txn: &Bytes) -> Option<Txn> {
-    decode_part(txn, txn, TXN_DEPTH_MAX, &|_| None)
+    decode_part(txn, txn, TXN_DEPTH_MAX)
 }
 
-/// `succeeds` tells for a message whether its compares hold, if that is known. If they do, they are left out. If not, one that
-/// always fails replaces them.
-fn decode_part(
-    whole: &Bytes,
-    mut message: &[u8],
-    depth: usize,
-    succeeds: &impl Fn(&[u8]) -> Option<bool>,
-) -> Option<Txn> {
-    let decided = succeeds(message);
+fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
     let mut txn = Txn::default();
     let [compares, success, failure] = count_fields(message);
-    txn.compare.reserve_exact(decided.map_or(compares, |holds| usize::from(!holds)));
+    txn.compare.reserve_exact(compares);
     txn.success.reserve_exact(success);
     txn.failure.reserve_exact(failure);
     while !message.is_empty() {
         let (ops, op) = match take_field(&mut message)? {
             (COMPARE, compare) => {
-                match decided {
-                    None => txn.compare.push(FlatCompare::read(compare)?.to_compare(whole)),
-                    Some(false) if txn.compare.is_empty() => {
-                        txn.compare.push(FlatCompare::read(compare)?.to_failing(whole))
-                    }
-                    Some(_) => {}
-                }
+                txn.compare.push(FlatCompare::read(compare)?.to_compare(whole));
                 continue;
             }
             (SUCCESS, op) => (&mut txn.success, op),
@@ -125,7 +78,7 @@ fn decode_part(
             _ => return None,
         };
         match only_field(op)? {
-            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth, succeeds)?)),
+            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth)?)),
             (kind, op) => ops.push(Flat::default().read(kind, op)?.to_op(kind, whole)),
         }
     }
@@ -284,15 +237,6 @@ impl<'a> FlatCompare<'a> {
         Some(compare)
     }
 
-    /// A compare that never holds, and needs no right that this one does not need.
-    fn to_failing(&self, whole: &Bytes) -> Compare {
-        Compare {
-            range: KeyRange::single(part_of(whole, self.key)),
-            relation: Relation::NotEqual,
-            target: Target::Unknown,
-        }
-    }
-
     #[inline(always)]
     fn to_compare(&self, whole: &Bytes) -> Compare {
         let number = self.number as i64;
@@ -432,12 +376,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_plain_transaction_is_read_counted_and_written(request in txn()) {
+        fn a_plain_transaction_is_read_and_counted(request in txn()) {
             let bytes = Bytes::from(request.encode_to_vec());
             let txn = Txn::try_from(request).unwrap();
             let count = txn.operations();
-            let entry = pb::InternalRaftRequest { txn: Some(txn.clone().into_proto()), ..Default::default() };
-            prop_assert_eq!(encode_entry(txn.clone()), entry.encode_to_vec());
             prop_assert_eq!(has_only_ranges(&bytes), reads_only(&txn));
             // Field 9 is unknown, and has the number 1.
             prop_assert!(!has_only_ranges(&[&[9 << 3, 1], &bytes[..]].concat()));
