@@ -6,8 +6,8 @@
 //! Invariants:
 //! - The same inputs in the same order give the same outputs, byte for byte.
 //! - There is no async code, no I/O, no clock and no randomness here. `Cargo.toml` and `clippy.toml` enforce it.
-//! - Modules form layers: `image`, `types`, `limits`, `error`, `event`, then `format`, `mvcc`, `lease`, then `state_machine`.
-//!   None of these imports from a layer after it.
+//! - Modules form layers: `image`, `types`, `limits`, `error`, `event`, then `format`, `mvcc`, `lease`, then `state_machine`,
+//!   then `long_work`, then `replica`. None of these imports from a layer after it.
 pub mod consensus;
 pub mod error;
 pub mod event;
@@ -16,11 +16,13 @@ pub mod format;
 pub mod image;
 pub mod lease;
 pub mod limits;
+pub mod long_work;
 pub mod mvcc;
-pub mod rare;
 pub mod replica;
 pub mod state_machine;
 pub mod types;
 pub mod watch;
+
+pub use self::event::rare;
 
 pub use detcd_proto as proto;

@@ -4,8 +4,9 @@ use std::{collections::VecDeque, sync::Arc};
 use detcd_core::{
     error::RequestError,
     limits::PENDING_READS_MAX,
+    long_work::Preview,
     rare::{self, Rare},
-    state_machine::{Preview, StateMachine},
+    state_machine::StateMachine,
     types::Index,
 };
 

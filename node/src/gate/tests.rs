@@ -7,13 +7,14 @@ use std::{
 
 use detcd_core::{
     limits::WAITING_WRITES_BYTES_MAX,
+    long_work::Preview,
     mvcc::KeyRange,
     proto::{
         authpb::{Permission, permission},
         etcdserverpb as pb,
     },
     state_machine::{
-        Preview, Response, StateMachine,
+        Response, StateMachine,
         auth::Login,
         command::{AuthChange, Delete, Header, LoggedCommand, Op, Txn},
     },

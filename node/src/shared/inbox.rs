@@ -5,10 +5,11 @@ use detcd_core::{
     consensus::Message,
     error::RequestError,
     lease::Lease,
+    long_work::Preview,
     mvcc::HistoryHash,
     replica::{Answer, AppliedLongCommand, PreviewedLongCommand, Snapshot},
     state_machine::{
-        Preview, Response, StateMachine,
+        Response, StateMachine,
         auth::Action,
         command::{Caller, Command, EncodedCommand},
         membership::{ConfChange, Membership},

@@ -20,7 +20,6 @@
 //! - `cleaned <= compacted <= revision`. Each key has at most one record up to the revision `cleaned`.
 mod btree;
 mod compact;
-mod footprint;
 mod image;
 mod key_list;
 mod key_order;
@@ -38,8 +37,7 @@ use self::{
 };
 pub use btree::Cursor;
 pub use compact::HistoryHash;
-pub use footprint::{Footprint, WrittenKeys};
-pub(crate) use key_list::KeyList;
+pub(crate) use key_list::{KeyList, SortedKeys};
 pub(crate) use key_order::{HEAD_BYTES, head_of};
 pub use load::Loader;
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};

@@ -42,6 +42,11 @@ impl Store {
     pub fn write(&mut self) -> Writer<'_> {
         Writer { store: self, changes: Vec::new() }
     }
+
+    /// For a preview: goes on to the next revision without its records.
+    pub(crate) fn skip_revision(&mut self) {
+        self.revision.0 += 1;
+    }
 }
 
 impl Writer<'_> {

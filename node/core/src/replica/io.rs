@@ -37,8 +37,9 @@ use crate::{
     error::RequestError,
     event::NodeEvent,
     image,
+    long_work::Preview,
     state_machine::{
-        Preview, Response, StateMachine, WriteCounts,
+        Response, StateMachine, WriteCounts,
         auth::Login,
         command::{Caller, EncodedCommand},
         membership::ConfChange,

@@ -16,9 +16,10 @@ use super::{Output, Replica, Snapshot};
 use crate::{
     event::NodeEvent,
     limits::{STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
+    long_work::Preview,
     rare::{self, Rare},
     state_machine::{
-        AppliedEntry, Preview, StateMachine,
+        AppliedEntry, StateMachine,
         command::{Command, LargeTxn, LoggedCommand},
     },
     types::{Index, LeaseId, RequestId, Term},

@@ -55,7 +55,7 @@ use crate::{
     watch::{WatchHub, WatchUpdate},
 };
 
-/// The work of removing an obsolete record, in the unit of `work.rs`.
+/// The work of removing an obsolete record, in the unit of `long_work/estimate.rs`.
 const OBSOLETE_WORK: usize = 4;
 
 #[derive(Clone)]

@@ -12,8 +12,9 @@ use crate::{
     image,
     image::image_by,
     limits::{STEP_WORK_MAX, WORK_BYTES},
+    long_work::Preview,
     rare::{self, Rare},
-    state_machine::{Preview, StateMachine},
+    state_machine::StateMachine,
     types::{Index, RequestId, Revision, Term},
     watch::{Payload, Request, WatchUpdate},
 };

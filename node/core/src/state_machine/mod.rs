@@ -17,16 +17,15 @@ pub mod conf_state;
 mod deferred_range;
 mod digest;
 pub mod membership;
-mod preview;
 mod txn;
 pub mod v2store;
 pub mod version;
-mod work;
 
 use std::{ops::AddAssign, sync::Arc};
 
 use bytes::Bytes;
 
+pub(crate) use self::txn::ChosenTxn;
 use self::{
     alarms::{AlarmKind, Alarms},
     auth::{Action, Auth},
@@ -40,7 +39,6 @@ use self::{
 pub use self::{
     deferred_range::DeferredRange,
     digest::hash_bytes,
-    preview::Preview,
     txn::{DeferredTxn, OpResponse, Response},
 };
 use crate::{
@@ -183,7 +181,7 @@ impl StateMachine {
 
     /// Fails if an alarm forbids the command, or its caller lacks a right. Without space, nothing is allowed that adds data. With
     /// corrupt data, nothing is allowed that reads or changes the store.
-    fn check(&self, caller: &Caller, command: &Command) -> Result<(), RequestError> {
+    pub(crate) fn check(&self, caller: &Caller, command: &Command) -> Result<(), RequestError> {
         if self.alarms.is_raised(AlarmKind::CORRUPT) && command.uses_store() {
             Err(RequestError::Corrupt)
         } else if self.alarms.is_raised(AlarmKind::NO_SPACE) && command.adds_data() {

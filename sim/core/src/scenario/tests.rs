@@ -470,7 +470,7 @@ fn numbers_ranges_and_names_are_read() {
 
 #[test]
 fn triggers_know_every_node_event() {
-    let source = include_str!("../../../../node/core/src/event.rs");
+    let source = include_str!("../../../../node/core/src/event/mod.rs");
     let names = source.lines().filter_map(|line| line.trim().strip_prefix("NodeEvent::")?.split('"').nth(1));
     assert_eq!(NODE_EVENTS.iter().copied().collect::<BTreeSet<_>>(), names.collect::<BTreeSet<_>>());
 }

@@ -140,7 +140,7 @@ impl Auth {
     }
 
     /// In ascending order. From one border up to the next, all keys may be written by the same users.
-    pub(super) fn write_borders(&self) -> Vec<&[u8]> {
+    pub(crate) fn write_borders(&self) -> Vec<&[u8]> {
         let mut borders: Vec<_> = self.roles.values().flat_map(|role| role.writable.borders()).collect();
         borders.sort_unstable();
         borders
@@ -166,4 +166,4 @@ impl Auth {
 }
 
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;

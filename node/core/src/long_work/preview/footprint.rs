@@ -3,10 +3,7 @@ use std::collections::BTreeSet;
 
 use imbl::OrdSet;
 
-use super::{
-    Key, KeyRange, RangeEnd, Store,
-    key_list::{KeyList, SortedKeys},
-};
+use crate::mvcc::{Key, KeyList, KeyRange, RangeEnd, SortedKeys, Store};
 
 /// A set of keys. Each part has the form that is the fastest to make.
 #[derive(Debug, Default)]
@@ -116,7 +113,7 @@ impl WrittenKeys {
 impl Store {
     /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
     /// something of a key that it has deleted.
-    pub fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
+    pub(super) fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
         let mut cursor = self.cursor();
@@ -126,11 +123,6 @@ impl Store {
         };
         let changes = put.iter().chain(kept.iter()).next().is_some() || deleted.iter().any(has_keys);
         (changes && !written.keeps_deleted(&footprint)).then_some(footprint)
-    }
-
-    /// Goes on to the next revision without its records. Only the keys outside their footprint are right afterwards.
-    pub(crate) fn skip_revision(&mut self) {
-        self.revision.0 += 1;
     }
 }
 

@@ -8,18 +8,18 @@
 //!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
 mod attached;
+mod footprint;
 mod make;
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-use self::attached::GrownLeases;
-use super::{
-    AppliedEntry, StateMachine,
-    auth::Action,
-    command::{Caller, Command, LoggedCommand, Op, Put, Txn},
-};
+use self::{attached::GrownLeases, footprint::Footprint};
 use crate::{
-    mvcc::Footprint,
+    state_machine::{
+        AppliedEntry, StateMachine,
+        auth::Action,
+        command::{Caller, Command, LoggedCommand, Op, Put, Txn},
+    },
     types::{Index, LeaseId, Term},
 };
 

@@ -3,13 +3,15 @@
 //! The state machine's own code checks the command and chooses its branches. Only the writes are left out.
 use std::sync::Arc;
 
-use super::{Preview, attached::AttachedKeys};
+use super::{
+    Preview,
+    attached::AttachedKeys,
+    footprint::{Footprint, WrittenKeys},
+};
 use crate::{
-    mvcc::{Footprint, WrittenKeys},
     state_machine::{
-        StateMachine,
+        ChosenTxn, StateMachine,
         command::{Caller, Command, Op},
-        txn::ChosenTxn,
     },
     types::{Index, LeaseId, Term},
 };

@@ -90,7 +90,8 @@ struct Member(StateMachine);
 impl Member {
     fn with(puts: impl IntoIterator<Item = Put>) -> Member {
         let auth = with_roles(&[vec![Permission { perm_type: 2, key: key(1), range_end: key(6) }]]);
-        let mut member = Member(StateMachine { auth: Arc::new(auth), ..StateMachine::default() });
+        let mut member = Member(StateMachine::default());
+        member.0.auth = Arc::new(auth);
         for command in [1, 2].map(grant).into_iter().chain(puts.into_iter().map(Command::Put)) {
             member.apply(command, true);
         }

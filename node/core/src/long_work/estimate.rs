@@ -2,13 +2,13 @@
 //!
 //! The unit is one record that is read. A write counts as two. An estimate takes a few searches for each operation, and reads a few
 //! thousand records at the most.
-use super::{
-    StateMachine,
-    command::{Command, Delete, Op, Put, Range, Target, Txn},
-};
 use crate::{
     limits::{APPLIED_RANGE_WORK_MAX, PARALLEL_WRITE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
     mvcc::{KeyRange, RangeEnd},
+    state_machine::{
+        StateMachine,
+        command::{Command, Delete, Op, Put, Range, Target, Txn},
+    },
 };
 
 impl StateMachine {

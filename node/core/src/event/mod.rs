@@ -2,6 +2,8 @@
 //!
 //! Checkers, triggers, metrics and logs read them. A node reports each event when it happens, so their order is the
 //! order in which things happened.
+pub mod rare;
+
 use crate::{
     image,
     types::{Digest, Index, LeaseId, MemberId, PersistId, RequestId, Revision, Term, TraceId},
