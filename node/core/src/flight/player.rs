@@ -59,7 +59,7 @@ impl<'a> Player<'a> {
         let mut items = Reader::new(body);
         let (header, mut replica): (Header, Replica) = items.load()?;
         if format > 1 {
-            replica.restore_reach(items.load()?);
+            replica.restore_frontier(items.load()?);
         }
         let (inputs, mark) = (header.inputs_before, Mark::of(&replica));
         Ok(Player {

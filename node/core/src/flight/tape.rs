@@ -223,8 +223,8 @@ impl Excerpt {
         };
         let mask = self.mask.as_ref();
         let mut rest = format!("{FIRST_WORDS} {FORMAT} of {}\n", env!("CARGO_PKG_VERSION")).into_bytes();
-        let reach = self.start.reach();
-        ((self.header, self.start), reach).save(&mut Writer::new(&mut rest, mask).spilling(&mut write));
+        let frontier = self.start.frontier();
+        ((self.header, self.start), frontier).save(&mut Writer::new(&mut rest, mask).spilling(&mut write));
         for part in self.parts {
             match part {
                 Part::Items(items) => [&take(&mut rest)[..], &items].into_iter().for_each(&mut write),

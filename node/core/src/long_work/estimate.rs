@@ -7,15 +7,56 @@ use crate::{
     mvcc::{KeyRange, RangeEnd},
     state_machine::{
         StateMachine,
-        command::{Command, Delete, Op, Put, Range, Target, Txn},
+        command::{Command, Compare, Delete, Op, Put, Range, Target, Txn},
     },
 };
+
+/// The work of so many operations, if each writes one key.
+pub(super) fn of_operations(operations: usize) -> usize {
+    WRITE_WORK * operations
+}
+
+/// The work of copying and hashing so many bytes.
+pub(super) fn of_bytes(bytes: usize) -> usize {
+    bytes / WORK_BYTES
+}
+
+impl Command {
+    /// For a caller that would have to ask for the state. `None` if only [`StateMachine::work`] can tell whether the work exceeds `limit`.
+    pub fn work_without_state(&self, limit: usize) -> Option<usize> {
+        let work = of_operations(self.operations());
+        (work > limit || !self.depends_on_data()).then_some(work)
+    }
+
+    /// Whether its work may be large because of what is stored.
+    fn depends_on_data(&self) -> bool {
+        match self {
+            Command::Put(put) => put.ignore_value,
+            Command::Delete(delete) => delete.range.end != RangeEnd::Single,
+            Command::Txn(txn) => txn.depends_on_data(),
+            Command::LeaseRevoke { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+impl Txn {
+    fn depends_on_data(&self) -> bool {
+        let depends = |op: &Op| match op {
+            Op::Put(put) => put.ignore_value,
+            Op::Delete(delete) => delete.range.end != RangeEnd::Single,
+            Op::Txn(txn) => txn.depends_on_data(),
+            Op::Range(_) => false,
+        };
+        self.compare.iter().any(Compare::is_of_range) || self.success.iter().chain(&self.failure).any(depends)
+    }
+}
 
 impl StateMachine {
     /// The work of a command, at the most, unless that exceeds [`PARALLEL_WRITE_WORK_MAX`]. `serving` is as in [`StateMachine::apply`].
     pub fn work(&self, command: &Command, serving: bool) -> usize {
         match self.record_work(command, serving) {
-            work @ ..=PARALLEL_WRITE_WORK_MAX => work + self.deleted_bytes(command) / WORK_BYTES,
+            work @ ..=PARALLEL_WRITE_WORK_MAX => work + of_bytes(self.deleted_bytes(command)),
             // It is long in any case.
             work => work,
         }
@@ -51,8 +92,8 @@ impl StateMachine {
             Command::Txn(txn) => match txn.operations() {
                 ..=STEP_WORK_MAX => self.compare_work(txn) + self.branch_work(txn, read_max),
                 // So many searches would take too long themselves.
-                operations if command.depends_on_data() => WRITE_WORK * operations + self.work_of_all_keys(),
-                operations => WRITE_WORK * operations,
+                operations if command.depends_on_data() => of_operations(operations) + self.work_of_all_keys(),
+                operations => of_operations(operations),
             },
             Command::LeaseRevoke { id } => WRITE_WORK * self.leases.get(*id).map_or(0, |lease| lease.keys.len()),
             Command::Put(put) => self.put_work(put),
@@ -71,10 +112,10 @@ impl StateMachine {
     }
 
     fn work_of_all_keys(&self) -> usize {
-        WRITE_WORK * self.store.live_keys() + self.store.bytes() as usize / WORK_BYTES
+        WRITE_WORK * self.store.live_keys() + of_bytes(self.store.bytes() as usize)
     }
 
-    /// The same for a transaction that only reads, with all its ranges.
+    /// The work of a transaction that only reads, with all its ranges.
     pub fn read_work(&self, txn: &Txn) -> usize {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
@@ -88,7 +129,7 @@ impl StateMachine {
         });
         let Some(bytes) = operand_bytes.max() else { return 0 };
         let keys = compares.iter().map(|compare| self.keys_in(&compare.range)).sum::<usize>();
-        keys.min(self.store.live_keys()) * (1 + bytes / WORK_BYTES)
+        keys.min(self.store.live_keys()) * (1 + of_bytes(bytes))
     }
 
     /// A transaction runs one of its branches, so the larger one counts. A range counts up to `read_max`.
@@ -114,7 +155,7 @@ impl StateMachine {
     /// A value that is kept goes into the digest, although the request does not have it.
     fn put_work(&self, put: &Put) -> usize {
         let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
-        WRITE_WORK + kept.map_or(0, |record| record.value().len() / WORK_BYTES)
+        WRITE_WORK + kept.map_or(0, |record| of_bytes(record.value().len()))
     }
 
     fn delete_work(&self, delete: &Delete) -> usize {

@@ -5,11 +5,11 @@ use super::{
     Output, Replica, Snapshot, conf_change_entry,
     conf_changes::AppliedConfChange,
     io::{Answer, Halt},
-    long_command::CommittedCommand,
     start::members_of,
 };
 use crate::{
     event::NodeEvent,
+    long_work::CommittedCommand,
     rare::{self, Rare},
     state_machine::{AppliedEntry, Response, membership::Configuration},
     types::{Index, LeaseId, Term},
@@ -52,12 +52,13 @@ impl Replica {
     }
 
     fn apply_command(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<usize, String> {
-        let next = self.committed_command(entry)?;
+        let next = CommittedCommand::read(entry, &self.state_machine, |request| self.proposals.is_waiting(request))
+            .map_err(|error| error.to_string())?;
         if next.work > self.config.limits.step_work_max {
             self.start_long_command(next, out);
             return Ok(0);
         }
-        let CommittedCommand { index, term, content, serving, mut work } = next;
+        let CommittedCommand { index, term, content, serving, mut work, .. } = next;
         let command = content.into_decoded();
         let leases = command.leases();
         let (term_before, previous) = (self.state_machine.applied_term(), self.state_machine.store.compacted());
@@ -90,7 +91,7 @@ impl Replica {
         self.written += written;
         let granted = matches!(applied.result, Ok(Response::LeaseGrant { .. }));
         out.push(Output::Note(NodeEvent::Applied { index, term, request, revision, digest }));
-        let previewed = self.previews.reach;
+        let previewed = self.previews.frontier;
         assert!(index != previewed.index || revision == previewed.revision, "the preview of {index} was wrong");
         if index > previewed.index {
             accept_token(&applied, out);

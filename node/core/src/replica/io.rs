@@ -31,15 +31,15 @@
 //! - **End.** After [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`] never step the replica again.
 use std::sync::Arc;
 
-use super::{AppliedLongCommand, LeaseRequest, LongCommand, PreviewedLongCommand};
+use super::LeaseRequest;
 use crate::{
     consensus::{LogConflict, Message, Persist},
     error::RequestError,
     event::NodeEvent,
     image,
-    long_work::Preview,
+    long_work::{AppliedLongCommand, LongCommand, Preview, PreviewedLongCommand},
     state_machine::{
-        Response, StateMachine, WriteCounts,
+        Response, Snapshot, WriteCounts,
         auth::Login,
         command::{Caller, EncodedCommand},
         membership::ConfChange,
@@ -203,23 +203,4 @@ pub struct Status {
     pub conf_changes_are_durable: bool,
     /// Whether this member was removed and no other member is known to know that the removal is committed.
     pub is_removal_unconfirmed: bool,
-}
-
-/// A state machine as of one applied index. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct Snapshot(pub Box<StateMachine>);
-
-image!(Snapshot(state_machine));
-
-/// Two snapshots of the same index are equal if their digests are.
-impl PartialEq for Snapshot {
-    fn eq(&self, other: &Snapshot) -> bool {
-        (self.0.applied(), self.0.digest()) == (other.0.applied(), other.0.digest())
-    }
-}
-
-impl std::fmt::Debug for Snapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Snapshot({} {})", self.0.applied(), self.0.digest())
-    }
 }

@@ -13,10 +13,8 @@ mod conf_change_entry;
 mod conf_changes;
 mod io;
 mod leases;
-mod long_command;
-mod long_turns;
+mod long_commands;
 mod members_at_start;
-mod previews;
 mod proposals;
 mod reads;
 mod shutdown;
@@ -28,17 +26,15 @@ use std::collections::VecDeque;
 use raft::eraftpb::Entry;
 
 use self::{
-    conf_changes::AppliedConfChange, leases::LeaseLeader, long_turns::LongTurns, previews::Previews,
-    proposals::Proposals, reads::Reads, shutdown::Shutdown, transfers::PendingTransfer,
+    conf_changes::AppliedConfChange, leases::LeaseLeader, long_commands::Previews, proposals::Proposals, reads::Reads,
+    shutdown::Shutdown, transfers::PendingTransfer,
 };
 pub use self::{
-    io::{Answer, Halt, Input, Output, Peers, Proposal, Snapshot, Status, Work},
+    io::{Answer, Halt, Input, Output, Peers, Proposal, Status, Work},
     leases::LeaseRequest,
-    long_command::{AppliedLongCommand, LongCommand, PreviewedLongCommand},
     members_at_start::{LogStart, MembersError, SnapshotFileError},
     start::{Config, Recovered, bootstrap_log},
 };
-pub use crate::consensus::{Persist, SnapshotRecord};
 use crate::{
     consensus::{Consensus, Effect, Message, ReadyWork, Start, Timing},
     error::RequestError,
@@ -46,6 +42,7 @@ use crate::{
     image,
     image::image_by,
     limits,
+    long_work::LeaderQueue,
     rare::{self, Rare},
     state_machine::{
         StateMachine, WriteCounts,
@@ -53,6 +50,11 @@ use crate::{
     },
     types::{Index, MemberId, Millis, PersistId, RequestId, Term, Ticket},
     watch::{WatchHub, WatchUpdate},
+};
+pub use crate::{
+    consensus::{Persist, SnapshotRecord},
+    long_work::{AppliedLongCommand, LongCommand, PreviewedLongCommand},
+    state_machine::Snapshot,
 };
 
 /// The work of removing an obsolete record, in the unit of `long_work/estimate.rs`.
@@ -72,7 +74,7 @@ pub struct Replica {
     /// The index of the last command that another thread is applying.
     long_command: Option<Index>,
     previews: Previews,
-    long_turns: LongTurns,
+    leader_queue: LeaderQueue,
     shutdown: Shutdown,
     /// What was applied since the start.
     written: WriteCounts,
@@ -106,7 +108,7 @@ image!(Replica {
     applied_conf_changes,
     long_command,
     previews,
-    long_turns,
+    leader_queue,
     shutdown,
     written,
     received_snapshots,
@@ -155,7 +157,7 @@ impl Replica {
             applied_conf_changes: Vec::new(),
             long_command: None,
             previews: Previews::default(),
-            long_turns: LongTurns::default(),
+            leader_queue: LeaderQueue::default(),
             shutdown: Shutdown::new(removed),
             written: WriteCounts::default(),
             received_snapshots: VecDeque::new(),
@@ -197,7 +199,7 @@ impl Replica {
             Input::Applied(done) => self.long_command_applied(done, out),
             Input::Lease(request) => self.lease_request(request, out),
             Input::Watch { stream, mut request } => {
-                self.reach().adjust_request(&mut request);
+                self.frontier().adjust_request(&mut request);
                 self.watch_hub.handle(stream, request, &self.state_machine.store, &mut self.buffers.watch_updates);
                 self.emit_watch_updates(out);
             }
@@ -209,6 +211,11 @@ impl Replica {
     /// The state machine as of the last step. Clone it to read from it later.
     pub fn state_machine(&self) -> &StateMachine {
         &self.state_machine
+    }
+
+    /// The entry after `index`, if it is committed and still in the log.
+    pub fn committed_after(&self, index: Index) -> Option<Entry> {
+        self.consensus.next_committed(index)
     }
 
     /// A small part of [`Replica::status`], which is faster to get.
@@ -230,15 +237,15 @@ impl Replica {
     }
 
     pub fn status(&self) -> Status {
-        let reach = self.reach();
+        let frontier = self.frontier();
         Status {
             term: self.consensus.term(),
             leader: self.consensus.leader(),
             committed: self.consensus.committed(),
-            applied: reach.index,
-            revision: reach.revision,
+            applied: frontier.index,
+            revision: frontier.revision,
             cleaned: self.state_machine.store.cleaned(),
-            bytes: reach.bytes,
+            bytes: frontier.bytes,
             watches: self.watch_hub.count(),
             written: self.written,
             is_learner: self.state_machine.membership.get(self.config.id).is_some_and(|own| own.is_learner),
@@ -256,7 +263,7 @@ impl Replica {
             || self.can_apply()
             || self.can_preview()
             || self.can_propose()
-            || self.can_begin_long_turn()
+            || self.leader_queue.can_append(&self.consensus, self.ticks)
         {
             Some(Work::Entries)
         } else {
@@ -353,7 +360,7 @@ impl Replica {
             return;
         }
         self.preview_committed(out);
-        self.end_long_turn();
+        self.leader_queue.note_applied(&self.consensus, self.state_machine.applied(), self.ticks);
         // A conf change may have given raft something to do.
         self.process_readies(out);
         self.note_leader(out);
@@ -363,7 +370,7 @@ impl Replica {
             // A sole voter confirms the round at once.
             self.process_readies(out);
         }
-        self.reads.serve(self.reach().index, out);
+        self.reads.serve(self.frontier().index, out);
         self.answer_applied_lease_requests(out);
         self.watch_hub.catch_up(&self.state_machine.store, &mut self.buffers.watch_updates);
         self.emit_watch_updates(out);
@@ -382,7 +389,7 @@ impl Replica {
         self.publish_attributes();
         // Before the clients' requests, which could leave no room.
         self.lead_leases(out);
-        self.begin_long_turn();
+        self.leader_queue.release(&mut self.consensus, self.ticks, self.config.heartbeat_ms);
         if self.can_propose() {
             let bytes_max = self.config.limits.append_bytes_max as usize;
             let entries = self.proposals.take_queued(self.consensus.term(), bytes_max);
@@ -499,8 +506,8 @@ impl Replica {
     }
 
     fn emit_watch_updates(&mut self, out: &mut Vec<Output>) {
-        let reach = self.reach();
-        let updates = self.buffers.watch_updates.drain(..).filter_map(|update| reach.adjust_update(update));
+        let frontier = self.frontier();
+        let updates = self.buffers.watch_updates.drain(..).filter_map(|update| frontier.adjust_update(update));
         out.extend(updates.map(Output::Notify));
     }
 

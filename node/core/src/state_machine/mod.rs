@@ -88,6 +88,25 @@ image!(StateMachine {
     digest_is_partial,
 });
 
+/// A state machine as of one applied index. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Snapshot(pub Box<StateMachine>);
+
+image!(Snapshot(state_machine));
+
+/// Two snapshots of the same index are equal if their digests are.
+impl PartialEq for Snapshot {
+    fn eq(&self, other: &Snapshot) -> bool {
+        (self.0.applied(), self.0.digest()) == (other.0.applied(), other.0.digest())
+    }
+}
+
+impl std::fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Snapshot({} {})", self.0.applied(), self.0.digest())
+    }
+}
+
 /// Whether an operator has the cluster version lowered, so that the members can be replaced by those of an older etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Downgrade {

@@ -14,9 +14,9 @@ use crate::{
 };
 
 mod congestion;
+mod leader_queue;
 mod leases;
 mod long_commands;
-mod long_turns;
 mod previews;
 mod read_index;
 mod untrusted;

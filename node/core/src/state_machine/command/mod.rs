@@ -144,16 +144,6 @@ impl Txn {
         compares.chain(ops).sum()
     }
 
-    fn depends_on_data(&self) -> bool {
-        let depends = |op: &Op| match op {
-            Op::Put(put) => put.ignore_value,
-            Op::Delete(delete) => delete.range.end != RangeEnd::Single,
-            Op::Txn(txn) => txn.depends_on_data(),
-            Op::Range(_) => false,
-        };
-        self.compare.iter().any(Compare::is_of_range) || self.success.iter().chain(&self.failure).any(depends)
-    }
-
     /// The compares that may concern several keys, in both branches and in nested transactions.
     pub fn range_compares(&self) -> Vec<&Compare> {
         let mut compares = Vec::new();
@@ -234,17 +224,6 @@ impl Command {
             Command::Range(Range { range, .. }) | Command::Delete(Delete { range, .. }) => range.bytes(),
             Command::Auth(change) => change.bytes(),
             _ => 0,
-        }
-    }
-
-    /// Whether its work may be large because of what is stored.
-    pub fn depends_on_data(&self) -> bool {
-        match self {
-            Command::Put(put) => put.ignore_value,
-            Command::Delete(delete) => delete.range.end != RangeEnd::Single,
-            Command::Txn(txn) => txn.depends_on_data(),
-            Command::LeaseRevoke { .. } => true,
-            _ => false,
         }
     }
 

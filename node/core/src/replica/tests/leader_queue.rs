@@ -1,7 +1,7 @@
 use super::*;
 use crate::state_machine::command::{Op, Txn};
 
-/// The work of this many puts is too much for one step, and for going into the log without a turn.
+/// The work of this many puts is too much for one step, and for going into the log at once.
 const LONG: u16 = 2_001;
 
 fn long_write(ticket: u64) -> Input {
@@ -79,7 +79,7 @@ fn a_fast_leader_leaves_a_slow_member_its_time() {
 }
 
 #[test]
-fn writes_that_wait_for_their_turn_go_on_to_the_next_leader() {
+fn queued_writes_go_on_to_the_next_leader() {
     let mut members = with_three_long_writes();
     members[0].step_all([Input::Transfer { ticket: Ticket(9), to: MemberId(2) }]);
     // The new leader has not applied the first of them when it gets the second.
@@ -90,7 +90,7 @@ fn writes_that_wait_for_their_turn_go_on_to_the_next_leader() {
 }
 
 #[test]
-fn a_write_whose_client_has_given_up_gets_no_turn() {
+fn a_write_whose_client_has_given_up_is_not_appended() {
     let mut members = with_three_long_writes();
     let last = members[0].replica.consensus.last_index();
     let timeout = members[0].replica.config.request_ticks();

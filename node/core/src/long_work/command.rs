@@ -1,0 +1,188 @@
+//! Commands that take long, such as the deletion of a million keys. Another thread applies them.
+//!
+//! The driver gets the command together with a clone of the state machine, which costs a few pointers. Until the result
+//! is back, the state machine applies no further entries, and clients are answered from a preview.
+//! Heartbeats, votes and appends go on.
+//!
+//! The way to the other thread and back takes time, too. So the thread also applies the commands that were committed after the long
+//! one, as many as fit into a step. The more have gathered, the more go together, and a member catches up however slow the way is.
+//!
+//! The result is the same as if the replica had applied the commands itself. A member that crashes in between applies them
+//! again after the restart.
+use bytes::Bytes;
+use raft::eraftpb::Entry;
+
+use super::{estimate, preview::Preview};
+use crate::{
+    limits::{PARALLEL_WRITE_WORK_MAX, STEP_WORK_MAX},
+    state_machine::{
+        AppliedEntry, Snapshot, StateMachine,
+        command::{Command, CommandError, LargeTxn, LoggedCommand},
+    },
+    types::{Index, LeaseId, RequestId, Term},
+};
+
+/// Committed commands, the first of which takes long, and the state machine to apply them to.
+#[derive(Debug, Clone, PartialEq)]
+pub struct LongCommand {
+    state_machine: Snapshot,
+    commands: Vec<CommittedCommand>,
+}
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct CommittedCommand {
+    pub index: Index,
+    pub term: Term,
+    pub content: Content,
+    /// Whether a client of this member waits for the result.
+    pub serving: bool,
+    /// See [`Content::work`].
+    pub record_work: usize,
+    /// The same with the bytes of the entry.
+    pub work: usize,
+}
+
+impl CommittedCommand {
+    /// Reads a normal entry, and estimates its work on `state`. `is_waiting` tells whether a client of this member waits for a request.
+    pub fn read(
+        entry: Entry,
+        state: &StateMachine,
+        is_waiting: impl FnOnce(RequestId) -> bool,
+    ) -> Result<CommittedCommand, CommandError> {
+        let bytes = entry.data.len();
+        let content = Content::read(entry.data)?;
+        let serving = is_waiting(content.request());
+        let record_work = content.work(state, serving).unwrap_or(0);
+        let work = record_work + estimate::of_bytes(bytes);
+        Ok(CommittedCommand { index: Index(entry.index), term: Term(entry.term), content, serving, record_work, work })
+    }
+
+    fn is_compaction(&self) -> bool {
+        matches!(self.content, Content::Decoded(LoggedCommand { command: Ok(Command::Compact { .. }), .. }))
+    }
+}
+
+/// The other thread decodes a large transaction. If the driver did, the followers would learn of the commit only afterwards.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Content {
+    Decoded(LoggedCommand),
+    Encoded(LargeTxn),
+}
+
+impl Content {
+    /// A transaction stays encoded if the number of its operations alone makes it long for every limit.
+    pub fn read(data: Bytes) -> Result<Content, CommandError> {
+        match LargeTxn::of(&data) {
+            Some(txn) if estimate::of_operations(txn.operations) > PARALLEL_WRITE_WORK_MAX => Ok(Content::Encoded(txn)),
+            _ => LoggedCommand::decode(data).map(Content::Decoded),
+        }
+    }
+
+    /// See [`StateMachine::work`]. `None` if every member rejects the command.
+    pub fn work(&self, state: &StateMachine, serving: bool) -> Option<usize> {
+        match self {
+            Content::Decoded(logged) => logged.command.as_ref().ok().map(|command| state.work(command, serving)),
+            Content::Encoded(txn) => Some(estimate::of_operations(txn.operations)),
+        }
+    }
+
+    fn request(&self) -> RequestId {
+        match self {
+            Content::Decoded(logged) => logged.header.request,
+            Content::Encoded(txn) => txn.header.request,
+        }
+    }
+
+    pub fn into_decoded(self) -> LoggedCommand {
+        match self {
+            Content::Decoded(logged) => logged,
+            Content::Encoded(txn) => txn.decode(),
+        }
+    }
+}
+
+/// The state machine after a [`LongCommand`], and what each command did.
+#[derive(Debug, Clone)]
+pub struct AppliedLongCommand {
+    pub(crate) state_machine: Snapshot,
+    pub(crate) applied: Vec<(Index, Term, Vec<LeaseId>, AppliedEntry)>,
+}
+
+/// The preview after the first command of a [`LongCommand`].
+#[derive(Debug, Clone)]
+pub struct PreviewedLongCommand {
+    pub preview: Preview,
+    pub(crate) request: RequestId,
+    /// See [`LongCommand::last`].
+    pub(crate) last: Index,
+}
+
+impl AppliedLongCommand {
+    /// The index of the last command.
+    pub fn last(&self) -> Index {
+        self.state_machine.0.applied()
+    }
+}
+
+impl LongCommand {
+    /// `after` returns the committed command after an index. The replica itself applies a compaction, because it needs the state right after it.
+    pub(crate) fn gather(
+        state: &StateMachine,
+        first: CommittedCommand,
+        after: impl Fn(Index) -> Option<CommittedCommand>,
+    ) -> LongCommand {
+        let mut long = LongCommand { state_machine: Snapshot(Box::new(state.clone())), commands: vec![first] };
+        let mut work = 0;
+        // Not the configured limit: with a small one each command would go alone, and the member could fall behind for good.
+        while let Some(next) = after(long.last())
+            && !next.is_compaction()
+            && work + next.work < STEP_WORK_MAX
+        {
+            work += next.work + 1;
+            long.commands.push(next);
+        }
+        long
+    }
+
+    /// The index of the last command.
+    pub fn last(&self) -> Index {
+        self.commands.last().expect("there is the long one").index
+    }
+
+    pub fn has_preview(&self) -> bool {
+        match &self.commands[0].content {
+            Content::Decoded(logged) => logged.command.as_ref().is_ok_and(Preview::exists_for),
+            Content::Encoded(_) => true,
+        }
+    }
+
+    /// This decides the command's compares and sorts its keys, so it is work for another thread, too.
+    pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
+        let last = self.last();
+        let CommittedCommand { term, content, .. } = &mut self.commands[0];
+        if let Content::Encoded(txn) = content {
+            *content = Content::Decoded(txn.decode());
+        }
+        let Content::Decoded(LoggedCommand { header, command: Ok(command) }) = content else { return None };
+        Preview::exists_for(command).then(|| PreviewedLongCommand {
+            preview: Preview::new(&self.state_machine.0, *term, &header.caller, command),
+            request: header.request,
+            last,
+        })
+    }
+
+    /// Applies the commands. This takes long.
+    pub fn apply(self) -> AppliedLongCommand {
+        let LongCommand { mut state_machine, commands } = self;
+        let apply = |CommittedCommand { index, term, content, serving, .. }: CommittedCommand| {
+            let command = content.into_decoded();
+            let leases = command.leases();
+            let mut applied = state_machine.0.apply(index, term, command, serving);
+            // Watches read the changes from the store's history. This thread drops the list, because that may take long.
+            applied.changes = Vec::new();
+            (index, term, leases, applied)
+        };
+        let applied = commands.into_iter().map(apply).collect();
+        AppliedLongCommand { state_machine, applied }
+    }
+}

@@ -1,0 +1,91 @@
+//! The leader appends one long write at a time, so that a write of another client waits for one at most.
+//!
+//! Each member proposes only one long write at a time, so few wait here. If the leader needed more than a tick to apply one, it pauses
+//! for as long, and it never goes faster than a slow member would. Otherwise such a member would apply the log later and later.
+//!
+//! Writes that wait here are like deferred ones: they are dropped if they are too many or too old, and they go on to the next leader.
+//! That appends them at once, because their members soon take them for lost.
+use std::collections::VecDeque;
+
+use raft::eraftpb::Entry;
+
+use crate::{
+    consensus::Consensus,
+    event::Role,
+    image,
+    limits::{DEFERRED_PROPOSALS_BYTES_MAX, LONG_WRITE_PAUSE_TICKS_MAX, SLOW_OPERATIONS_PER_MS},
+    rare::{self, Rare},
+    state_machine::command::LargeTxn,
+    types::{Index, Term},
+};
+
+/// All times are ticks.
+#[derive(Clone, Default)]
+pub struct LeaderQueue {
+    /// Each with the time at which its client has given up.
+    waiting: VecDeque<(Entry, u64)>,
+    in_flight: Option<InFlight>,
+    pause_until: u64,
+}
+
+image!(LeaderQueue { waiting, in_flight, pause_until });
+
+/// The long write that is in the log and not applied.
+#[derive(Clone)]
+struct InFlight {
+    index: Index,
+    term: Term,
+    committed_at: Option<u64>,
+}
+
+image!(InFlight { index, term, committed_at });
+
+impl LeaderQueue {
+    /// Drops the entry if the queue is full.
+    pub fn push(&mut self, entry: Entry, deadline: u64, len_max: usize) {
+        let bytes: usize = self.waiting.iter().map(|(entry, _)| entry.data.len()).sum();
+        if self.waiting.len() < len_max && (bytes as u64) < DEFERRED_PROPOSALS_BYTES_MAX {
+            self.waiting.push_back((entry, deadline));
+        } else {
+            rare::reached(Rare::ProposalDropped);
+        }
+    }
+
+    pub fn can_append(&self, consensus: &Consensus, now: u64) -> bool {
+        !self.waiting.is_empty() && self.in_flight.is_none() && now >= self.pause_until && consensus.can_propose()
+    }
+
+    /// Appends the next write if it is due. A member that no longer leads forwards all of them.
+    pub fn release(&mut self, consensus: &mut Consensus, now: u64, tick_ms: u64) {
+        while self.waiting.pop_front_if(|(_, deadline)| *deadline <= now).is_some() {
+            rare::reached(Rare::ProposalDropped);
+        }
+        if consensus.role() != Role::Leader {
+            let waiting = std::mem::take(self).waiting;
+            if !waiting.is_empty() {
+                consensus.propose(waiting.into_iter().map(|(entry, _)| entry).collect());
+            }
+        } else if self.can_append(consensus, now) {
+            let (entry, _) = self.waiting.pop_front().expect("`can_append` found one");
+            let slow_ms = LargeTxn::of(&entry.data).map_or(0, |large| large.operations / SLOW_OPERATIONS_PER_MS);
+            self.pause_until = now + (slow_ms as u64 / tick_ms).min(LONG_WRITE_PAUSE_TICKS_MAX);
+            consensus.append_own(vec![entry]);
+            self.in_flight =
+                Some(InFlight { index: consensus.last_index(), term: consensus.term(), committed_at: None });
+        }
+    }
+
+    /// To be called after entries were applied.
+    pub fn note_applied(&mut self, consensus: &Consensus, applied: Index, now: u64) {
+        // A later leader may have replaced the entry.
+        self.in_flight.take_if(|write| write.term != consensus.term());
+        let Some(write) = self.in_flight.as_mut().filter(|write| write.index <= consensus.committed()) else { return };
+        let took = now - *write.committed_at.get_or_insert(now);
+        if applied >= write.index {
+            // The present tick has begun already, so it does not count.
+            let pause = if took == 0 { 0 } else { (took + 1).min(LONG_WRITE_PAUSE_TICKS_MAX) };
+            self.pause_until = self.pause_until.max(now + pause);
+            self.in_flight = None;
+        }
+    }
+}
