@@ -23,7 +23,7 @@ use crate::{
     config::{CLUSTER_VERSION, ClusterState, Config, CorruptionChecks},
     driver::{Driver, Step},
     error::{ExitReason, Failure},
-    long_work::turns::Turns,
+    long_work::fair_queue::FairQueue,
     metrics::{MeasuredDisk, Metrics},
     net::drain::{ShutdownSender, ShutdownSignal, shutdown_signal},
     peers,
@@ -180,7 +180,14 @@ fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica)
     let mut limits = config.limits;
     limits.request_timeout_ms += 2 * config.election_ms;
     let issuer = Issuer::new(config.auth.clone(), host.secret, replica.status().committed);
-    Overview::new(metadata, replica.status(), replica.state_machine(), limits, issuer, Turns::new(host.clock.clone()))
+    Overview::new(
+        metadata,
+        replica.status(),
+        replica.state_machine(),
+        limits,
+        issuer,
+        FairQueue::new(host.clock.clone()),
+    )
 }
 
 /// Serves clients, after the check of the data if there is one. Returns whether it does.

@@ -22,17 +22,17 @@ use futures::future::{Either, select};
 use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
-pub use self::{grpc::status::status, serve::serve, web::Served};
 use self::{
-    grpc::{status, unsent::Unsent},
+    grpc::status,
     services::auth::passwords::Passwords,
     web::{gateway::UNSENT_JSON_BYTES_MAX, pages::Pages},
 };
+pub use self::{grpc::status::status, serve::serve, web::Served};
 pub use crate::net::batched_writes::BatchedWrites;
 use crate::{
     config::{Config, WebAccess},
     gate::{Credentials, DecodeTurn, Gate},
-    long_work::{thread_limit::ThreadLimit, turns::Turns},
+    long_work::{budget::Budget, fair_queue::FairQueue, unsent::Unsent},
     metrics::Metrics,
     net::{drain::ShutdownSignal, http2::late_data::LateData},
     peers::LeaseClient,
@@ -69,13 +69,13 @@ pub struct Api {
     pub metrics: Arc<Metrics>,
     /// For deadlines, and for requests to other members.
     pub host: Host,
-    pub long_reads: ThreadLimit,
+    pub long_reads: Budget,
     /// For decoding long requests, which must not wait for long reads.
-    pub long_requests: ThreadLimit,
+    pub long_requests: Budget,
     /// For the snapshots of all clients, whose threads would otherwise leave the driver too little of the cores.
-    pub snapshot_encoders: ThreadLimit,
+    pub snapshot_encoders: Budget,
     /// For long and compressed messages of ordinary calls.
-    pub decoders: ThreadLimit,
+    pub decoders: Budget,
     pub unsent: Unsent,
     /// For long answers as JSON.
     pub unsent_json: Unsent,
@@ -83,7 +83,7 @@ pub struct Api {
     pub late_data: Arc<LateData>,
     pub web: Arc<WebAccess>,
     /// For answers, new watch streams and long writes to sockets.
-    pub turns: Turns,
+    pub fair_queue: FairQueue,
     /// Notified when this member has known no leader for three election timeouts.
     pub leader_lost: Arc<Notify>,
     /// Connections to the leader, for requests about leases.
@@ -113,15 +113,15 @@ impl Api {
             quota_bytes: config.quota_bytes,
             metrics,
             host: host.clone(),
-            long_reads: ThreadLimit::new(config.long_reads),
-            long_requests: ThreadLimit::new(config.long_reads.div_ceil(2)),
-            snapshot_encoders: ThreadLimit::new(config.long_reads.div_ceil(2)),
-            decoders: ThreadLimit::new(config.long_reads),
+            long_reads: Budget::new(config.long_reads),
+            long_requests: Budget::new(config.long_reads.div_ceil(2)),
+            snapshot_encoders: Budget::new(config.long_reads.div_ceil(2)),
+            decoders: Budget::new(config.long_reads),
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),
             web: Arc::new(config.web.clone()),
-            turns: Turns::new(host.clock.clone()),
+            fair_queue: FairQueue::new(host.clock.clone()),
             leader_lost,
             lease_client: Arc::new(LeaseClient::new(config.election_ms)),
             shutdown: None,

@@ -14,11 +14,11 @@ use tonic::{Status, body::Body};
 use super::{Api, grpc::call, web, web::Served};
 use crate::{
     config::KeepAlive,
-    long_work::turns::Turns,
+    long_work::fair_queue::FairQueue,
     net::{
         accept::accept,
         batched_writes::BatchedWrites,
-        connection::{Connection, begin_in_turns},
+        connection::{Connection, begin_fairly},
         drain::ShutdownSignal,
         http2::{
             authority::AnyAuthority,
@@ -51,7 +51,7 @@ pub async fn serve(
         .max_pending_accept_reset_streams(FRAMES_AT_ONCE)
         .max_header_list_size(64 << 10);
     builder.http1().header_read_timeout(first_request_timeout);
-    let beginnings = Turns::new(clock.clone());
+    let beginnings = FairQueue::new(clock.clone());
     let accepting = accept(&mut *listener, &*clock, "a client", |io, origin| {
         let (mut builder, beginnings, clock) = (builder.clone(), beginnings.clone(), clock.clone());
         let shutdown = shutdown.clone();
@@ -60,7 +60,7 @@ pub async fn serve(
             // This may be another thread, with timers of its own.
             let io = NotSilent::new(io, clock.sleep(first_request_timeout));
             builder.http1().timer(io.head_timer(clock.clone()));
-            let io = Connection::new(io, api.turns.clone(), api.metrics.clone());
+            let io = Connection::new(io, api.fair_queue.clone(), api.metrics.clone());
             BatchedWrites::new(io).run(|io| serve_connection(api, served, &builder, io, beginnings, shutdown)).await;
         }));
     });
@@ -73,14 +73,14 @@ async fn serve_connection(
     served: Served,
     builder: &auto::Builder<Spawner>,
     io: BatchedWrites<Connection>,
-    beginnings: Turns,
+    beginnings: FairQueue,
     shutdown: ShutdownSignal,
 ) {
     let io = join(SmallFrames::new(AnyAuthority::new(io.clone())), io);
     let service = service_fn(|request| respond(api.clone(), served, request));
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
     let served = async {
-        let begun = begin_in_turns(connection.as_mut(), beginnings);
+        let begun = begin_fairly(connection.as_mut(), beginnings);
         let stops = matches!(select(pin!(begun), pin!(poll_on_wake(shutdown.sent()))).await, Either::Right(..));
         if stops {
             // The client makes no further calls here, and gets the answers to those in progress.

@@ -29,7 +29,7 @@ use tokio::sync::oneshot;
 use self::views::Views;
 use crate::{
     error::{ExitReason, Failure},
-    long_work::{background, poll_again, turns::Place},
+    long_work::{background, fair_queue::Place, poll_again},
     metrics::Metrics,
     peers::Peers,
     runtime::host::{BoxFuture, Computation, Host, Sleep},
@@ -47,7 +47,7 @@ const INPUTS_PER_LOOK: usize = 2;
 /// Bytes of entries after which the log takes no further batch into the same write. To encode them takes about a millisecond. After
 /// as many bytes of entries from peers an iteration takes no further input.
 const WRITE_BYTES: usize = 1 << 20;
-/// The bytes that a step counts in [`Handle::watch_turns`] if no call waits for it. Such a step and its events fill about half a
+/// The bytes that a step counts in [`Handle::watch_fair_queue`] if no call waits for it. Such a step and its events fill about half a
 /// round.
 const WATCH_STEP_BYTES: usize = 16 << 10;
 
@@ -124,7 +124,7 @@ pub struct Driver {
     /// Inputs that the last iteration left to the next one, because it had no time for them.
     inputs: VecDeque<DriverInput>,
     outputs: Vec<Output>,
-    /// The driver's place in [`Handle::watch_turns`].
+    /// The driver's place in [`Handle::watch_fair_queue`].
     place: Place,
 }
 
@@ -528,7 +528,7 @@ impl Driver {
     fn poll_unfinished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self.replica.unfinished() {
             Some(Work::Entries) => Poll::Ready(()),
-            Some(Work::Background) => self.handle.watch_turns.poll(&mut self.place, WATCH_STEP_BYTES, cx),
+            Some(Work::Background) => self.handle.watch_fair_queue.poll(&mut self.place, WATCH_STEP_BYTES, cx),
             None => Poll::Pending,
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! May use `runtime`.
 pub mod background;
+pub mod budget;
+pub mod deferred;
+pub mod fair_queue;
 pub mod poll_again;
-pub mod thread_limit;
-pub mod turns;
+pub mod unsent;

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::idle_timeout::NotSilent;
 use crate::{
-    long_work::turns::{Place, Turns},
+    long_work::fair_queue::{FairQueue, Place},
     metrics::Metrics,
 };
 
@@ -25,11 +25,11 @@ const FIRST_POLLS: usize = 8;
 const FIRST_POLL_BYTES: usize = 24 << 10;
 
 /// Serves a connection. At first it takes turns with other new ones, because thousands of clients may connect at once.
-pub async fn begin_in_turns<C: Future>(connection: C, turns: Turns) -> C::Output {
+pub async fn begin_fairly<C: Future>(connection: C, fair_queue: FairQueue) -> C::Output {
     let (mut connection, mut place, mut polls) = (pin!(connection), Place::default(), 0);
     poll_fn(|cx| {
         if polls < FIRST_POLLS {
-            ready!(turns.poll(&mut place, FIRST_POLL_BYTES, cx));
+            ready!(fair_queue.poll(&mut place, FIRST_POLL_BYTES, cx));
             polls += 1;
         }
         connection.as_mut().poll(cx)
@@ -41,7 +41,7 @@ pub async fn begin_in_turns<C: Future>(connection: C, turns: Turns) -> C::Output
 /// of connections take turns, too, because thousands may end at once.
 pub struct Connection {
     io: NotSilent,
-    turns: Turns,
+    fair_queue: FairQueue,
     /// For the next write.
     place: Place,
     /// For the end of what the client sends.
@@ -52,8 +52,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(io: NotSilent, turns: Turns, metrics: Arc<Metrics>) -> Connection {
-        Connection { io, turns, place: Place::default(), end: Place::default(), has_turn: false, metrics }
+    pub fn new(io: NotSilent, fair_queue: FairQueue, metrics: Arc<Metrics>) -> Connection {
+        Connection { io, fair_queue, place: Place::default(), end: Place::default(), has_turn: false, metrics }
     }
 
     /// Writes so many bytes with `write`, once it is their turn.
@@ -64,7 +64,7 @@ impl Connection {
         write: impl FnOnce(Pin<&mut NotSilent>, &mut Context<'_>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
         if bytes > SHORT_BYTES_MAX && !self.has_turn {
-            ready!(self.turns.poll(&mut self.place, bytes, cx));
+            ready!(self.fair_queue.poll(&mut self.place, bytes, cx));
             self.has_turn = true;
         }
         let written = ready!(write(Pin::new(&mut self.io), cx));
@@ -84,7 +84,7 @@ impl AsyncRead for Connection {
         let has_ended = matches!(read, Poll::Ready(Ok(()))) && buf.filled().len() == before;
         if has_ended {
             let this = &mut *self;
-            ready!(this.turns.poll(&mut this.end, END_BYTES, cx));
+            ready!(this.fair_queue.poll(&mut this.end, END_BYTES, cx));
         }
         read
     }
@@ -123,8 +123,8 @@ mod tests {
 
     use super::*;
 
-    fn connection(io: tokio::io::DuplexStream, turns: Turns) -> Connection {
-        Connection::new(NotSilent::new(Box::new(io), Box::pin(std::future::pending())), turns, Arc::default())
+    fn connection(io: tokio::io::DuplexStream, fair_queue: FairQueue) -> Connection {
+        Connection::new(NotSilent::new(Box::new(io), Box::pin(std::future::pending())), fair_queue, Arc::default())
     }
 
     /// Two such writes begin in the first round. Without a yield no further round begins, so the second write succeeds only if it
@@ -132,7 +132,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_found_no_room_keeps_its_turn() {
         let (mut client, server) = duplex(1);
-        let mut server = connection(server, Turns::default());
+        let mut server = connection(server, FairQueue::default());
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let bytes = vec![0; 100 << 10];
         let mut write = || Pin::new(&mut server).poll_write(&mut cx, &bytes);
@@ -146,21 +146,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_new_connection_waits_for_its_turn() {
-        let (turns, mut cx) = (Turns::default(), Context::from_waker(std::task::Waker::noop()));
-        assert!(turns.poll(&mut Place::default(), 10 << 20, &mut cx).is_ready(), "this takes the whole round");
-        let mut connection = pin!(begin_in_turns(std::future::ready(7), turns));
+        let (fair_queue, mut cx) = (FairQueue::default(), Context::from_waker(std::task::Waker::noop()));
+        assert!(fair_queue.poll(&mut Place::default(), 10 << 20, &mut cx).is_ready(), "this takes the whole round");
+        let mut connection = pin!(begin_fairly(std::future::ready(7), fair_queue));
         assert!(connection.as_mut().poll(&mut cx).is_pending());
         assert_eq!(connection.await, 7);
     }
 
     #[tokio::test]
     async fn the_end_of_a_connection_waits_for_its_turn() {
-        let (turns, mut place) = (Turns::default(), Place::default());
+        let (fair_queue, mut place) = (FairQueue::default(), Place::default());
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        assert!(turns.poll(&mut place, 10 << 20, &mut cx).is_ready(), "this takes the whole round");
+        assert!(fair_queue.poll(&mut place, 10 << 20, &mut cx).is_ready(), "this takes the whole round");
         let (client, server) = duplex(1);
         drop(client);
-        let mut server = connection(server, turns);
+        let mut server = connection(server, fair_queue);
         let mut buffer = [0; 1];
         assert!(Pin::new(&mut server).poll_read(&mut cx, &mut ReadBuf::new(&mut buffer)).is_pending());
         assert_eq!(server.read(&mut buffer).await.unwrap(), 0);

@@ -14,7 +14,7 @@ use detcd_core::{
 };
 
 use super::{compaction_hashes::CompactionHashes, tokens::Issuer};
-use crate::long_work::turns::Turns;
+use crate::long_work::fair_queue::FairQueue;
 
 /// As of the driver's last iteration.
 struct Published {
@@ -56,7 +56,7 @@ pub struct Overview {
     pub issuer: Arc<Issuer>,
     /// The watch streams and the driver's work for watches take turns with each other. Otherwise the driver would make events much faster
     /// than the streams send them, if one thread runs both.
-    pub watch_turns: Turns,
+    pub watch_fair_queue: FairQueue,
 }
 
 impl Overview {
@@ -66,7 +66,7 @@ impl Overview {
         state: &StateMachine,
         limits: Limits,
         issuer: Issuer,
-        watch_turns: Turns,
+        watch_fair_queue: FairQueue,
     ) -> Overview {
         let shared = Shared {
             published: ArcSwap::from_pointee(Published::new(status, state)),
@@ -83,7 +83,7 @@ impl Overview {
             cluster: ids.cluster,
             compaction_hashes: CompactionHashes::default(),
             issuer: Arc::new(issuer),
-            watch_turns,
+            watch_fair_queue,
         }
     }
 

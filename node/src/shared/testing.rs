@@ -32,7 +32,7 @@ use tokio::sync::Notify;
 use super::{inbox::Handle, status::Overview, tokens::Issuer};
 use crate::{
     config::AuthConfig,
-    long_work::turns::Turns,
+    long_work::fair_queue::FairQueue,
     runtime::{
         host::{
             BoxFuture, Clock, Computation, ConnectionKind, Disk, File, Host, Io, Listener, Net, Open, Probe, Sleep,
@@ -298,7 +298,7 @@ pub fn handle() -> Handle {
 pub fn handle_of(status: Status, state: &StateMachine) -> Handle {
     let ids = Metadata { member: MemberId(1), cluster: ClusterId(1) };
     let issuer = Issuer::new(AuthConfig::default(), [1; 32], status.committed);
-    Handle::new(Overview::new(ids, status, state, Limits::DEFAULT, issuer, Turns::default()))
+    Handle::new(Overview::new(ids, status, state, Limits::DEFAULT, issuer, FairQueue::default()))
 }
 
 pub fn host() -> Host {

@@ -12,7 +12,7 @@ use tonic::{Status, body::Body};
 
 use super::unary::{self, PREFIX_BYTES};
 use crate::{
-    long_work::thread_limit::ThreadLimit,
+    long_work::budget::Budget,
     proto::{
         etcdserverpb::{
             LeaseKeepAliveRequest, WatchRequest, watch_create_request::FilterType, watch_request::RequestUnion,
@@ -30,7 +30,7 @@ const TONIC_BYTES_MAX: usize = 4 << 20;
 type Shorten = fn(Bytes) -> Result<Vec<u8>, Status>;
 
 /// Shortens the messages of a call, if tonic reads them and they may be long. `watch_bytes_max` is the limit of those of watches.
-pub fn shortened(request: Request<Body>, watch_bytes_max: usize, decoders: &ThreadLimit) -> Request<Body> {
+pub fn shortened(request: Request<Body>, watch_bytes_max: usize, decoders: &Budget) -> Request<Body> {
     let mut bytes_max = TONIC_BYTES_MAX;
     let shorten: Shorten = match request.uri().path() {
         "/etcdserverpb.Watch/Watch" => {
@@ -77,7 +77,7 @@ struct Messages {
     is_gzip: bool,
     bytes_max: usize,
     shorten: Shorten,
-    decoders: ThreadLimit,
+    decoders: Budget,
 }
 
 impl Messages {
@@ -147,7 +147,7 @@ mod tests {
         let frames = bytes.chunks(frame_bytes).map(|part| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(part))));
         let body = Body::new(StreamBody::new(stream::iter(Vec::from_iter(frames))));
         let request = Request::post("/etcdserverpb.Watch/Watch").header("grpc-encoding", "gzip").body(body).unwrap();
-        let collected = shortened(request, BYTES_MAX, &ThreadLimit::new(1)).into_body().collect().await;
+        let collected = shortened(request, BYTES_MAX, &Budget::new(1)).into_body().collect().await;
         collected.map(|body| body.to_bytes().into()).map_err(|status| status.code())
     }
 

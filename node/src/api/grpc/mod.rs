@@ -7,4 +7,3 @@ mod decode_txn;
 mod decompression;
 pub mod status;
 pub(crate) mod unary;
-pub(crate) mod unsent;

@@ -14,14 +14,12 @@ use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
 use tonic::{Request, Status, body::Body, metadata::MetadataMap};
 
-use super::{
-    answer::{Answer, CHUNK_BYTES},
-    unsent::Room,
-};
+use super::answer::{Answer, CHUNK_BYTES};
 use crate::long_work::{
     background,
-    thread_limit::ThreadLimit,
-    turns::{Place, Turns},
+    budget::Budget,
+    fair_queue::{FairQueue, Place},
+    unsent::Room,
 };
 
 /// Each message begins with a byte that tells whether it is compressed, and its length in four bytes.
@@ -51,11 +49,7 @@ pub fn is_gzip(headers: &HeaderMap) -> bool {
 }
 
 /// Receives the only message of a call. It may have up to `bytes_max` bytes.
-pub async fn receive<M>(
-    request: http::Request<Body>,
-    bytes_max: usize,
-    decoders: &ThreadLimit,
-) -> Result<Request<M>, Status>
+pub async fn receive<M>(request: http::Request<Body>, bytes_max: usize, decoders: &Budget) -> Result<Request<M>, Status>
 where
     M: prost::Message + Default + 'static,
 {
@@ -68,7 +62,7 @@ where
 pub async fn receive_bytes(
     request: http::Request<Body>,
     bytes_max: usize,
-    decoders: &ThreadLimit,
+    decoders: &Budget,
 ) -> Result<(MetadataMap, Bytes), Status> {
     let (head, mut body) = request.into_parts();
     let mut received = Received { bytes: Bytes::new(), bytes_max, is_gzip: is_gzip(&head.headers) };
@@ -147,10 +141,7 @@ pub fn inflate(compressed: &[u8], bytes_max: usize) -> Result<Bytes, Status> {
     Ok(message.into())
 }
 
-pub async fn decode<M: prost::Message + Default + 'static>(
-    message: Bytes,
-    decoders: &ThreadLimit,
-) -> Result<M, Status> {
+pub async fn decode<M: prost::Message + Default + 'static>(message: Bytes, decoders: &Budget) -> Result<M, Status> {
     if message.len() <= DECODED_BYTES_MAX {
         return decode_here(message);
     }
@@ -185,7 +176,7 @@ pub struct Sending {
 /// What a long answer needs in addition.
 pub struct Long {
     pub room: Arc<Room>,
-    pub turns: Turns,
+    pub fair_queue: FairQueue,
     pub place: Place,
 }
 
@@ -206,10 +197,10 @@ impl http_body::Body for ResponseBody {
         if this.has_ended {
             return Poll::Ready(None);
         }
-        if let Some(Long { turns, place, .. }) = &mut this.long
+        if let Some(Long { fair_queue, place, .. }) = &mut this.long
             && this.answer.len() > CHUNK_BYTES
         {
-            ready!(turns.poll(place, CHUNK_BYTES, cx));
+            ready!(fair_queue.poll(place, CHUNK_BYTES, cx));
         }
         let prefix = this.prefix.take();
         let frame = match this.answer.next_chunk(prefix.as_ref().map_or(&[], |prefix| &prefix[..])) {
@@ -257,7 +248,7 @@ mod tests {
     async fn received(frames: Vec<Vec<u8>>) -> Result<PutRequest, (Code, String)> {
         let frames = frames.into_iter().map(|frame| Ok::<_, Status>(Frame::data(Bytes::from(frame))));
         let request = http::Request::new(Body::new(StreamBody::new(stream::iter(frames))));
-        let received = receive::<PutRequest>(request, 1 << 20, &ThreadLimit::new(1)).await;
+        let received = receive::<PutRequest>(request, 1 << 20, &Budget::new(1)).await;
         received.map(Request::into_inner).map_err(|status| (status.code(), status.message().to_owned()))
     }
 

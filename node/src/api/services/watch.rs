@@ -35,7 +35,7 @@ use crate::{
         grpc::{answer::CHUNK_BYTES, status::status, unary},
     },
     gate::{Credentials, Watches},
-    long_work::{poll_again, turns::Place},
+    long_work::{fair_queue::Place, poll_again},
     proto::etcdserverpb::{
         WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request::FilterType, watch_request::RequestUnion,
     },
@@ -74,7 +74,7 @@ impl Api {
             return status(error).into_http();
         }
         // Thousands of clients may begin at once.
-        self.turns.wait(OPEN_BYTES).await;
+        self.fair_queue.wait(OPEN_BYTES).await;
         let requests = decode(body, unary::is_gzip(metadata.as_ref()), self.message_bytes_max);
         let interruption = self.interruption(&metadata);
         unary::response(Body::new(WatchStream::open(self, who, requests, interruption)))
@@ -320,7 +320,7 @@ impl WatchStream {
                     ready!(self.watches.updates.poll_bytes(cx)).min(FRAME_BYTES + COPIED_BYTES_MAX)
                 }
             };
-            ready!(self.api.overview.watch_turns.poll(&mut self.place, bytes, cx));
+            ready!(self.api.overview.watch_fair_queue.poll(&mut self.place, bytes, cx));
             if self.frames.is_empty() {
                 self.short.reserve(bytes);
                 self.take_updates()?;

@@ -3,7 +3,7 @@ use detcd_core::{format::bbolt::Writer, replica::Snapshot, state_machine::backen
 use tokio::sync::oneshot::Receiver;
 
 use crate::{
-    long_work::{background, thread_limit::ThreadLimit},
+    long_work::{background, budget::Budget},
     runtime::tasks,
 };
 
@@ -19,7 +19,7 @@ pub struct SnapshotEncoder {
     ahead: Option<Receiver<Encoded>>,
     total_len: u64,
     /// Shared by the snapshots of all clients.
-    limit: Option<ThreadLimit>,
+    limit: Option<Budget>,
 }
 
 type Encoded = (Box<Encoding>, Option<Vec<u8>>);
@@ -40,14 +40,14 @@ impl SnapshotEncoder {
         SnapshotEncoder::start(move || View::new(*snapshot.0), CHUNK_BYTES, None).await
     }
 
-    pub async fn for_client(snapshot: Snapshot, limit: ThreadLimit) -> SnapshotEncoder {
+    pub async fn for_client(snapshot: Snapshot, limit: Budget) -> SnapshotEncoder {
         SnapshotEncoder::start(move || View::new(*snapshot.0), CLIENT_CHUNK_BYTES, Some(limit)).await
     }
 
     async fn start(
         view: impl FnOnce() -> View + Send + 'static,
         chunk_bytes: usize,
-        limit: Option<ThreadLimit>,
+        limit: Option<Budget>,
     ) -> SnapshotEncoder {
         let begin = move || Box::new(Encoding { writer: Writer::new(view()), chunk_bytes });
         let encoding = match &limit {

@@ -25,14 +25,14 @@ use crate::{
     },
     config::Tokens,
     gate::Credentials,
-    long_work::thread_limit::ThreadLimit,
+    long_work::budget::Budget,
     peers::calls::version::member_without_users,
     proto::{etcdserverpb as pb, etcdserverpb::ResponseHeader},
     shared::tokens::{jwt, simple},
 };
 
 /// The change that a method asks for. `None` if it asks for none.
-async fn change_of(method: &str, message: Bytes, decoders: &ThreadLimit) -> Result<Option<AuthChange>, Status> {
+async fn change_of(method: &str, message: Bytes, decoders: &Budget) -> Result<Option<AuthChange>, Status> {
     Ok(Some(match method {
         "AuthEnable" => AuthChange::Enable,
         "AuthDisable" => AuthChange::Disable,

@@ -9,7 +9,7 @@ use detcd_core::{error::RequestError, state_machine::command::AuthChange};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use crate::api::{Api, ThreadLimit, grpc::status::status};
+use crate::api::{Api, Budget, grpc::status::status};
 
 /// bcrypt ignores further bytes.
 const PASSWORD_BYTES_MAX: usize = 72;
@@ -26,14 +26,14 @@ impl Password {
 
 #[derive(Clone)]
 pub struct Passwords {
-    threads: ThreadLimit,
+    threads: Budget,
     /// A connection has one password at a time in the queue for the threads.
     connection: Arc<Mutex<()>>,
 }
 
 impl Passwords {
     pub fn new(at_once: usize) -> Passwords {
-        Passwords { threads: ThreadLimit::new(at_once), connection: Arc::default() }
+        Passwords { threads: Budget::new(at_once), connection: Arc::default() }
     }
 
     pub fn for_connection(&self) -> Passwords {

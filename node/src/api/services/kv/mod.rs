@@ -1,7 +1,6 @@
 //! The service `etcdserverpb.KV`: put, range, delete and transactions.
 //!
 //! A read that looks at many records runs beside the driver. So does the conversion of a large answer.
-mod deferred;
 mod query;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -20,10 +19,7 @@ use futures::future::{Either, select};
 use prost::Message;
 use tonic::{Request, Status, body::Body};
 
-use self::{
-    deferred::read_all,
-    query::{Query, reads_only},
-};
+use self::query::{Query, reads_only};
 use crate::{
     api::{
         Api, Applied, check,
@@ -32,12 +28,16 @@ use crate::{
             status::status,
             unary,
             unary::{Long, Sending},
-            unsent::{Room, Unsent},
         },
         trace,
     },
     gate::Credentials,
-    long_work::{thread_limit::Permit, turns::Place},
+    long_work::{
+        budget::Permit,
+        deferred::read_all,
+        fair_queue::Place,
+        unsent::{Room, Unsent},
+    },
     proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, ResponseHeader},
     shared::inbox::View,
 };
@@ -240,7 +240,11 @@ impl Api {
     }
 
     fn send_with(&self, answer: Answer, room: Option<Room>) -> Result<Sending, Status> {
-        let long = room.map(|room| Long { room: Arc::new(room), turns: self.turns.clone(), place: Place::default() });
+        let long = room.map(|room| Long {
+            room: Arc::new(room),
+            fair_queue: self.fair_queue.clone(),
+            place: Place::default(),
+        });
         let prefix = (!answer.is_stream).then(|| unary::prefix(answer.len())).transpose()?;
         Ok(Sending { prefix, answer, long })
     }

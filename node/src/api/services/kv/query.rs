@@ -6,9 +6,9 @@ use detcd_core::state_machine::{
 };
 use tonic::Status;
 
-use super::deferred::read_all;
 use crate::{
     api::grpc::{answer::Answer, status::status},
+    long_work::deferred::read_all,
     proto::etcdserverpb::ResponseHeader,
 };
 

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::oneshot::Receiver;
 
 use crate::{
-    long_work::thread_limit::ThreadLimit, proto::etcdserverpb::SnapshotResponse, runtime::tasks::spawn_blocking,
+    long_work::budget::Budget, proto::etcdserverpb::SnapshotResponse, runtime::tasks::spawn_blocking,
     storage::snapshots::SnapshotEncoder,
 };
 
@@ -25,7 +25,7 @@ struct Sending {
     version: String,
 }
 
-pub async fn messages(snapshot: Snapshot, encoders: ThreadLimit) -> impl Stream<Item = SnapshotResponse> + Send {
+pub async fn messages(snapshot: Snapshot, encoders: Budget) -> impl Stream<Item = SnapshotResponse> + Send {
     let version = snapshot.0.cluster_version.as_deref().unwrap_or_default().to_owned();
     let encoder = SnapshotEncoder::for_client(snapshot, encoders).await;
     let hashing = Some(spawn_blocking(Sha256::new));

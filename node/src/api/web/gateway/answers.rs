@@ -17,9 +17,10 @@ use super::{LONG_BYTES, UNSENT_JSON_BYTES_MAX, compute, error, requests::Request
 use crate::{
     api::{
         Api,
-        grpc::{call, unary::PREFIX_BYTES, unsent::Room},
+        grpc::{call, unary::PREFIX_BYTES},
         json,
     },
+    long_work::unsent::Room,
     runtime::host::Sleep,
 };
 

@@ -11,11 +11,11 @@ use super::background;
 use crate::runtime::{host::Threads, tasks};
 
 #[derive(Clone)]
-pub struct ThreadLimit(Arc<Semaphore>);
+pub struct Budget(Arc<Semaphore>);
 
-impl ThreadLimit {
-    pub fn new(at_once: usize) -> ThreadLimit {
-        ThreadLimit(Arc::new(Semaphore::new(at_once)))
+impl Budget {
+    pub fn new(at_once: usize) -> Budget {
+        Budget(Arc::new(Semaphore::new(at_once)))
     }
 
     /// Waits for a permit. Permits are granted in the order of the calls.
@@ -80,7 +80,7 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_is_not_awaited_keeps_no_permit_and_work_that_is_dropped_is_not_done() {
-        let limit = ThreadLimit::new(1);
+        let limit = Budget::new(1);
         let permit = limit.begin().await;
         let (note, done) = mpsc::channel();
         let [_kept, dropped, last] = [1, 2, 3].map(|number| {
@@ -96,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_read_keeps_its_permit_until_it_has_ended() {
-        let reads = ThreadLimit::new(1);
+        let reads = Budget::new(1);
         let (done, wait) = mpsc::channel();
         let mut cx = Context::from_waker(Waker::noop());
         {

@@ -7,7 +7,7 @@
 //! when everything else that was ready has run, and the runtime has looked for I/O.
 //!
 //! If several threads serve connections, each has rounds of its own. Answers, watch events and new connections have separate
-//! [`Turns`], so that they do not wait for each other.
+//! [`FairQueue`]s, so that they do not wait for each other.
 //!
 //! If the thread had to wait for a processor during a round, other threads or processes need it, too. Then the next round begins
 //! after a pause. The kernel prefers threads that have slept, so what arrives meanwhile is handled sooner. The driver also pauses
@@ -34,7 +34,7 @@ const SHORT_ROUNDS: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
-pub struct Turns {
+pub struct FairQueue {
     threads: Arc<Mutex<Vec<(ThreadId, Rounds)>>>,
     clock: Arc<dyn Clock>,
 }
@@ -56,9 +56,9 @@ struct Rounds {
 #[derive(Default)]
 pub struct Place(Option<u64>);
 
-impl Turns {
-    pub fn new(clock: Arc<dyn Clock>) -> Turns {
-        Turns { threads: Arc::default(), clock }
+impl FairQueue {
+    pub fn new(clock: Arc<dyn Clock>) -> FairQueue {
+        FairQueue { threads: Arc::default(), clock }
     }
 
     /// The rounds of the present thread. No task moves to another one.
@@ -85,8 +85,8 @@ impl Turns {
         if !rounds.is_running {
             rounds.is_running = true;
             rounds.allowed = rounds.allowed.max(first + ROUND_BYTES as u64);
-            let turns = self.clone();
-            tasks::spawn(async move { turns.run().await });
+            let queue = self.clone();
+            tasks::spawn(async move { queue.run().await });
         }
         if first < rounds.allowed {
             place.0 = None;
@@ -141,9 +141,9 @@ fn pause(time: Duration, running: Duration, waiting: usize) -> Option<Duration> 
 }
 
 #[cfg(test)]
-impl Default for Turns {
-    fn default() -> Turns {
-        Turns::new(Arc::new(crate::shared::testing::Nowhere))
+impl Default for FairQueue {
+    fn default() -> FairQueue {
+        FairQueue::new(Arc::new(crate::shared::testing::Nowhere))
     }
 }
 
@@ -164,13 +164,13 @@ mod tests {
 
     #[tokio::test]
     async fn other_tasks_run_between_the_rounds() {
-        let (turns, sent) = (Turns::default(), Arc::<AtomicU64>::default());
+        let (queue, sent) = (FairQueue::default(), Arc::<AtomicU64>::default());
         let senders: Vec<_> = (0..100)
             .map(|_| {
-                let (turns, sent) = (turns.clone(), sent.clone());
+                let (queue, sent) = (queue.clone(), sent.clone());
                 tokio::spawn(async move {
                     for _ in 0..3 {
-                        turns.wait(60_000).await;
+                        queue.wait(60_000).await;
                         sent.fetch_add(60_000, Relaxed);
                     }
                 })
