@@ -31,7 +31,7 @@ pub use self::{grpc::status::status, serve::serve, web::Served};
 pub use crate::net::batched_writes::BatchedWrites;
 use crate::{
     config::{Config, WebAccess},
-    gate::{Credentials, DecodeTurn, Gate},
+    gate::{Credentials, DecodePermit, Gate},
     long_work::{budget::Budget, fair_queue::FairQueue, unsent::Unsent},
     metrics::Metrics,
     net::{drain::ShutdownSignal, http2::late_data::LateData},
@@ -164,19 +164,19 @@ impl Api {
 
     /// Replicates a command. Returns its outcome with the header of the answer.
     fn apply(&self, who: &Credentials, command: Command, trace: TraceId) -> impl Future<Output = Applied> {
-        self.apply_in_turn(who, command, None, trace)
+        self.apply_with_permit(who, command, None, trace)
     }
 
-    async fn apply_in_turn(
+    async fn apply_with_permit(
         &self,
         who: &Credentials,
         command: Command,
-        turn: Option<DecodeTurn>,
+        decode_permit: Option<DecodePermit>,
         trace: TraceId,
     ) -> Applied {
         let admitted = self.gate.admit(who, command).await?;
         self.check_space(&admitted).await?;
-        let answer = self.gate.propose(admitted, turn, trace).await?;
+        let answer = self.gate.propose(admitted, decode_permit, trace).await?;
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 

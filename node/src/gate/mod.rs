@@ -39,11 +39,12 @@ use detcd_core::{
 pub use self::{
     credentials::Credentials,
     leases::{AdmittedCall, ListedLease},
-    long_writes::DecodeTurn,
+    long_writes::DecodePermit,
     watches::Watches,
 };
-use self::{credentials::LastSigned, long_writes::WriteTurns, refusals::Refusals};
+use self::{credentials::LastSigned, refusals::Refusals};
 use crate::{
+    long_work::write_queues::WriteQueues,
     runtime::host::{Clock, Host, Threads},
     shared::inbox::{Handle, View},
 };
@@ -58,7 +59,7 @@ pub struct Gate {
     threads: Arc<dyn Threads>,
     last_signed: Arc<LastSigned>,
     refusals: Arc<Refusals>,
-    write_turns: WriteTurns,
+    write_queues: Arc<WriteQueues>,
 }
 
 /// A command that its caller may propose.
@@ -84,7 +85,7 @@ impl Gate {
             threads: host.threads.clone(),
             last_signed: Arc::default(),
             refusals: Arc::default(),
-            write_turns: WriteTurns::default(),
+            write_queues: Arc::default(),
         }
     }
 
@@ -256,11 +257,11 @@ impl Gate {
     pub async fn propose(
         &self,
         admitted: Admitted,
-        decode_turn: Option<DecodeTurn>,
+        decode_permit: Option<DecodePermit>,
         trace: TraceId,
     ) -> Result<Answer, RequestError> {
-        if let Some(turn) = self.turn_of(&admitted.command, decode_turn.is_some()).await? {
-            return Box::pin(self.propose_in_turn(turn, admitted, decode_turn, trace)).await;
+        if let Some(queue) = self.queue_of(&admitted.command, decode_permit.is_some()).await? {
+            return Box::pin(self.propose_queued(queue, admitted, decode_permit, trace)).await;
         }
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }

@@ -177,9 +177,9 @@ async fn callers_without_a_log_in_cannot_fill_the_users_queue_for_decoding() {
     gate.handle.issuer.simple.add(login, Duration::ZERO);
     let nobody = Credentials::default();
     let forger = Credentials { token: "forged.1".parse().ok(), certificate_name: None };
-    let _turn = gate.turn_to_decode(&nobody, WAITING_WRITES_BYTES_MAX).await.unwrap();
-    let mut waiting = pin!(gate.turn_to_decode(&forger, WAITING_WRITES_BYTES_MAX));
+    let _permit = gate.wait_to_decode(&nobody, WAITING_WRITES_BYTES_MAX).await.unwrap();
+    let mut waiting = pin!(gate.wait_to_decode(&forger, WAITING_WRITES_BYTES_MAX));
     assert!(futures::poll!(&mut waiting).is_pending());
-    assert_eq!(gate.turn_to_decode(&nobody, 1).await.err(), Some(RequestError::TooManyRequests));
-    assert!(gate.turn_to_decode(&ann, WAITING_WRITES_BYTES_MAX).await.is_ok());
+    assert_eq!(gate.wait_to_decode(&nobody, 1).await.err(), Some(RequestError::TooManyRequests));
+    assert!(gate.wait_to_decode(&ann, WAITING_WRITES_BYTES_MAX).await.is_ok());
 }

@@ -1,4 +1,4 @@
-//! Limits how many other threads work for requests at the same time.
+//! A budget: so many units of something that requests share, such as threads or bytes of memory.
 use std::{pin::pin, sync::Arc};
 
 use futures::future::{Either, select};
@@ -10,30 +10,50 @@ use tokio::sync::{
 use super::background;
 use crate::runtime::{host::Threads, tasks};
 
+/// Clones share the units. A request for more than all units gets all, so that it runs alone.
 #[derive(Clone)]
-pub struct Budget(Arc<Semaphore>);
+pub struct Budget {
+    free: Arc<Semaphore>,
+    total: u32,
+}
 
 impl Budget {
-    pub fn new(at_once: usize) -> Budget {
-        Budget(Arc::new(Semaphore::new(at_once)))
+    pub fn new(total: usize) -> Budget {
+        let total = u32::try_from(total).unwrap_or(u32::MAX);
+        Budget { free: Arc::new(Semaphore::new(total as usize)), total }
     }
 
-    /// Waits for a permit. Permits are granted in the order of the calls.
-    pub async fn begin(&self) -> Permit {
-        Permit(self.0.clone().acquire_owned().await.expect("the semaphore is never closed"))
+    /// Waits for so many units. Callers get them in the order in which they asked.
+    pub async fn acquire(&self, units: usize) -> Permit {
+        let permit = self.free.clone().acquire_many_owned(self.capped(units)).await;
+        Permit(permit.expect("the semaphore is never closed"))
     }
 
-    /// Starts work with the usual priority once it has a permit, unless the receiver is dropped before that.
+    /// `None` if the caller would have to wait.
+    pub fn try_acquire(&self, units: usize) -> Option<Permit> {
+        self.free.clone().try_acquire_many_owned(self.capped(units)).ok().map(Permit)
+    }
+
+    #[cfg(test)]
+    pub fn available(&self) -> usize {
+        self.free.available_permits()
+    }
+
+    fn capped(&self, units: usize) -> u32 {
+        units.min(self.total as usize) as u32
+    }
+
+    /// Starts work on a thread with the usual priority once it has one unit, unless the receiver is dropped before that.
     ///
     /// The caller holds no permit. Otherwise a stream whose client reads nothing, and which therefore is not polled, could keep one for ever.
     pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
-        if let Ok(permit) = self.0.clone().try_acquire_owned() {
+        if let Some(permit) = self.try_acquire(1) {
             return tasks::spawn_blocking(move || (work(), permit).0);
         }
-        let limit = self.clone();
+        let budget = self.clone();
         let (mut done, result) = oneshot::channel();
         tasks::spawn(async move {
-            let permit = match select(pin!(done.closed()), pin!(limit.begin())).await {
+            let permit = match select(pin!(done.closed()), pin!(budget.acquire(1))).await {
                 Either::Left(_) => return background::discard(work),
                 Either::Right((permit, _)) => permit,
             };
@@ -48,10 +68,16 @@ impl Budget {
     }
 }
 
-/// The right to use one thread.
+/// Units of a budget. They are free again when this is dropped.
+#[derive(Debug)]
 pub struct Permit(OwnedSemaphorePermit);
 
 impl Permit {
+    /// Gives back all but so many units.
+    pub fn shrink(&mut self, units: usize) {
+        drop(self.0.split(self.0.num_permits().saturating_sub(units)));
+    }
+
     /// Runs a long read on another thread. The permit is released when the read has ended, even if the caller is gone by
     /// then. Returns `None` if the runtime shuts down.
     pub async fn run<T: Send + 'static>(
@@ -80,12 +106,12 @@ mod tests {
 
     #[tokio::test]
     async fn work_that_is_not_awaited_keeps_no_permit_and_work_that_is_dropped_is_not_done() {
-        let limit = Budget::new(1);
-        let permit = limit.begin().await;
+        let budget = Budget::new(1);
+        let permit = budget.acquire(1).await;
         let (note, done) = mpsc::channel();
         let [_kept, dropped, last] = [1, 2, 3].map(|number| {
             let note = note.clone();
-            limit.spawn(move || note.send(number).unwrap())
+            budget.spawn(move || note.send(number).unwrap())
         });
         tasks::yield_now().await;
         assert!(done.try_recv().is_err());
@@ -100,14 +126,14 @@ mod tests {
         let (done, wait) = mpsc::channel();
         let mut cx = Context::from_waker(Waker::noop());
         {
-            let first = pin!(reads.begin().await.run(&Blocking, move || wait.recv()));
+            let first = pin!(reads.acquire(1).await.run(&Blocking, move || wait.recv()));
             assert!(first.poll(&mut cx).is_pending());
         }
         // The caller is gone, but the read still runs.
-        let mut second = pin!(reads.begin());
+        let mut second = pin!(reads.acquire(1));
         assert!(second.as_mut().poll(&mut cx).is_pending());
         done.send(()).unwrap();
         assert_eq!(second.await.run(&Blocking, || 7).await, Some(7));
-        assert!(matches!(pin!(reads.begin()).poll(&mut cx), Poll::Ready(_)));
+        assert!(matches!(pin!(reads.acquire(1)).poll(&mut cx), Poll::Ready(_)));
     }
 }

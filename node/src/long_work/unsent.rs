@@ -18,22 +18,21 @@ use std::{
 use bytes::Bytes;
 use detcd_core::limits::{ANSWER_TIMEOUT_MS, UNSENT_BYTES_MAX, UNSENT_BYTES_PER_CONNECTION_MAX};
 use futures::{Stream, future::select, stream::poll_fn};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::budget::{Budget, Permit};
 use crate::runtime::host::Clock;
 
 /// The room for the answers of one connection. Clones share it.
 #[derive(Clone)]
 pub struct Unsent {
-    /// Bytes that are left for all connections, and how many there are in all.
-    shared: Arc<Semaphore>,
-    shared_max: usize,
+    /// The bytes of all connections.
+    shared: Budget,
     connection: Arc<Connection>,
 }
 
 struct Connection {
-    /// Bytes that are left of its own.
-    own: Arc<Semaphore>,
+    /// The bytes of this connection alone.
+    own: Budget,
     /// Parts of answers that were made for the client so far.
     made: AtomicUsize,
     /// Those that the client has taken so far.
@@ -42,7 +41,7 @@ struct Connection {
 
 /// Room for one answer. It is free again when the answer and all of its chunks are gone.
 pub struct Room {
-    permit: OwnedSemaphorePermit,
+    permit: Permit,
     connection: Arc<Connection>,
 }
 
@@ -80,10 +79,6 @@ impl Drop for Part {
     }
 }
 
-fn semaphore(bytes: usize) -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(bytes))
-}
-
 impl Default for Unsent {
     fn default() -> Unsent {
         Unsent::new(UNSENT_BYTES_MAX)
@@ -93,7 +88,7 @@ impl Default for Unsent {
 impl Unsent {
     /// `shared_max`: the bytes that all connections share.
     pub fn new(shared_max: usize) -> Unsent {
-        Unsent { shared: semaphore(shared_max), shared_max, connection: Connection::new() }
+        Unsent { shared: Budget::new(shared_max), connection: Connection::new() }
     }
 
     pub fn for_connection(&self) -> Unsent {
@@ -102,14 +97,14 @@ impl Unsent {
 
     /// Waits for room for so many bytes. An answer that is larger than the shared room waits for all of it.
     pub async fn room(&self, bytes: usize) -> Room {
-        let shared = self.shared.clone().acquire_many_owned(bytes.min(self.shared_max) as u32);
+        let shared = self.shared.acquire(bytes);
         let permit = if bytes > UNSENT_BYTES_PER_CONNECTION_MAX {
             shared.await
         } else {
-            let own = self.connection.own.clone().acquire_many_owned(bytes as u32);
+            let own = self.connection.own.acquire(bytes);
             select(pin!(own), pin!(shared)).await.factor_first().0
         };
-        Room { permit: permit.expect("the semaphores are never closed"), connection: self.connection.clone() }
+        Room { permit, connection: self.connection.clone() }
     }
 
     /// A part of an answer that needs no room.
@@ -146,14 +141,14 @@ impl Unsent {
 impl Connection {
     fn new() -> Arc<Connection> {
         let (made, taken) = Default::default();
-        Arc::new(Connection { own: semaphore(UNSENT_BYTES_PER_CONNECTION_MAX), made, taken })
+        Arc::new(Connection { own: Budget::new(UNSENT_BYTES_PER_CONNECTION_MAX), made, taken })
     }
 }
 
 impl Room {
     /// Gives back what is not needed for so many bytes.
     pub fn shrink(&mut self, bytes: usize) {
-        drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
+        self.permit.shrink(bytes);
     }
 
     /// A part of the answer that keeps the room until it was sent.
@@ -181,9 +176,9 @@ mod tests {
     async fn an_answer_gives_back_the_room_that_it_does_not_need() {
         let unsent = Unsent::default();
         let mut room = unsent.room(usize::MAX).await;
-        assert_eq!(unsent.shared.available_permits(), 0);
+        assert_eq!(unsent.shared.available(), 0);
         room.shrink(10);
-        assert_eq!(unsent.shared.available_permits(), UNSENT_BYTES_MAX - 10);
+        assert_eq!(unsent.shared.available(), UNSENT_BYTES_MAX - 10);
     }
 
     #[tokio::test]

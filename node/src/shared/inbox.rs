@@ -25,7 +25,12 @@ use super::{
     lease_keys::LeaseKeys, published_view::OfferedView, repair_order::RepairOrder, status::Overview,
     watch_queue::WatchQueue,
 };
-use crate::{error::Failure, long_work::background, runtime::host::Threads, storage::snapshots::Written};
+use crate::{
+    error::Failure,
+    long_work::{background, budget::Budget},
+    runtime::host::Threads,
+    storage::snapshots::Written,
+};
 
 /// A state machine as of some moment. Reading it blocks no other task.
 pub type View = Arc<StateMachine>;
@@ -139,14 +144,14 @@ struct Inbox {
     inputs: Mutex<VecDeque<DriverInput>>,
     waker: AtomicWaker,
     view: OfferedView,
-    /// Held while the keys of a large lease are listed.
-    listing: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Access to the driver, for what the member does by itself. Requests of clients go through the [`Gate`](crate::gate::Gate).
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
+    /// One thread lists the keys of large leases.
+    listing: Budget,
     pub overview: Overview,
     pub repair: Arc<RepairOrder>,
 }
@@ -161,7 +166,7 @@ impl Deref for Handle {
 
 impl Handle {
     pub fn new(overview: Overview) -> Handle {
-        Handle { inbox: Arc::default(), overview, repair: Arc::default() }
+        Handle { inbox: Arc::default(), listing: Budget::new(1), overview, repair: Arc::default() }
     }
 
     pub(crate) fn offered_view(&self) -> &OfferedView {
@@ -238,9 +243,7 @@ impl Handle {
         if are_few {
             return Ok(background::run(list).await);
         }
-        // The thread keeps the turn if the client leaves.
-        let turn = self.inbox.listing.clone().lock_owned().await;
-        background::read(threads, move || (list(), turn).0).await.ok_or(RequestError::Stopped)
+        self.listing.acquire(1).await.run(threads, list).await.ok_or(RequestError::Stopped)
     }
 
     /// Hashes this member's history up to `revision` on another thread; 0 is the present revision.

@@ -1,4 +1,4 @@
-//! Decodes and checks a transaction. A long one is decoded on another thread, and may have to wait for its turn first.
+//! Decodes and checks a transaction. A long one is decoded on another thread, and may have to wait in a queue first.
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
@@ -10,7 +10,7 @@ use tonic::{Status, metadata::MetadataMap};
 use super::{status::status, unary, unary::DECODED_BYTES_MAX};
 use crate::{
     api::{Api, check},
-    gate::DecodeTurn,
+    gate::DecodePermit,
     proto::etcdserverpb::TxnRequest,
 };
 
@@ -30,7 +30,7 @@ impl Api {
         &self,
         metadata: &MetadataMap,
         message: Bytes,
-    ) -> Result<(Checked, Option<DecodeTurn>), Status> {
+    ) -> Result<(Checked, Option<DecodePermit>), Status> {
         if message.len() <= DECODED_BYTES_MAX {
             return Ok((decode(message, self.txn_ops_max)?, None));
         }
@@ -41,21 +41,21 @@ impl Api {
         &self,
         metadata: &MetadataMap,
         message: Bytes,
-    ) -> Result<(Checked, Option<DecodeTurn>), Status> {
+    ) -> Result<(Checked, Option<DecodePermit>), Status> {
         let ops_max = self.txn_ops_max;
         let who = self.credentials(metadata);
         let copy = message.clone();
-        let turn = match self.decoders.run(move || content(copy, ops_max)).await? {
+        let decode_permit = match self.decoders.run(move || content(copy, ops_max)).await? {
             Content::FewOperations(checked) => return Ok((checked, None)),
             Content::OnlyRanges if !self.gate.is_anonymous(&who) => None,
             Content::OnlyRanges | Content::Other => {
                 self.check_leader(metadata).await?;
-                Some(self.gate.turn_to_decode(&who, message.len()).await.map_err(status)?)
+                Some(self.gate.wait_to_decode(&who, message.len()).await.map_err(status)?)
             }
         };
-        let permit = self.long_requests.begin().await;
+        let permit = self.long_requests.acquire(1).await;
         let decoded = permit.run(&*self.host.threads, move || decode(message, ops_max)).await;
-        Ok((decoded.ok_or(status(RequestError::Stopped))??, turn))
+        Ok((decoded.ok_or(status(RequestError::Stopped))??, decode_permit))
     }
 }
 

@@ -1,12 +1,9 @@
 //! Hashes and checks passwords with bcrypt, as etcd does.
 //!
-//! That takes long on purpose. So it runs on threads that give way to all others, and the connections take turns.
-use std::sync::Arc;
-
+//! That takes long on purpose. So it runs on threads that give way to all others, and no connection can fill their queue.
 use bcrypt::Version;
 use bytes::Bytes;
 use detcd_core::{error::RequestError, state_machine::command::AuthChange};
-use tokio::sync::Mutex;
 use tonic::Status;
 
 use crate::api::{Api, Budget, grpc::status::status};
@@ -28,16 +25,16 @@ impl Password {
 pub struct Passwords {
     threads: Budget,
     /// A connection has one password at a time in the queue for the threads.
-    connection: Arc<Mutex<()>>,
+    connection: Budget,
 }
 
 impl Passwords {
     pub fn new(at_once: usize) -> Passwords {
-        Passwords { threads: Budget::new(at_once), connection: Arc::default() }
+        Passwords { threads: Budget::new(at_once), connection: Budget::new(1) }
     }
 
     pub fn for_connection(&self) -> Passwords {
-        Passwords { connection: Arc::default(), ..self.clone() }
+        Passwords { connection: Budget::new(1), ..self.clone() }
     }
 }
 
@@ -63,7 +60,7 @@ impl Api {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, RequestError> {
-        let _turn = self.passwords.connection.lock().await;
-        self.passwords.threads.begin().await.run(&*self.host.threads, work).await.ok_or(RequestError::Stopped)
+        let _permit = self.passwords.connection.acquire(1).await;
+        self.passwords.threads.acquire(1).await.run(&*self.host.threads, work).await.ok_or(RequestError::Stopped)
     }
 }

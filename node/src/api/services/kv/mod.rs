@@ -106,14 +106,14 @@ impl Api {
 
     async fn txn(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (metadata, message) = unary::receive_bytes(request, self.message_bytes_max, &self.decoders).await?;
-        let (checked, turn) = self.decode_txn(&metadata, message).await?;
+        let (checked, decode_permit) = self.decode_txn(&metadata, message).await?;
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
-            let applied = self.apply_in_turn(&who, Command::Txn(txn), turn, trace).await;
+            let applied = self.apply_with_permit(&who, Command::Txn(txn), decode_permit, trace).await;
             return self.answer_write(applied).await;
         }
-        drop(turn);
+        drop(decode_permit);
         let ranges = txn.success.len().max(txn.failure.len());
         let query = Query::Txn(txn);
         let view = self.current(&who, &query).await.map_err(status)?;
@@ -155,7 +155,7 @@ impl Api {
             let (outcome, records) = match outcome {
                 Outcome::DeferredTxn(txn) => {
                     let answering =
-                        self.long_requests.begin().await.run(&*self.host.threads, || with_records(txn.answer()));
+                        self.long_requests.acquire(1).await.run(&*self.host.threads, || with_records(txn.answer()));
                     answering.await.ok_or(status(RequestError::Stopped))?
                 }
                 outcome => with_records(outcome),
@@ -203,7 +203,7 @@ impl Api {
     /// Waits until another thread may make an answer with so many records.
     async fn begin_long_read(&self, records: usize) -> Result<(Room, Permit), Status> {
         let room = self.room(&self.unsent, memory_of(records) + 2 * (CHUNK_BYTES + REQUEST_BYTES_MAX)).await?;
-        Ok((room, self.long_reads.begin().await))
+        Ok((room, self.long_reads.acquire(1).await))
     }
 
     /// Waits for room for an answer, as long as requests may take.

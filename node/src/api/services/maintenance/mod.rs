@@ -194,7 +194,7 @@ impl Api {
         who: &Credentials,
         read: impl FnOnce(&StateMachine) -> T + Send + 'static,
     ) -> Result<(Option<ResponseHeader>, T), Status> {
-        let permit = self.long_reads.begin().await;
+        let permit = self.long_reads.acquire(1).await;
         let view = self.view_for_root(who).await?;
         let header = self.header_at(view.store.revision());
         let result = permit.run(&*self.host.threads, move || read(&view)).await;

@@ -180,6 +180,6 @@ async fn compute<T: Send + 'static>(
     if bytes <= LONG_BYTES {
         return Ok(work());
     }
-    let result = api.long_reads.begin().await.run(&*api.host.threads, work).await;
+    let result = api.long_reads.acquire(1).await.run(&*api.host.threads, work).await;
     result.ok_or_else(|| Status::unavailable("etcdserver: server stopped"))
 }

@@ -1,0 +1,132 @@
+//! A member's long writes and large ones wait before they enter the log, because everything after them in the log waits for them.
+//!
+//! Transactions with many operations also wait before they are decoded. Decoded, they take up to 30 times the memory, and
+//! decoding them would slow down the one that is in the log.
+use std::pin::pin;
+
+use detcd_core::{
+    error::RequestError,
+    limits::{LARGE_WRITES_BYTES_MAX, WAITING_WRITES_BYTES_MAX},
+    rare::{self, Rare},
+};
+use futures::future::{Either, select};
+
+use super::budget::{Budget, Permit};
+
+/// Bytes of the messages with many operations that are decoded at a time, unless it is a single one.
+const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
+
+/// Of all connections of a member.
+pub struct WriteQueues {
+    long: Budgets,
+    large: Budgets,
+    decoding: Budgets,
+    /// For callers that are not logged in although they must be, so that they cannot fill the queue of the users.
+    anonymous_decoding: Budgets,
+}
+
+/// Those of one queue.
+struct Budgets {
+    /// In writes for the long ones, and otherwise in bytes.
+    in_flight: Budget,
+    /// In bytes of memory.
+    waiting: Budget,
+}
+
+#[derive(Clone, Copy)]
+pub enum Queue {
+    Long,
+    Large { bytes: usize },
+    Decode { bytes: usize, is_anonymous: bool },
+}
+
+impl Default for WriteQueues {
+    fn default() -> WriteQueues {
+        let memory = || Budget::new(WAITING_WRITES_BYTES_MAX);
+        let of_writes = memory();
+        // If messages shared the memory of writes, they could leave no room for the transaction that they wait for.
+        let decoding = || Budgets { in_flight: Budget::new(DECODED_TXNS_BYTES_MAX), waiting: memory() };
+        WriteQueues {
+            long: Budgets { in_flight: Budget::new(1), waiting: of_writes.clone() },
+            large: Budgets { in_flight: Budget::new(LARGE_WRITES_BYTES_MAX), waiting: of_writes },
+            decoding: decoding(),
+            anonymous_decoding: decoding(),
+        }
+    }
+}
+
+impl WriteQueues {
+    /// Waits until a request that takes so much `memory` may go on. Fails at once if too much waits already.
+    pub async fn wait(
+        &self,
+        queue: Queue,
+        memory: usize,
+        timeout: impl Future<Output = ()>,
+    ) -> Result<Permit, RequestError> {
+        let (budgets, units) = match queue {
+            Queue::Long => (&self.long, 1),
+            Queue::Large { bytes } => (&self.large, bytes),
+            Queue::Decode { bytes, is_anonymous: false } => (&self.decoding, bytes),
+            Queue::Decode { bytes, is_anonymous: true } => (&self.anonymous_decoding, bytes),
+        };
+        let _waiting = budgets.waiting.try_acquire(memory).ok_or(RequestError::TooManyRequests)?;
+        if let Some(permit) = budgets.in_flight.try_acquire(units) {
+            return Ok(permit);
+        }
+        rare::reached(Rare::LongWriteWaits);
+        match select(pin!(budgets.in_flight.acquire(units)), pin!(timeout)).await {
+            Either::Left((permit, _)) => Ok(permit),
+            Either::Right(_) => Err(RequestError::TooManyRequests),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::poll;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_writes_go_together_up_to_their_limit() {
+        let queues = WriteQueues::default();
+        let large = |bytes| queues.wait(Queue::Large { bytes }, bytes, pending());
+        let first = large(LARGE_WRITES_BYTES_MAX / 2).await.unwrap();
+        let second = large(LARGE_WRITES_BYTES_MAX / 2).await.unwrap();
+        let mut largest = pin!(large(2 * LARGE_WRITES_BYTES_MAX));
+        assert!(poll!(&mut largest).is_pending());
+        assert!(queues.wait(Queue::Long, 1, pending()).await.is_ok(), "long writes have their own queue");
+        drop(first);
+        assert!(poll!(&mut largest).is_pending());
+        drop(second);
+        assert!(largest.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn messages_that_wait_to_be_decoded_leave_room_for_the_decoded_one() {
+        let queues = WriteQueues::default();
+        let decode = |bytes| queues.wait(Queue::Decode { bytes, is_anonymous: false }, bytes, pending());
+        let decoded = decode(DECODED_TXNS_BYTES_MAX).await.unwrap();
+        let mut next = pin!(decode(WAITING_WRITES_BYTES_MAX));
+        assert!(poll!(&mut next).is_pending());
+        assert_eq!(decode(1).await.unwrap_err(), RequestError::TooManyRequests);
+        assert!(queues.wait(Queue::Long, WAITING_WRITES_BYTES_MAX, pending()).await.is_ok());
+        drop(decoded);
+        assert!(next.await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn writes_wait_within_a_limit_of_memory_and_of_time() {
+        let queues = WriteQueues::default();
+        let half = || Box::pin(queues.wait(Queue::Long, WAITING_WRITES_BYTES_MAX / 2, pending()));
+        let _present = half().await.unwrap();
+        assert_eq!(queues.wait(Queue::Long, 1, ready(())).await.unwrap_err(), RequestError::TooManyRequests);
+        let [mut first, mut second] = [half(), half()];
+        assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
+        assert_eq!(queues.wait(Queue::Long, 1, pending()).await.unwrap_err(), RequestError::TooManyRequests);
+        drop(first);
+        assert!(poll!(half()).is_pending(), "a client that leaves makes room");
+    }
+}
