@@ -32,4 +32,4 @@ pub mod storage;
 pub mod upkeep;
 
 pub use detcd_core::{event, proto};
-pub use run::{Stop, run, run_with};
+pub use run::{Stop, run_with};

@@ -49,12 +49,7 @@ use crate::{
 /// Resolves when the node is to stop cleanly.
 pub type Stop = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs a node until it is stopped or cannot go on.
-pub async fn run(config: Config, host: Host, stop: Stop) -> ExitReason {
-    run_with(config, host, stop, |replica| Box::new(replica)).await
-}
-
-/// As [`run`], but `wrap` may put something around the replica. Tests inject bugs in this way.
+/// Runs a node until it is stopped or cannot go on. `wrap` may put something around the replica. Tests inject bugs in this way.
 pub async fn run_with(
     config: Config,
     host: Host,

@@ -10,7 +10,7 @@ const SEEDS: &str = "1..200";
 /// The scenario that finds it. `None` if it is a bug of the network, of the driver, of a service, or of the simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
-        DeafMember | SecondCluster | IgnoredPreview => None,
+        DeafMember | SecondCluster | IgnoredPreview | WrongPreview => None,
         MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.

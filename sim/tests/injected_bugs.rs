@@ -66,6 +66,23 @@ fn panics_hangs_and_exhausted_memory_are_violations() {
 }
 
 #[test]
+fn answers_from_previews_are_compared_and_a_wrong_one_ends_the_run() {
+    let run_with = |args: [&str; 2]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_detcd-sim"));
+        command.args(["run", "scenarios/mixed/previews.toml", "--seed", "1"]).args(args);
+        let output = command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/..")).output().expect("it starts");
+        (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let (code, text) = run_with(["--log", "previews=debug"]);
+    assert_eq!(code, Some(0), "{text}");
+    for comparison in ["the answer to the write of entry", "the answers to reads after entry"] {
+        assert!(text.matches(comparison).count() >= 20, "{comparison}: {text}");
+    }
+    let (code, text) = run_with(["--inject-bug", "wrong-preview"]);
+    assert!(code == Some(1) && text.contains("a preview is wrong: after entry"), "{text}");
+}
+
+#[test]
 fn runs_without_a_bug_have_no_violation() {
     let others = ["scenarios/crash/all-lose-power.toml", "scenarios/network/isolated-member-reads.toml"];
     for scenario in [CALM].into_iter().chain(others) {

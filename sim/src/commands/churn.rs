@@ -23,6 +23,7 @@ use detcd_sim_core::{
         cluster::Cluster,
         executor,
         executor::{Executor, Process, SimTime},
+        preview_check::PreviewCheck,
         seed::Seed,
     },
 };
@@ -138,7 +139,7 @@ async fn simulate(days: u64, seed: Seed, samples: Arc<Mutex<Vec<Sample>>>) {
         &cluster_options(&scenario),
         seed,
         Arc::new(recorder.clone()),
-        Arc::new(|_, replica| Box::new(replica)),
+        Arc::new(|_, replica| Box::new(PreviewCheck::new(replica))),
     );
     executor::spawn(write(cluster.clone()));
     let mut removed = 0;

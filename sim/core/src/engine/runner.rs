@@ -33,6 +33,7 @@ use crate::{
         executor,
         executor::SimTime,
         net::{LinkParams, NetParams},
+        preview_check::PreviewCheck,
         seed::Seed,
     },
 };
@@ -112,12 +113,12 @@ impl Plan {
         }
     }
 
-    /// What is around each node's replica: the flight recorder, and the bug.
+    /// What is around each node's replica: the flight recorder, the check of previews, and the bug.
     pub fn wrap(&self) -> Wrap {
         let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
         Arc::new(move |node, replica| match recorded_bytes {
-            0 => InjectedBug::wrap(bug, replica, node, seed),
-            bytes => InjectedBug::wrap(bug, ProvenRecorder::new(replica, bytes, node), node, seed),
+            0 => InjectedBug::wrap(bug, PreviewCheck::new(replica), node, seed),
+            bytes => InjectedBug::wrap(bug, PreviewCheck::new(ProvenRecorder::new(replica, bytes, node)), node, seed),
         })
     }
 

@@ -1,11 +1,16 @@
 //! Bugs that change what a replica gets to see.
 use detcd_core::{
     consensus::Message,
-    proto::raftpb::{self, ConfChangeType, EntryType},
+    long_work::Preview,
+    proto::{
+        etcdserverpb::PutRequest,
+        raftpb::{self, ConfChangeType, EntryType},
+    },
     replica::{Answer, Input, LeaseRequest, Output, Proposal},
     state_machine::{
-        Response,
-        command::{Command, Txn},
+        Response, StateMachine,
+        auth::Action,
+        command::{Command, Op, Txn},
         membership::{ConfChange, Member},
     },
     types::{Millis, Revision, WatchId},
@@ -66,6 +71,10 @@ impl<R: Step> Broken<R> {
             (Bug::AbruptStop, Input::Stop) => {
                 out.push(Output::Stopped);
                 None
+            }
+            (Bug::WrongPreview, Input::Previewed(mut previewed)) => {
+                previewed.preview = with_other_keys(previewed.preview, self.replica.state_machine());
+                Some(Input::Previewed(previewed))
             }
             (Bug::LostSnapshotReport, Input::SnapshotSent { .. }) => None,
             (Bug::IgnoredSnapshot, Input::Snapshot { snapshot, .. }) => {
@@ -187,4 +196,13 @@ fn learners_to_voters(message: &mut raftpb::Message) {
             entry.data = Some(change.encode_to_vec().into());
         }
     }
+}
+
+/// If the command changes keys, the preview of one that changes another key.
+fn with_other_keys(right: Preview, before: &StateMachine) -> Preview {
+    let after = right.view(Action::Inspect).filter(|after| after.store.revision() > before.store.revision());
+    let Some(after) = after else { return right };
+    let put = PutRequest { key: "another key".into(), ..PutRequest::default() };
+    let other = Command::Txn(Txn { success: vec![Op::Put(put.into())], ..Txn::default() });
+    Preview::new(before, after.applied_term(), &before.auth.root(), &other)
 }

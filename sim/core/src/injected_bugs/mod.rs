@@ -170,6 +170,8 @@ pub enum InjectedBug {
     BlockingCommand,
     /// A member answers writes from the preview of a long command, and reads from the state before it.
     IgnoredPreview,
+    /// The preview of a long command has the right revision, but takes the keys of the command for unchanged.
+    WrongPreview,
     /// Members drop each snapshot that they receive.
     IgnoredSnapshot,
     /// A leader is never told whether a snapshot has arrived.
@@ -246,7 +248,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 45] = [
+pub const DETECTIONS: [Detection; 46] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -292,6 +294,7 @@ pub const DETECTIONS: [Detection; 45] = [
     checker(InjectedBug::EternalToken, "access", "invalid auth token", RIGHTS),
     abort(InjectedBug::StuckConfChange, "incomplete", REPLACE_ALL),
     abort(InjectedBug::SecondCluster, "panic", &["scenarios/membership/added-with-flags-of-new-cluster.toml"]),
+    abort(InjectedBug::WrongPreview, "panic", &["scenarios/mixed/previews.toml"]),
     abort(InjectedBug::Panic, "panic", &[CALM]),
     abort(InjectedBug::Hang, "hang", &[CALM]),
     abort(InjectedBug::MemoryLeak, "memory", &[CALM]),
@@ -363,6 +366,7 @@ impl InjectedBug {
             DeafMember,
             BlockingCommand,
             IgnoredPreview,
+            WrongPreview,
             Panic,
             Hang,
             MemoryLeak,

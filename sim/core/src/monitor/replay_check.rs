@@ -1,5 +1,5 @@
 //! A flight recorder in a simulated member. Now and then its recording is replayed, which must end in the member's state.
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use detcd_core::{
     flight::{Bounds, Cause, Player, RecordingError},
@@ -73,6 +73,12 @@ fn play_beginning(recording: &[u8]) -> Result<(), RecordingError> {
     match Player::new(&sealed).and_then(|mut player| play(&mut player)) {
         Ok(_) | Err(RecordingError::Invalid(_) | RecordingError::NoRecording | RecordingError::Checksum) => Ok(()),
         Err(error) => Err(error),
+    }
+}
+
+impl Borrow<Replica> for ProvenRecorder {
+    fn borrow(&self) -> &Replica {
+        self.recorded.replica()
     }
 }
 

@@ -18,6 +18,7 @@ use super::{
     executor::{Process, SimTime},
     host::{EPOCH, Machine},
     net::{NetParams, SimNet},
+    preview_check::PreviewCheck,
     seed::Seed,
 };
 
@@ -114,7 +115,8 @@ impl IsolatedMachine {
         let machine = self.machine.clone();
         let mut rng = self.seed("exit").rng();
         self.process = Process::start(async move {
-            let reason = detcd_node::run(config, host, Box::pin(stopped.map(drop))).await;
+            let stop = Box::pin(stopped.map(drop));
+            let reason = detcd_node::run_with(config, host, stop, |replica| Box::new(PreviewCheck::new(replica))).await;
             machine.net.kill(machine.ip);
             machine.disk.kill(&mut rng);
             let mut progress = progress.lock();

@@ -12,4 +12,5 @@ pub mod host;
 pub mod isolated;
 pub mod net;
 pub mod observer;
+pub mod preview_check;
 pub mod seed;

@@ -1,0 +1,107 @@
+//! Compares all that a member answers from the preview of a long command with what its state machine answers. A difference ends the run.
+//!
+//! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of its state machine, the
+//! *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must be the shadow's.
+//!
+//! It is a part of the world because isolated machines have it, too. `--log previews=debug` shows each comparison.
+mod compare;
+
+use std::{borrow::Borrow, collections::BTreeMap};
+
+use detcd_core::{
+    event::NodeEvent,
+    replica::{Input, Output, Replica, Status, Work},
+    state_machine::{AppliedEntry, StateMachine, command::LoggedCommand},
+    types::{Digest, Index, Term},
+};
+use detcd_node::driver::Step;
+
+pub struct PreviewCheck<R> {
+    replica: R,
+    /// Exists from the first previewed entry until the member's state machine goes on.
+    shadow: Option<StateMachine>,
+    /// The shadow's, for the entries that the member has not applied yet.
+    digests: BTreeMap<Index, Digest>,
+}
+
+impl<R: Borrow<Replica>> PreviewCheck<R> {
+    pub fn new(replica: R) -> PreviewCheck<R> {
+        PreviewCheck { replica, shadow: None, digests: BTreeMap::new() }
+    }
+
+    /// `outputs` are those of one step.
+    fn check(&mut self, outputs: &[Output]) -> Result<(), String> {
+        let mut previewed = None;
+        for (at, output) in outputs.iter().enumerate() {
+            match output {
+                Output::Note(NodeEvent::Previewed { index, .. }) => previewed = Some((index, self.apply_until(*index))),
+                Output::Note(NodeEvent::Acknowledged { index, .. }) => {
+                    let Some((_, applied)) = previewed.take_if(|(last, _)| *last == index) else { continue };
+                    let Output::Respond { answer, .. } = &outputs[at + 1] else {
+                        panic!("an answer follows its event")
+                    };
+                    compare::write(answer, applied).map_err(|how| format!("at entry {index}, {how}"))?;
+                    tracing::debug!(target: "previews", "the answer to the write of entry {index} is right");
+                }
+                Output::Preview(preview) => {
+                    let index = preview.index();
+                    let shadow = self.shadow.as_ref().expect("a preview follows the event of its entry");
+                    let before = self.replica.borrow().state_machine().store.revision();
+                    compare::reads(preview, shadow, before).map_err(|how| format!("after entry {index}, {how}"))?;
+                    tracing::debug!(target: "previews", "the answers to reads after entry {index} are right");
+                }
+                Output::Note(NodeEvent::Applied { index, digest, .. }) => {
+                    self.shadow = None;
+                    if self.digests.remove(index).is_some_and(|expected| expected != *digest) {
+                        return Err(format!("entry {index} has another effect than it has without a preview"));
+                    }
+                }
+                Output::Note(NodeEvent::SnapshotInstalled { .. }) => {
+                    self.shadow = None;
+                    // The digest of a snapshot may begin at another index.
+                    self.digests.clear();
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Brings the shadow to this index. Returns the result of that entry.
+    fn apply_until(&mut self, last: Index) -> AppliedEntry {
+        let replica: &Replica = self.replica.borrow();
+        let shadow = self.shadow.get_or_insert_with(|| replica.state_machine().clone());
+        loop {
+            let entry = replica.committed_after(shadow.applied()).expect("a previewed entry is committed");
+            let index = Index(entry.index);
+            let command = LoggedCommand::decode(entry.data).expect("a previewed entry has a command");
+            let applied = shadow.apply(index, Term(entry.term), command, true);
+            self.digests.insert(index, applied.digest);
+            if index == last {
+                return applied;
+            }
+        }
+    }
+}
+
+impl<R: Step + Borrow<Replica>> Step for PreviewCheck<R> {
+    fn step(&mut self, input: Input, out: &mut Vec<Output>) {
+        let before = out.len();
+        self.replica.step(input, out);
+        if let Err(difference) = self.check(&out[before..]) {
+            panic!("a preview is wrong: {difference}");
+        }
+    }
+
+    fn state_machine(&self) -> &StateMachine {
+        self.replica.state_machine()
+    }
+
+    fn status(&self) -> Status {
+        self.replica.status()
+    }
+
+    fn unfinished(&self) -> Option<Work> {
+        self.replica.unfinished()
+    }
+}
