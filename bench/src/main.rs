@@ -80,8 +80,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs everything in one thread. A second one would take a core from the servers, and the kernel kills a server when
-/// the thread that started it ends.
+/// Runs everything in one thread, because a second one would take a core from the servers.
 fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Run(format!("cannot start the runtime: {error}")))?;

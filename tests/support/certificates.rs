@@ -1,5 +1,6 @@
 //! Makes a certificate authority and certificates for one test, in a temporary directory.
 use super::files;
+use detcd_launcher::Flags;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore,
@@ -46,14 +47,13 @@ impl Certificates {
         Arc::new(Certificates { ca, member, client, stranger, _dir: dir })
     }
 
-    /// The flags of a member that uses TLS on both ports and demands certificates there.
-    pub fn member_flags(&self) -> Vec<String> {
+    /// Makes a member use TLS on both ports and demand certificates there.
+    pub fn set_member_flags(&self, flags: &mut Flags) {
         let Identity { cert, key } = &self.member;
-        let flags = ["", "peer-"].map(|side| {
-            [("cert-file", cert), ("key-file", key), ("trusted-ca-file", &self.ca)]
-                .map(|(flag, path)| format!("--{side}{flag}={}", path.display()))
-        });
-        flags.concat()
+        for (flag, path) in [("cert-file", cert), ("key-file", key), ("trusted-ca-file", &self.ca)] {
+            flags.set(flag, path.display());
+            flags.set(&format!("peer-{flag}"), path.display());
+        }
     }
 
     /// The flags of an `etcdctl` that presents this certificate.

@@ -8,14 +8,11 @@ use super::{
     certificates::Certificates,
     files,
     net::http::{self, Site},
-    ports::{Address, Addresses},
-    process::Process,
     wait,
 };
+use detcd_launcher::{Address, Addresses, Flags, Log, Process};
 use std::{
     env,
-    fs::{File, OpenOptions, read_to_string},
-    io,
     path::{Path, PathBuf},
     process::{Command, ExitStatus},
     sync::Arc,
@@ -44,14 +41,12 @@ pub struct Cluster {
 pub struct Member {
     pub address: Address,
     pub data_dir: PathBuf,
-    pub log: PathBuf,
+    pub log: Log,
     binary: PathBuf,
-    args: Vec<String>,
+    flags: Flags,
     env: Vec<(String, String)>,
     /// The client port, with the TLS settings to reach it.
     site: Site,
-    /// The offset in the log at which the latest start begins.
-    log_start: u64,
     process: Option<Process>,
 }
 
@@ -92,28 +87,29 @@ impl Cluster {
         let dir = files::temp_dir();
         let mut cluster = Cluster { members: Vec::new(), binary: binary.to_owned(), certificates, dir };
         for address in &addresses.members {
-            let args = |data_dir: &Path| member_args(address, addresses, data_dir);
-            cluster.members.push(cluster.build_member(address, args));
+            let flags = |data_dir: &Path| member_flags(address, addresses, data_dir);
+            cluster.members.push(cluster.build_member(address, flags));
         }
         cluster
     }
 
-    fn build_member(&self, address: &Address, args: impl FnOnce(&Path) -> Vec<String>) -> Member {
+    fn build_member(&self, address: &Address, flags: impl FnOnce(&Path) -> Flags) -> Member {
         let path = |kind: &str| self.dir.path().join(format!("{}.{kind}", address.name));
-        let (data_dir, log) = (path("data"), path("log"));
+        let data_dir = path("data");
         let certificates = self.certificates.as_deref();
-        let own = args(&data_dir);
-        let secure = certificates.map_or_else(Vec::new, Certificates::member_flags);
+        let mut flags = flags(&data_dir);
+        if let Some(certificates) = certificates {
+            certificates.set_member_flags(&mut flags);
+        }
         let tls = certificates.map(|certificates| certificates.client_config(Some(&certificates.client)));
         Member {
             address: address.clone(),
-            args: [own, secure].concat(),
+            flags,
             env: Vec::new(),
             site: Site { address: address.client, tls },
             data_dir,
-            log,
+            log: Log::new(path("log")),
             binary: self.binary.clone(),
-            log_start: 0,
             process: None,
         }
     }
@@ -121,7 +117,7 @@ impl Cluster {
     /// Adds a member, which is not started yet. `joining` are the environment variables that `etcdctl member add`
     /// prints for it.
     pub fn add(&mut self, address: &Address, joining: &[(String, String)]) -> &mut Member {
-        let mut member = self.build_member(address, |data_dir| location_args(address, data_dir).to_vec());
+        let mut member = self.build_member(address, |data_dir| Flags::location(address, data_dir));
         joining.iter().for_each(|(name, value)| member.add_env(name, value));
         self.members.push(member);
         self.members.last_mut().expect("just added")
@@ -176,14 +172,12 @@ impl Member {
     }
 
     pub fn args(&self) -> &[String] {
-        &self.args
+        self.flags.args()
     }
 
     /// Sets `--flag=value` and removes the flag's old value.
     pub fn set(&mut self, flag: &str, value: &str) {
-        let start = format!("--{flag}=");
-        self.args.retain(|arg| !arg.starts_with(&start));
-        self.args.push(start + value);
+        self.flags.set(flag, value);
     }
 
     /// Sets the server for the next start.
@@ -205,11 +199,9 @@ impl Member {
         if self.process.is_some() {
             return;
         }
-        let log = self.open_log().expect("the log opens");
-        self.log_start = log.metadata().expect("the log's size").len();
         let mut command = Command::new(&self.binary);
-        command.args(&self.args).envs(self.env.iter().map(|(name, value)| (name, value)));
-        command.stdout(log.try_clone().expect("the log's handle")).stderr(log);
+        command.args(self.args()).envs(self.env.iter().map(|(name, value)| (name, value)));
+        self.log.capture(&mut command).expect("the log opens");
         let process = Process::spawn(command);
         self.process = Some(process.unwrap_or_else(|e| panic!("{} does not start: {e}", self.binary.display())));
     }
@@ -264,12 +256,11 @@ impl Member {
 
     /// Its log since its latest start.
     pub fn log_text(&self) -> String {
-        let text = read_to_string(&self.log).unwrap_or_default();
-        text.get(self.log_start as usize..).unwrap_or_default().to_owned()
+        self.log.text()
     }
 
     pub fn process_id(&mut self) -> u32 {
-        self.process.as_mut().expect("a running member").child().id()
+        self.process.as_mut().expect("a running member").id()
     }
 
     pub fn kill9(&mut self) {
@@ -308,10 +299,6 @@ impl Member {
         status
     }
 
-    fn open_log(&self) -> io::Result<File> {
-        OpenOptions::new().create(true).append(true).open(&self.log)
-    }
-
     fn show_log(&self) {
         let text = self.log_text();
         let lines: Vec<_> = text.lines().collect();
@@ -321,29 +308,6 @@ impl Member {
 }
 
 /// The flags of an initial member of a cluster.
-pub fn member_args(address: &Address, addresses: &Addresses, data_dir: &Path) -> Vec<String> {
-    let bootstrap = [
-        ("name", address.name.clone()),
-        ("initial-advertise-peer-urls", address.peer_url()),
-        ("initial-cluster", addresses.initial_cluster()),
-        ("initial-cluster-state", "new".to_owned()),
-        ("initial-cluster-token", "detcd-tests".to_owned()),
-    ];
-    [&location_args(address, data_dir)[..], &bootstrap.map(flag)].concat()
-}
-
-/// The flags for a member's data directory and addresses.
-fn location_args(address: &Address, data_dir: &Path) -> [String; 4] {
-    let client = address.client_url();
-    [
-        ("data-dir", data_dir.display().to_string()),
-        ("listen-client-urls", client.clone()),
-        ("advertise-client-urls", client),
-        ("listen-peer-urls", address.peer_url()),
-    ]
-    .map(flag)
-}
-
-fn flag((name, value): (&str, String)) -> String {
-    format!("--{name}={value}")
+pub fn member_flags(address: &Address, addresses: &Addresses, data_dir: &Path) -> Flags {
+    Flags::initial(address, data_dir, addresses, "detcd-tests")
 }

@@ -1,7 +1,7 @@
 //! What the tests of whole programs are built from. A part may use those that stand before it here.
 //!
 //! - `wait` waits for what happens in the background, and `net` speaks HTTP and gRPC.
-//! - `files`, `certificates`, `binaries`, `process`, `ports` and `cluster` start servers.
+//! - `files`, `certificates`, `binaries`, `process` and `cluster` start servers, with the crate `detcd-launcher`.
 //! - `clients` makes calls, and checks that no acknowledged write is lost.
 //! - `script` runs scripts of `etcdctl`, and compares their output.
 pub mod binaries;
@@ -10,7 +10,6 @@ pub mod clients;
 pub mod cluster;
 pub mod files;
 pub mod net;
-pub mod ports;
 pub mod process;
 pub mod script;
 pub mod wait;
@@ -18,4 +17,4 @@ pub mod wait;
 pub use binaries::{Ctl, Kind, ReferenceEtcd};
 pub use certificates::Certificates;
 pub use cluster::Cluster;
-pub use ports::{Address, Addresses};
+pub use detcd_launcher::{Address, Addresses, free_port};

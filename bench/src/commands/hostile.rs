@@ -7,13 +7,14 @@
 //! without it, in which another process keeps the machine as busy as it was, at the same moments.
 use std::{
     convert::Infallible,
-    fs,
+    fs, io,
     ops::Range,
-    process::{Child, Command, Stdio},
+    process::{Command, Stdio},
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
+use detcd_launcher::Process;
 use detcd_node::proto::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest, StatusRequest};
 use futures::future::try_join_all;
 use tokio::time::{sleep, sleep_until};
@@ -27,7 +28,6 @@ use crate::{
     client::{Connection, auth, fill, make_calls, metrics},
     cluster::Cluster,
     measure::{
-        os,
         process::{CpuTime, Memory},
         stalls::Probe,
         stats::Latencies,
@@ -323,24 +323,24 @@ async fn run_attacker(options: &HostileOptions, cluster: &Cluster, attack: Attac
 }
 
 /// Runs this program again.
-fn spawn(arguments: &[String]) -> Result<Child, Failure> {
+fn spawn(arguments: &[String]) -> Result<Process, Failure> {
     let failed = |error| Failure::Run(format!("cannot start this program again: {error}"));
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::piped());
-    os::die_with_parent(&mut command);
-    command.spawn().map_err(failed)
+    Process::spawn(command).map_err(failed)
 }
 
 /// Waits until a child has succeeded, and returns what it printed: a few bytes, which fit into the pipe.
-async fn wait(mut child: Child) -> Result<String, Failure> {
-    while child.try_wait().is_ok_and(|status| status.is_none()) {
-        sleep(Duration::from_millis(5)).await;
+async fn wait(mut child: Process) -> Result<String, Failure> {
+    loop {
+        match child.ended() {
+            None => sleep(Duration::from_millis(5)).await,
+            Some(status) if status.success() => break,
+            Some(status) => return Err(Failure::Run(format!("a child failed: {status}"))),
+        }
     }
-    let output = child.wait_with_output().map_err(|error| Failure::Run(format!("lost a child: {error}")))?;
-    match output.status.success() {
-        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        false => Err(Failure::Run(format!("a child failed: {}", output.status))),
-    }
+    let output = io::read_to_string(child.take_stdout().expect("stdout is a pipe"));
+    output.map_err(|error| Failure::Run(format!("cannot read what a child printed: {error}")))
 }
 
 /// Lets the kernel measure the peak of a process's memory anew.

@@ -67,7 +67,7 @@ async fn serve_clients() -> io::Result<()> {
 }
 
 fn flag(name: &str) -> io::Result<String> {
-    let value = std::env::args().skip_while(|word| word != name).nth(1);
+    let value = std::env::args().find_map(|word| Some(word.strip_prefix(name)?.strip_prefix('=')?.to_owned()));
     value.ok_or_else(|| io::Error::other(format!("{name} is missing; unset {VARIABLE}")))
 }
 

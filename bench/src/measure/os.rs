@@ -1,13 +1,5 @@
 //! System calls that the standard library lacks. All unsafe code of this crate is here.
-use std::{
-    fs::File,
-    io,
-    mem::MaybeUninit,
-    os::{fd::AsRawFd, unix::process::CommandExt},
-    path::Path,
-    process::Command,
-    time::Duration,
-};
+use std::{fs::File, io, mem::MaybeUninit, os::fd::AsRawFd, path::Path, time::Duration};
 
 /// The unit of the CPU times in `/proc/PID/stat`.
 pub fn clock_ticks_per_second() -> u64 {
@@ -37,31 +29,4 @@ pub fn sync_filesystem(dir: &Path) -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
-}
-
-/// Sends SIGTERM to a child. The caller must not have waited for the child, because its id could then be reused.
-pub fn terminate(pid: u32) -> io::Result<()> {
-    // SAFETY: no memory is involved.
-    match unsafe { libc::kill(pid as libc::pid_t, libc::SIGTERM) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Makes the kernel kill the child when the thread that starts it ends.
-pub fn die_with_parent(command: &mut Command) {
-    let parent = std::process::id();
-    let arrange = move || {
-        // SAFETY: no memory is involved.
-        if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // The parent may have died before the call above.
-        match std::os::unix::process::parent_id() == parent {
-            true => Ok(()),
-            false => Err(io::ErrorKind::BrokenPipe.into()),
-        }
-    };
-    // SAFETY: between fork and exec only prctl and getppid are called, and nothing is allocated.
-    unsafe { command.pre_exec(arrange) };
 }

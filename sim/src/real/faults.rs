@@ -102,7 +102,7 @@ impl Injector {
 
 fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
     match effect {
-        Some(Effect::Crash { .. }) => return machines.kill(node),
+        Some(Effect::Crash { .. }) => machines.kill(node),
         Some(Effect::FailedWrites) => return machines.fail_writes(node),
         Some(Effect::Stop) => machines.signal(node, libc::SIGTERM),
         Some(Effect::Pause) => machines.signal(node, libc::SIGSTOP),
@@ -114,7 +114,8 @@ fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> i
 fn finish(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
     match effect {
         Some(Effect::Crash { .. } | Effect::FailedWrites | Effect::Stop) => {
-            return machines.kill(node).and_then(|()| machines.start_member(node));
+            machines.kill(node);
+            return machines.start_member(node);
         }
         Some(Effect::Pause) => machines.signal(node, libc::SIGCONT),
         _ => {}

@@ -1,15 +1,14 @@
 //! The members as processes, each in a network namespace with the address of its simulated machine. The namespace of this process routes
 //! between them, and drops the packets of links that are cut.
 use std::{
-    env,
-    fs::{self, File},
-    io,
+    env, fs, io,
     os::unix::process::{CommandExt, ExitStatusExt},
-    path::PathBuf,
-    process::{Child, Command, ExitStatus, Stdio},
+    path::{Path, PathBuf},
+    process::{Command, ExitStatus, Stdio},
 };
 
 use detcd_core::state_machine::membership::Member;
+use detcd_launcher::{Address, Addresses, Flags, Log, Process};
 use detcd_sim_core::{
     history::{Event, ExitKind, NodeNumber},
     monitor::{recorder::Recorder, target::numbers},
@@ -24,9 +23,6 @@ const ENTRY_BYTES: u64 = 128;
 
 pub struct Machines {
     binary: PathBuf,
-    dir: PathBuf,
-    /// Those that all members have.
-    flags: Vec<String>,
     all: Vec<Machine>,
     recorder: Recorder,
     /// The members that ended by themselves although no fault explains it, each with its last words.
@@ -35,8 +31,10 @@ pub struct Machines {
 
 struct Machine {
     /// Keeps the namespace while no member runs.
-    holder: Child,
-    process: Option<Child>,
+    holder: Process,
+    flags: Flags,
+    log: Log,
+    process: Option<Process>,
     excuse: Excuse,
 }
 
@@ -58,18 +56,14 @@ impl Excuse {
     }
 }
 
-/// A child process in a group of its own, which ends with this thread at the latest. The caller's `ETCD_...` would lead it to other data.
+/// A command without the caller's variables, because they could lead a member to other data.
 fn child(program: &str) -> Command {
     let mut command = Command::new(program);
     let is_passed_on = |name: &str| ["PATH", "TMPDIR"].contains(&name);
-    command
-        .process_group(0)
-        .env_clear()
-        .envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed_on)));
-    // SAFETY: both calls are safe between fork and exec. Without SIGXFSZ, a write beyond the limit on files returns an error.
+    command.env_clear().envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed_on)));
+    // SAFETY: the call is safe between fork and exec. Without SIGXFSZ, a write beyond the limit on files returns an error.
     unsafe {
         command.stdin(Stdio::null()).pre_exec(|| {
-            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
             libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
             Ok(())
         })
@@ -77,10 +71,20 @@ fn child(program: &str) -> Command {
     command
 }
 
-/// To the whole group, because a member may be started by a script.
-fn send_signal(process: &Child, signal: i32) {
-    // SAFETY: the process is a child that was not waited for, so the id of its group is still its own.
-    unsafe { libc::kill(-(process.id() as i32), signal) };
+fn address(node: NodeNumber) -> Address {
+    let socket = |url: String| url.trim_start_matches("http://").parse().expect("it has an IP address and a port");
+    Address { name: node.to_string(), tls: false, client: socket(client_url(node)), peer: socket(peer_url(node)) }
+}
+
+fn flags(node: NodeNumber, cluster: &Cluster, dir: &Path) -> Flags {
+    let all = Addresses { members: numbers(cluster.nodes).into_iter().map(address).collect() };
+    let mut flags = Flags::initial(&address(node), &dir.join(node.to_string()), &all, TOKEN);
+    flags.set("heartbeat-interval", cluster.heartbeat_ms);
+    flags.set("election-timeout", cluster.election_ms);
+    flags.set("watch-progress-notify-interval", format!("{}ms", cluster.watch_progress_ms));
+    flags.set("snapshot-count", cluster.checkpoint_bytes.div_ceil(ENTRY_BYTES));
+    flags.set("snapshot-catchup-entries", cluster.limits.log_tail_bytes.div_ceil(ENTRY_BYTES));
+    flags
 }
 
 fn shell(script: &str) -> io::Result<()> {
@@ -90,7 +94,7 @@ fn shell(script: &str) -> io::Result<()> {
 }
 
 impl Machine {
-    fn connect(node: NodeNumber) -> io::Result<Machine> {
+    fn connect(node: NodeNumber, cluster: &Cluster, dir: &Path) -> io::Result<Machine> {
         let mut command = child("sleep");
         // SAFETY: the call is safe between fork and exec.
         unsafe {
@@ -98,14 +102,16 @@ impl Machine {
                 if libc::unshare(libc::CLONE_NEWNET) == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
             })
         };
-        let holder = command.arg("infinity").spawn()?;
+        command.arg("infinity");
+        let holder = Process::spawn_group(command)?;
         let (id, ip) = (holder.id(), node_ip(node.0));
         shell(&format!(
             "ip link add name {node} type veth peer name eth0 netns {id}; ip address add {ROUTER} peer {ip} dev {node}; \
              ip link set dev {node} up; nsenter --target {id} --net sh -ec 'ip link set dev lo up; \
              ip address add {ip} peer {ROUTER} dev eth0; ip link set dev eth0 up; ip route add default via {ROUTER}'"
         ))?;
-        Ok(Machine { holder, process: None, excuse: Excuse::None })
+        let log = Log::new(dir.join(format!("{node}.log")));
+        Ok(Machine { holder, flags: flags(node, cluster, dir), log, process: None, excuse: Excuse::None })
     }
 }
 
@@ -117,24 +123,10 @@ impl Machines {
         )?;
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let nodes = numbers(cluster.nodes);
-        let members: Vec<_> = nodes.iter().map(|node| format!("{node}={}", peer_url(*node))).collect();
-        let flags = vec![
-            format!("--initial-cluster={}", members.join(",")),
-            format!("--initial-cluster-token={TOKEN}"),
-            format!("--heartbeat-interval={}", cluster.heartbeat_ms),
-            format!("--election-timeout={}", cluster.election_ms),
-            format!("--watch-progress-notify-interval={}ms", cluster.watch_progress_ms),
-            format!("--snapshot-count={}", cluster.checkpoint_bytes.div_ceil(ENTRY_BYTES)),
-            format!("--snapshot-catchup-entries={}", cluster.limits.log_tail_bytes.div_ceil(ENTRY_BYTES)),
-        ];
-        let all = nodes.iter().copied().map(Machine::connect).collect::<io::Result<_>>()?;
-        let mut machines = Machines { binary, dir, flags, all, recorder, exits: Vec::new() };
+        let all = nodes.iter().map(|node| Machine::connect(*node, cluster, &dir)).collect::<io::Result<_>>()?;
+        let mut machines = Machines { binary, all, recorder, exits: Vec::new() };
         nodes.into_iter().try_for_each(|node| machines.start_member(node))?;
         Ok(machines)
-    }
-
-    fn log(&self, node: NodeNumber) -> PathBuf {
-        self.dir.join(format!("{node}.log"))
     }
 
     /// Does nothing if it runs.
@@ -144,16 +136,12 @@ impl Machines {
         if self.runs(node) {
             return Ok(());
         }
-        let log = File::options().create(true).append(true).open(self.log(node))?;
+        let machine = &mut self.all[node.0 - 1];
         let mut command = child("nsenter");
-        command.args(["--target", &self.all[node.0 - 1].holder.id().to_string(), "--net"]).arg(&self.binary);
-        command.args(&self.flags).arg(format!("--name={node}")).arg("--data-dir").arg(self.dir.join(node.to_string()));
-        command
-            .args(["listen-client-urls", "advertise-client-urls"].map(|flag| format!("--{flag}={}", client_url(node))));
-        command.args(
-            ["listen-peer-urls", "initial-advertise-peer-urls"].map(|flag| format!("--{flag}={}", peer_url(node))),
-        );
-        self.all[node.0 - 1].process = Some(command.stdout(log.try_clone()?).stderr(log).spawn()?);
+        command.args(["--target", &machine.holder.id().to_string(), "--net"]);
+        command.arg(&self.binary).args(machine.flags.args());
+        machine.log.capture(&mut command)?;
+        machine.process = Some(Process::spawn_group(command)?);
         let member = Member::initial(&node.to_string(), vec![peer_url(node)], TOKEN).id.0;
         self.recorder.record(Event::Started { node, member });
         Ok(())
@@ -163,12 +151,11 @@ impl Machines {
         self.all[node.0 - 1].process.is_some()
     }
 
-    pub fn kill(&mut self, node: NodeNumber) -> io::Result<()> {
+    pub fn kill(&mut self, node: NodeNumber) {
         self.notice_exit(node);
-        let Some(mut process) = self.all[node.0 - 1].process.take() else { return Ok(()) };
+        let Some(mut process) = self.all[node.0 - 1].process.take() else { return };
         self.recorder.record(Event::Killed { node, power_loss: false });
-        send_signal(&process, libc::SIGKILL);
-        process.wait().map(drop)
+        process.kill9();
     }
 
     pub fn signal(&mut self, node: NodeNumber, signal: i32) {
@@ -176,7 +163,7 @@ impl Machines {
         if let (libc::SIGTERM, Excuse::None) = (signal, machine.excuse) {
             machine.excuse = Excuse::Sigterm;
         }
-        machine.process.iter().for_each(|process| send_signal(process, signal));
+        machine.process.iter_mut().for_each(|process| process.signal(signal));
     }
 
     /// From now on each write of the process to a file fails.
@@ -197,21 +184,19 @@ impl Machines {
     /// Records it if the process has ended by itself.
     pub fn notice_exit(&mut self, node: NodeNumber) {
         let machine = &mut self.all[node.0 - 1];
-        let Some(status) = machine.process.as_mut().and_then(|process| process.try_wait().ok()?) else { return };
+        let Some(status) = machine.process.as_mut().and_then(Process::ended) else { return };
         machine.process = None;
         self.recorder.record(Event::Exited { node, kind: ExitKind::Other });
         if !machine.excuse.covers(status) {
-            let log = String::from_utf8_lossy(&fs::read(self.log(node)).unwrap_or_default()).into_owned();
-            let words = log.lines().rfind(|line| line.starts_with("panic")).or(log.lines().last()).unwrap_or_default();
-            self.exits.push((node, format!("{status}: {words:.300}; see {}", self.log(node).display())));
+            let words = machine.log.last_words().unwrap_or_default();
+            self.exits.push((node, format!("{status}: {words:.300}; see {}", machine.log.path().display())));
         }
     }
 
     /// Ends all processes. Returns those that had ended by themselves without a reason.
     pub fn end(&mut self) -> Vec<(NodeNumber, String)> {
         for process in self.all.iter_mut().flat_map(|machine| machine.process.iter_mut().chain([&mut machine.holder])) {
-            send_signal(process, libc::SIGKILL);
-            let _ = process.wait(); // the run is over in any case
+            process.kill9();
         }
         std::mem::take(&mut self.exits)
     }

@@ -4,9 +4,8 @@ mod images;
 use detcd_tests::support::{
     Certificates,
     binaries::detcd,
-    files,
+    files, free_port,
     net::http::{self, Site},
-    ports::free_port,
     process::Process,
 };
 use serde_json::Value;
@@ -196,7 +195,7 @@ fn the_first_process_of_a_container_stops_on_request() {
     command.stderr(fs::File::create(machine.log()).expect("a file"));
     let mut container = Process::spawn(command).expect("unshare starts");
     machine.wait(machine.client, "/readyz");
-    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.child().id()));
+    let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id()));
     let first: i32 = children.expect("a list").trim().parse().expect("one child");
     // SAFETY: the process is a child of this test's container, and runs.
     assert_eq!(unsafe { libc::kill(first, libc::SIGTERM) }, 0);

@@ -2,11 +2,10 @@
 use detcd_core::format::bbolt::CHECKSUM_PLACE;
 use detcd_node::proto::etcdserverpb::{AlarmRequest, CompactionRequest, PutRequest};
 use detcd_tests::support::{
-    Cluster,
+    Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
     clients::calls::{kv, maintenance_of, make_leader, member_id, put_keys, runtime},
     net::http,
-    ports::Addresses,
 };
 use std::{
     fs,

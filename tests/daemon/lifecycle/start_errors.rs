@@ -4,7 +4,7 @@ use detcd_tests::support::{
     Addresses, Certificates, Cluster,
     binaries::{Ctl, ReferenceEtcd, detcd, etcd_is_under_test},
     clients::{calls::put_keys, etcdctl},
-    cluster::member_args,
+    cluster::member_flags,
     files::{self, Entry},
     process::{self, Output},
     wait,
@@ -41,7 +41,7 @@ impl Start {
 
     fn at(data_dir: PathBuf) -> Start {
         let addresses = Addresses::reserve(1);
-        let args = member_args(&addresses.members[0], &addresses, &data_dir);
+        let args = member_flags(&addresses.members[0], &addresses, &data_dir).args().to_vec();
         Start { addresses, args, env: Vec::new(), data_dir, _dir: None }
     }
 
@@ -131,8 +131,9 @@ fn a_member_finds_itself_by_its_address() {
 fn with_tls(certificates: &Certificates) -> Start {
     let mut start = Start::at(certificates.ca.with_file_name("m0.data"));
     start.addresses = Addresses::reserve_tls(1);
-    start.args = member_args(&start.addresses.members[0], &start.addresses, &start.data_dir);
-    start.args.extend(certificates.member_flags());
+    let mut flags = member_flags(&start.addresses.members[0], &start.addresses, &start.data_dir);
+    certificates.set_member_flags(&mut flags);
+    start.args = flags.args().to_vec();
     start
 }
 

@@ -189,7 +189,7 @@ impl Churn {
         let index = self.cluster.members.len();
         let member = self.cluster.add(address, &joining);
         member.set("snapshot-count", "5000");
-        let log_before = fs::metadata(&member.log).map_or(0, |log| log.len() as usize);
+        let log_before = fs::metadata(member.log.path()).map_or(0, |log| log.len() as usize);
         member.launch();
         let launched = Instant::now();
         self.started = launched;
@@ -210,7 +210,7 @@ impl Churn {
         self.load.set_sites(self.sites());
         self.check_serves(index);
         self.figures.slowest_join = self.figures.slowest_join.max(launched.elapsed());
-        let log = fs::read(&self.cluster.members[index].log).expect("its log");
+        let log = fs::read(self.cluster.members[index].log.path()).expect("its log");
         let log = String::from_utf8_lossy(&log[log_before..]).into_owned();
         self.figures.snapshots += usize::from(log.contains("applied snapshot"));
     }

@@ -8,8 +8,8 @@ use detcd_tests::support::{
     Addresses, Certificates, Cluster,
     binaries::{detcd, etcd_is_under_test},
     clients::auth::call,
+    free_port,
     net::http::{self, Site},
-    ports::free_port,
 };
 use serde_json::json;
 

@@ -5,8 +5,8 @@ use detcd_tests::support::{
     binaries::{detcd, etcd_is_under_test},
     certificates::Identity,
     clients::etcdctl,
+    free_port,
     net::http::{self, Site},
-    ports::free_port,
     wait,
 };
 use std::{

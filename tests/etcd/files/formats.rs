@@ -44,7 +44,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The token that `member_args` starts members with.
+/// The token that `member_flags` starts members with.
 const TOKEN: &str = "detcd-tests";
 pub const LEASE: LeaseId = LeaseId(0x7000_0000_0000_0001);
 const NEGATIVE_LEASE: LeaseId = LeaseId(-5);

@@ -1,5 +1,5 @@
 //! Stands at a member's peer URL, and passes connections on to the port at which the member really listens.
-use detcd_tests::support::{cluster::Member, ports::free_port};
+use detcd_tests::support::{cluster::Member, free_port};
 use std::{
     io::{self, Read, Write},
     net::{Shutdown, SocketAddr, TcpListener, TcpStream},

@@ -53,7 +53,7 @@ impl Background {
         let mut command = command(reference, ctl, endpoints, args);
         command.stdin(Stdio::piped()).stdout(handle(&stdout)).stderr(handle(&stderr));
         let mut process = Process::spawn(command).expect("etcdctl starts");
-        let mut input = process.child().stdin.take().expect("stdin is a pipe");
+        let mut input = process.take_stdin().expect("stdin is a pipe");
         input.write_all(stdin.as_bytes()).expect("etcdctl reads its input");
         Background { process, stdin: input, stdout, stderr }
     }

@@ -1,8 +1,9 @@
-//! Reserves loopback ports and names for clusters.
+//! The names and addresses of members, and free ports on loopback.
 //!
 //! The ports are below the kernel's ephemeral range, so no outgoing connection takes one between two runs on the same
 //! addresses. A process never reserves a port twice. Processes begin at different ports, and skip those in use.
 use std::{
+    io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
     sync::atomic::{AtomicU16, Ordering},
 };
@@ -71,17 +72,36 @@ impl Address {
     }
 }
 
+/// # Panics
+/// If no port is free.
 pub fn free_port() -> SocketAddr {
+    try_free_port().unwrap_or_else(|error| panic!("{error}"))
+}
+
+pub fn try_free_port() -> io::Result<SocketAddr> {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test processes that start together have neighbouring pids. Their first ports must be far apart.
+    // Processes that start together have neighbouring pids. Their first ports must be far apart.
     let start = (std::process::id().wrapping_mul(617) % u32::from(PORT_COUNT)) as u16;
     for _ in 0..PORT_COUNT {
         let offset = NEXT.fetch_add(1, Ordering::Relaxed);
         let port = PORT_FIRST + (start + offset % PORT_COUNT) % PORT_COUNT;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         if TcpListener::bind(address).is_ok() {
-            return address;
+            return Ok(address);
         }
     }
-    panic!("no free port in {PORT_FIRST}..{}", PORT_FIRST + PORT_COUNT);
+    let ports = PORT_FIRST..PORT_FIRST + PORT_COUNT;
+    Err(io::Error::other(format!("no free port on 127.0.0.1 in {ports:?}; stop other servers")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn free_ports_are_different() {
+        let ports: BTreeSet<_> = (0..20).map(|_| free_port().port()).collect();
+        assert_eq!(ports.range(PORT_FIRST..PORT_FIRST + PORT_COUNT).count(), 20);
+    }
 }

@@ -1,0 +1,44 @@
+//! The file that gets a member's output over all its starts.
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+};
+
+#[derive(Debug)]
+pub struct Log {
+    path: PathBuf,
+    /// The offset at which the output of the latest start begins.
+    start: usize,
+}
+
+impl Log {
+    pub fn new(path: PathBuf) -> Log {
+        Log { path, start: 0 }
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Prepares a start: the command gets no input, and appends its stdout and stderr to the file.
+    pub fn capture(&mut self, command: &mut Command) -> io::Result<()> {
+        let file = File::options().create(true).append(true).open(&self.path)?;
+        self.start = file.metadata()?.len() as usize;
+        command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
+        Ok(())
+    }
+
+    /// The output since the latest start.
+    pub fn text(&self) -> String {
+        let bytes = fs::read(&self.path).unwrap_or_default();
+        String::from_utf8_lossy(bytes.get(self.start..).unwrap_or_default()).into_owned()
+    }
+
+    /// The line that best says why the process has ended: that of a panic, or else the last one.
+    pub fn last_words(&self) -> Option<String> {
+        let text = self.text();
+        text.lines().rfind(|line| line.starts_with("panic")).or(text.lines().last()).map(str::to_owned)
+    }
+}
