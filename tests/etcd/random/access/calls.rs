@@ -40,7 +40,7 @@ impl Calls {
 
     pub fn learn(&mut self, op: OpId, call: &Call, outcome: &Outcome) {
         if let Call::Request(request) = call {
-            self.requests.known.learn(request, outcome);
+            self.requests.learn(request, outcome);
             self.requests.known.accounts.learn(op, request, outcome);
         }
     }
@@ -86,7 +86,7 @@ impl Calls {
                 let repairs = [add, Auth::GrantRole(ROOT.into(), ROOT.into()), Auth::Enable];
                 Call::Request(Request::Auth(self.draw.one_of(&repairs)))
             }
-            _ => Call::Request(match self.requests.next(&comparison.model) {
+            _ => Call::Request(match self.requests.next_for(&comparison.model) {
                 // Members remember different hashes of earlier revisions.
                 Request::Maintenance(Maintenance::HashKv { .. }) => {
                     Request::Maintenance(Maintenance::HashKv { revision: 0 })

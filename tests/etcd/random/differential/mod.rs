@@ -4,13 +4,12 @@
 //! pairs the directories lose their backend file, so that each server must apply the other one's whole log. As the answers are still the
 //! same, both have made the same store of it: each request reads it, and one in forty compares the hash of its history.
 //!
-//! Every field is compared except ids of members and times. `DETCD_REQUESTS` sets the number of requests, and `DETCD_SEED` the first
-//! seed.
-mod requests;
+//! Every field is compared except ids of members and times.
+mod messages;
 mod server;
 
 use self::{
-    requests::{Generator, Request},
+    messages::{Message, Messages},
     server::{Answer, Server},
 };
 use detcd_node::proto::etcdserverpb::{
@@ -84,10 +83,10 @@ struct Pair {
     seed: u64,
     /// The cluster that runs etcd comes first.
     clusters: [Cluster; 2],
-    generator: Generator,
+    messages: Messages,
     /// The number of requests so far.
     made: usize,
-    recent: VecDeque<Request>,
+    recent: VecDeque<Message>,
     differences: Vec<String>,
 }
 
@@ -101,8 +100,8 @@ impl Pair {
             cluster.start_all();
             cluster
         });
-        let generator = Generator::new(seed, hands_over(seed));
-        Pair { seed, clusters, generator, made: 0, recent: VecDeque::new(), differences: Vec::new() }
+        let messages = Messages::new(seed, hands_over(seed));
+        Pair { seed, clusters, messages, made: 0, recent: VecDeque::new(), differences: Vec::new() }
     }
 
     /// Kills both servers, and starts each on the other's data directory. There the members, the leases and the hash of the history
@@ -134,7 +133,7 @@ impl Pair {
             member.set_binary(&reference.server(kind));
             member.restart();
         }
-        self.generator.restarted();
+        self.messages.restarted();
         for (before, after) in before.iter().zip(states(&self.clusters)) {
             if *before != after {
                 let (seed, made) = (self.seed, self.made);
@@ -149,10 +148,10 @@ impl Pair {
         runtime().block_on(async {
             let (mut etcd, mut detcd) = self.connect().await;
             for number in 0..requests {
-                let last = if number == requests - 1 { self.generator.end_alarm() } else { None };
-                let request = last.unwrap_or_else(|| self.generator.next());
+                let last = if number == requests - 1 { self.messages.end_alarm() } else { None };
+                let request = last.unwrap_or_else(|| self.messages.next());
                 // These end watches that may be behind, and what such a watch gets depends on time.
-                let ends_watches = matches!(&request, Request::Compact(_)) || request.cancels_watch();
+                let ends_watches = matches!(&request, Message::Compact(_)) || request.cancels_watch();
                 let ends_round = number % ROUND == ROUND - 1 || number == requests - 1;
                 if (ends_round || ends_watches)
                     && let Some(difference) = watches_differ(&etcd, &detcd).await
@@ -179,10 +178,8 @@ impl Pair {
     }
 
     /// Notes the answers of etcd and of detcd. Returns whether the comparison can go on.
-    fn note(&mut self, request: Request, expected: &Answer, answer: &Answer) -> bool {
-        if let Answer::Response { revision, .. } = expected {
-            self.generator.answered(&request, *revision);
-        }
+    fn note(&mut self, request: Message, expected: &Answer, answer: &Answer) -> bool {
+        self.messages.answered(if let Answer::Response { revision, .. } = expected { Some(*revision) } else { None });
         if self.recent.len() == SHOWN {
             self.recent.pop_front();
         }
@@ -214,7 +211,7 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// One pair in four makes requests whose effect in etcd depends on whether etcd replays them, see [`Generator::new`].
+/// One pair in four makes requests whose effect in etcd depends on whether etcd replays them, see [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }

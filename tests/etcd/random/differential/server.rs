@@ -1,5 +1,5 @@
 //! One server under comparison: asks it, and notes what its watches get.
-use super::requests::Request;
+use super::messages::Message;
 use detcd_node::proto::{
     etcdserverpb::{
         LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest, LeaseRevokeRequest,
@@ -101,12 +101,12 @@ impl Server {
         }
     }
 
-    pub async fn ask(&mut self, request: Request) -> Answer {
+    pub async fn ask(&mut self, request: Message) -> Answer {
         let answer = timeout(ANSWER_BOUND, self.ask_slowly(request)).await;
         answer.unwrap_or_else(|_| Answer::Error(Code::DeadlineExceeded, format!("no answer within {ANSWER_BOUND:?}")))
     }
 
-    async fn ask_slowly(&mut self, request: Request) -> Answer {
+    async fn ask_slowly(&mut self, request: Message) -> Answer {
         macro_rules! call {
             ($client:ident.$method:ident($request:expr) $(, $clean:expr)?) => {{
                 let answer = self.$client.$method($request).await.map(Response::into_inner);
@@ -115,17 +115,17 @@ impl Server {
             }};
         }
         match request {
-            Request::Range(request) => call!(kv.range(request)),
-            Request::Put(request) => call!(kv.put(request)),
-            Request::Delete(request) => call!(kv.delete_range(request)),
-            Request::Txn(request) => call!(kv.txn(request)),
-            Request::Compact(request) => call!(kv.compact(request)),
-            Request::HashKv(request) => call!(maintenance.hash_kv(request)),
-            Request::Alarm(request) => call!(maintenance.alarm(request), |mut message| {
+            Message::Range(request) => call!(kv.range(request)),
+            Message::Put(request) => call!(kv.put(request)),
+            Message::Delete(request) => call!(kv.delete_range(request)),
+            Message::Txn(request) => call!(kv.txn(request)),
+            Message::Compact(request) => call!(kv.compact(request)),
+            Message::HashKv(request) => call!(maintenance.hash_kv(request)),
+            Message::Alarm(request) => call!(maintenance.alarm(request), |mut message| {
                 message.alarms.sort_by_key(|alarm| (alarm.member_id, alarm.alarm));
                 message
             }),
-            Request::Grant(request) if request.id == 0 => {
+            Message::Grant(request) if request.id == 0 => {
                 let answer = self.lease.lease_grant(request).await.map(Response::into_inner);
                 let LeaseGrantResponse { id, .. } = match answer {
                     Ok(granted) => granted,
@@ -134,18 +134,18 @@ impl Server {
                 // The server has chosen the id. Later requests could not name it.
                 call!(lease.lease_revoke(LeaseRevokeRequest { id }))
             }
-            Request::Grant(request) => call!(lease.lease_grant(request)),
-            Request::Revoke(request) => call!(lease.lease_revoke(request)),
-            Request::TimeToLive(request) => call!(lease.lease_time_to_live(request), |mut message| {
+            Message::Grant(request) => call!(lease.lease_grant(request)),
+            Message::Revoke(request) => call!(lease.lease_revoke(request)),
+            Message::TimeToLive(request) => call!(lease.lease_time_to_live(request), |mut message| {
                 message.ttl = message.ttl.min(1);
                 message.keys.sort();
                 message
             }),
-            Request::Leases => call!(lease.lease_leases(LeaseLeasesRequest {}), |mut message| {
+            Message::Leases => call!(lease.lease_leases(LeaseLeasesRequest {}), |mut message| {
                 message.leases.sort_by_key(|lease| lease.id);
                 message
             }),
-            Request::KeepAlive(id) => {
+            Message::KeepAlive(id) => {
                 self.renewals.send(LeaseKeepAliveRequest { id }).await.expect("the stream goes on");
                 match self.renewed.message().await {
                     Ok(Some(mut message)) => response(message.header.take(), &message),
@@ -153,11 +153,11 @@ impl Server {
                     Err(status) => error(status),
                 }
             }
-            Request::Watch(request) => self.watch(request).await,
-            Request::AddMember(request) => call!(cluster.member_add(request)),
-            Request::RemoveMember(request) => call!(cluster.member_remove(request)),
-            Request::UpdateMember(request) => call!(cluster.member_update(request)),
-            Request::Promote(request) => call!(cluster.member_promote(request)),
+            Message::Watch(request) => self.watch(request).await,
+            Message::AddMember(request) => call!(cluster.member_add(request)),
+            Message::RemoveMember(request) => call!(cluster.member_remove(request)),
+            Message::UpdateMember(request) => call!(cluster.member_update(request)),
+            Message::Promote(request) => call!(cluster.member_promote(request)),
         }
     }
 

@@ -15,9 +15,6 @@ use tokio::{net::TcpStream, time::timeout};
 use super::watches;
 use crate::etcd::random::requests::Requests;
 
-/// If a range has more than twelve keys, etcd returns those that are equal by the sort target in no particular order.
-const SCENARIO: &str = "claim = 'The model answers as etcd does.'
-workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
 /// After so many requests, watches of the history that is left are compared.
 const ROUND: u64 = 2_000;
 /// Only keeps the test from waiting for ever.
@@ -42,11 +39,10 @@ impl Comparison {
     }
 
     /// Returns the number of events that were compared, or the first difference.
-    pub async fn run(mut self, count: u64) -> Result<usize, String> {
-        let mut requests = Requests::new(self.seed, SCENARIO);
+    pub async fn run(mut self, mut requests: Requests, count: u64) -> Result<usize, String> {
         let mut events = 0;
         for number in 1..=count {
-            let request = requests.next(&self.model);
+            let request = requests.next_for(&self.model);
             let outcome = timeout(ANSWER_BOUND, self.wire.call(&request)).await;
             let outcome = outcome.map_err(|_| format!("request {number} has no answer: {request:?}"))?;
             let right = ask_model(&mut self.model, self.member, &request, &outcome);
@@ -56,7 +52,7 @@ impl Comparison {
                     "request {number}: {request:?}\n  etcd:  {outcome:?}\n  model: {right:?}\n  {state:?}"
                 ));
             }
-            requests.known.learn(&request, &outcome);
+            requests.learn(&request, &outcome);
             if number % ROUND == 0 {
                 let compared = timeout(
                     ANSWER_BOUND,

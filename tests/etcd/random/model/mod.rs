@@ -6,10 +6,15 @@ mod watches;
 
 use std::env;
 
+use detcd_sim_core::world::seed::Seed;
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
 
 use self::comparison::Comparison;
+use super::requests::Requests;
 
+/// If a range has more than twelve keys, etcd returns those that are equal by the sort target in no particular order.
+const SCENARIO: &str = "claim = 'The model answers as etcd does.'
+workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
 const REQUESTS: u64 = 20_000;
 /// Each seed has a new etcd.
 const REQUESTS_A_SEED: u64 = 10_000;
@@ -17,6 +22,16 @@ const REQUESTS_A_SEED: u64 = 10_000;
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn the_model_answers_as_etcd_does() {
+    compare(|seed| Requests::new(seed, SCENARIO));
+}
+
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn the_model_answers_as_etcd_does_at_the_edges() {
+    compare(Requests::at_edges);
+}
+
+fn compare(requests: fn(Seed) -> Requests) {
     let reference = ReferenceEtcd::find();
     let number = |name, default| env::var(name).map_or(default, |value| value.parse().expect("a number"));
     let first = number("DETCD_SEED", 1);
@@ -26,7 +41,8 @@ fn the_model_answers_as_etcd_does() {
         cluster.start_all();
         let address = cluster.members[0].address.client;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        match runtime.block_on(async { Comparison::new(address, seed).await.run(REQUESTS_A_SEED).await }) {
+        let requests = requests(Seed(seed));
+        match runtime.block_on(async { Comparison::new(address, seed).await.run(requests, REQUESTS_A_SEED).await }) {
             Ok(events) => {
                 println!("seed {seed}: {REQUESTS_A_SEED} answers and {events} events of watches are equal")
             }

@@ -1,0 +1,139 @@
+//! The generator of random requests: those of the simulator's clients, except those that depend on time or break etcd.
+mod edges;
+
+use std::collections::BTreeSet;
+
+use detcd_sim_core::{
+    history::{Contest, Keys, Lease, Maintenance, NO_END, Outcome, Put, Request, Watch},
+    model::{Model, contest},
+    scenario::Scenario,
+    workload::{Known, WorkloadOptions, draw_request},
+    world::seed::Seed,
+};
+
+use self::edges::Edges;
+
+/// Added to each shorter time to live, so that no lease expires.
+const EXTRA_TTL_SECONDS: i64 = 900;
+/// With more leases, one is revoked.
+const LEASES_MAX: usize = 12;
+
+pub struct Requests {
+    seed: Seed,
+    pub options: WorkloadOptions,
+    pub known: Known,
+    drawn: u64,
+    edges: Option<Edges>,
+    /// Revisions at which a transaction may have deleted a key and created it again.
+    recreated: BTreeSet<i64>,
+}
+
+impl Requests {
+    /// The workload of the scenario says which requests are drawn.
+    pub fn new(seed: Seed, scenario: &str) -> Requests {
+        let options = Scenario::parse("the scenario", scenario).expect("it is valid").workload;
+        Requests { seed, options, known: Known::default(), drawn: 0, edges: None, recreated: BTreeSet::new() }
+    }
+
+    /// Requests whose keys, revisions, leases and limits are often at an edge.
+    pub fn at_edges(seed: Seed) -> Requests {
+        Requests { edges: Some(Edges::new(seed.child("edges", 0))), ..Requests::new(seed, edges::SCENARIO) }
+    }
+
+    pub fn next(&mut self) -> Request {
+        loop {
+            self.drawn += 1;
+            let seed = self.seed.child("call", self.drawn);
+            let mut request = draw_request(seed, format!("v{}", self.drawn), &self.options, &self.known);
+            if let Some(edges) = &mut self.edges {
+                edges.mutate(&mut request);
+            }
+            match &mut request {
+                Request::Grant(grant) if grant.ttl < EXTRA_TTL_SECONDS => grant.ttl += EXTRA_TTL_SECONDS,
+                // Wait for the compaction, because etcd's hashes depend on its progress.
+                Request::Compact(compact) => compact.physical = true,
+                Request::Contest(Contest::Lock { wait_ms, .. } | Contest::Campaign { wait_ms, .. }) => {
+                    *wait_ms = self.options.timeout_ms
+                }
+                _ => {}
+            }
+            if !self.breaks_etcd(&request) {
+                return request;
+            }
+        }
+    }
+
+    /// The next request whose answer the model can tell.
+    pub fn next_for(&mut self, model: &Model) -> Request {
+        loop {
+            match self.next() {
+                Request::Grant(_) if model.state().leases.len() > LEASES_MAX => {
+                    let leases: Vec<_> = model.state().leases.keys().copied().collect();
+                    let seed = self.seed.child("call", self.drawn).child("revoked", 0);
+                    return Request::Revoke(Lease { lease: seed.draws().one_of(&leases) });
+                }
+                request if can_be_compared(&request, model) => return request,
+                _ => {}
+            }
+        }
+    }
+
+    /// A watch about the same keys and revisions, if the requests are [at the edges](Requests::at_edges).
+    pub fn watch(&mut self) -> Option<Watch> {
+        self.edges.as_mut().map(Edges::watch)
+    }
+
+    pub fn learn(&mut self, request: &Request, outcome: &Outcome) {
+        self.known.learn(request, outcome);
+        let Outcome::Ok(answer) = outcome else { return };
+        if let Some(edges) = &mut self.edges {
+            edges.learn(request, answer.revision);
+        }
+        if !puts_of_deleted_keys(request, &mut Vec::new()).is_empty() {
+            self.recreated.insert(answer.revision);
+        }
+    }
+
+    fn breaks_etcd(&self, request: &Request) -> bool {
+        match request {
+            // After a compaction at 0, etcd returns its hash for the current revision. After one at a revision that has deleted
+            // a key and created it again, etcd loses the key.
+            Request::Compact(compact) => compact.revision == 0 || self.recreated.contains(&compact.revision),
+            // etcd panics if a put needs a key that its transaction has deleted.
+            _ => puts_of_deleted_keys(request, &mut Vec::new()).into_iter().any(Put::needs_key),
+        }
+    }
+}
+
+fn can_be_compared(request: &Request, model: &Model) -> bool {
+    match request {
+        // A lock or a campaign would wait if another key is first.
+        _ if let Some(own) = request.entrant() => {
+            contest::first(&model.store, &own.name, model.state().revision).is_none_or(|first| first.key == own.key())
+        }
+        Request::Contest(Contest::Observe { .. }) => false,
+        // Without TLS, etcd serves them only over HTTP/1.
+        Request::Maintenance(Maintenance::Page(_)) => false,
+        // For 0 the server chooses an id.
+        Request::Grant(grant) => grant.lease != 0,
+        _ => true,
+    }
+}
+
+/// The puts of a transaction that may follow a deletion of their key. etcd accepts them only if the deleted range has no end.
+/// `deleted` collects these ranges.
+fn puts_of_deleted_keys<'a>(request: &'a Request, deleted: &mut Vec<&'a Keys>) -> Vec<&'a Put> {
+    let mut puts = Vec::new();
+    match request {
+        Request::Delete(delete) if delete.keys.end.as_deref() == Some(NO_END) => deleted.push(&delete.keys),
+        Request::Put(put) if deleted.iter().any(|keys| keys.contains(&put.key)) => puts.push(put),
+        Request::Txn(txn) => {
+            let mut after_failure = deleted.clone();
+            puts.extend(txn.success.iter().flat_map(|operation| puts_of_deleted_keys(operation, deleted)));
+            puts.extend(txn.failure.iter().flat_map(|operation| puts_of_deleted_keys(operation, &mut after_failure)));
+            deleted.extend(after_failure);
+        }
+        _ => {}
+    }
+    puts
+}
