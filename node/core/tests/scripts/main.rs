@@ -1,4 +1,4 @@
-//! Readable traces of a cluster: each script contains commands and the outputs that they must produce.
+//! Readable traces of a cluster: each script in `traces` has commands and the outputs that they must produce.
 //!
 //! A script consists of blocks. A block has commands, a line `----`, and the expected outputs up to a blank line.
 //! `commands.rs` lists the commands. Lines that begin with `#` are comments.
@@ -27,9 +27,8 @@ use detcd_core::{limits, proto::raftpb, types::Index};
 use self::{cluster::Cluster, commands::Script};
 
 fn scripts() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let files =
-        directory.read_dir().expect("the scripts are in the directory of this file").map(|entry| entry.unwrap().path());
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts/traces");
+    let files = directory.read_dir().expect("the scripts are there").map(|entry| entry.unwrap().path());
     let mut scripts: Vec<_> = files.filter(|path| path.extension().is_some_and(|suffix| suffix == "txt")).collect();
     scripts.sort();
     scripts
