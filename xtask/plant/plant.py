@@ -43,6 +43,8 @@ def swarm(first: int, last: int) -> Step:
     return Step(f"swarm {first}..{last}", "judge", " ".join(f"mixed/swarm#{seed}" for seed in range(first, last + 1)))
 
 
+STORMS = " ".join(f"fast/storm-of-{name}#{seed}" for seed in range(1, 11) for name in ("elections", "snapshots", "changes"))
+
 # What finds most bugs for its time comes first. The seeds never change, so that two measurements can be compared. All scenarios would take
 # ten times as long, so a bug gets those that are about its part of the node.
 STEPS = [
@@ -76,6 +78,7 @@ STEPS = [
     simulate("load scenarios", "mixed/overload mixed/large-store"),
     swarm(7, 24),
     Step("fast swarm", "judge", " ".join(f"fast/swarm#{seed}" for seed in range(1, 41)), ("node/core/",)),
+    Step("storms", "judge", STORMS, ("node/core/",)),
     Step("scripts", "scripts", paths=("node/core/",)),
     Step("files of etcd", "etcd", paths=("node/core/",)),
     Step("tests of the core", "detcd_core", paths=("node/core/",)),

@@ -27,7 +27,7 @@ const REPROS: &str = "reports/runs/shrunk";
 /// Measure after how many runs the swarm finds each injected bug
 ///
 /// Writes reports/power.md. A bug that the swarm does not find is tried in the scenarios that `cargo sim list-bugs` names.
-/// Bugs that only `cargo sim determinism` can find are left out.
+/// Bugs for the fast world or for `cargo sim determinism` are left out.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  0  every bug was found\n  1  a bug was not found")]
 pub struct Args {
@@ -71,7 +71,8 @@ struct Row {
 }
 
 pub fn main(args: &Args) -> u8 {
-    let all: Vec<_> = InjectedBug::value_variants().iter().copied().filter(|bug| !bug.needs_comparison()).collect();
+    let is_measured = |bug: &InjectedBug| !bug.needs_comparison() && bug.storm().is_none();
+    let all: Vec<_> = InjectedBug::value_variants().iter().copied().filter(is_measured).collect();
     let bugs = if args.bugs.is_empty() { &all } else { &args.bugs };
     let (mut rows, mut failure) = (BTreeMap::new(), None);
     let work = |(_, bug): &(usize, InjectedBug)| measure(*bug, args.seeds);
@@ -106,7 +107,8 @@ pub fn main(args: &Args) -> u8 {
 
 fn measure(bug: InjectedBug, seeds: u64) -> Result<Row, String> {
     let swarm = first_found(SWARM, bug, seeds)?;
-    let mut elsewhere = None;
+    let storm = bug.storm().filter(|_| swarm.is_none());
+    let mut elsewhere = storm.map_or(Ok(None), |storm| first_found(storm, bug, seeds))?;
     for scenario in DETECTIONS.iter().filter(|row| row.bug == bug).flat_map(|row| row.scenarios) {
         if swarm.is_none() && elsewhere.is_none() && *scenario != SWARM {
             elsewhere = first_found(scenario, bug, OTHER_SEEDS)?;
@@ -210,7 +212,7 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
          Each row is a bug that `cargo sim power --seeds {seeds} --jobs {jobs}` injects. The swarm \
          runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
          those until then, with {at_a_time}.\n\n\
-         Bugs that only `cargo sim determinism` finds are left out. The authors of the checkers thought of these bugs. \
+         Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of these bugs. \
          [planted.md](planted.md) says how many are found of those that a tool plants.\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );

@@ -1,7 +1,7 @@
 //! Reads a fault from the JSON of a request. Its fields are those of an entry in a scenario file, except the times.
 use detcd_sim_core::{
     fields::{Fields, Mistake, Source},
-    scenario::{Cluster, FaultEntry, Timing},
+    scenario::{Cluster, FaultEntry, Timing, World},
 };
 use serde_json::Value as Json;
 use toml::{Table, Value, de::DeTable};
@@ -47,7 +47,7 @@ fn parse(text: &str, cluster: &Cluster) -> Result<FaultEntry, String> {
     let source = Source::new(text);
     let document = DeTable::parse(text).map_err(|error| error.message().to_owned())?;
     let mut fields = Fields::root(&source, document.get_ref());
-    let entry = FaultEntry::read(&mut fields, cluster, DAY_MS, &[]);
+    let entry = FaultEntry::read(&mut fields, World::Full, cluster, DAY_MS, &[]);
     fields.finish();
     let mistakes = source.into_mistakes();
     let text = mistakes.iter().map(Mistake::to_string).collect::<Vec<_>>().join("\n");

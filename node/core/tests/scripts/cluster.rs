@@ -5,7 +5,7 @@ use detcd_core::{
     consensus::Message,
     limits::{self, Limits},
     proto::raftpb,
-    replica::{Config, Input, LongCommand, Output, Peers, Proposal, Recovered, Replica, Snapshot, bootstrap_log},
+    replica::{Config, Input, LongCommand, Output, Peers, Proposal, Replica, Snapshot, bootstrap_log},
     state_machine::{
         command::{Caller, Command},
         membership::{ConfChange, Member as MemberInfo},
@@ -15,14 +15,19 @@ use detcd_core::{
 };
 
 use crate::{
-    disk::{Disk, Stamp},
+    batch_disk::{BatchDisk, Survivors},
     show::Names,
 };
 
+#[derive(Default)]
 struct Member {
     /// `None` while the member does not run.
     replica: Option<Replica>,
-    disk: Disk,
+    disk: BatchDisk,
+    /// Snapshots that are neither written nor dropped.
+    received: BTreeMap<Index, Snapshot>,
+    /// The outputs of an iteration that has not ended.
+    held: Option<Vec<Output>>,
     long_command: Option<LongCommand>,
     /// In milliseconds.
     now: u64,
@@ -60,8 +65,7 @@ impl Cluster {
     pub fn new(count: u64, tail_bytes: u64) -> Cluster {
         let initial_members: Vec<_> = (1..=count).map(member_info).collect();
         let log = bootstrap_log(&initial_members);
-        let member =
-            |id| (id, Member { replica: None, disk: Disk::new(log.clone()), long_command: None, now: 0, starts: 0 });
+        let member = |id| (id, Member { disk: BatchDisk::new(log.clone()), ..Member::default() });
         let mut cluster = Cluster {
             members: (1..=count).map(member).collect(),
             links: BTreeMap::new(),
@@ -94,16 +98,14 @@ impl Cluster {
 
     /// The position of the last durable entry of a member.
     pub fn durable(&self, id: u64) -> (Index, Term) {
-        let log = self.members[&id].disk.log();
-        (log.last(), log.stamp(log.last()).expect("the last entry has a stamp").term)
+        let durable = &self.members[&id].disk.durable;
+        durable.entries.last().map_or(durable.before, |entry| (Index(entry.index), Term(entry.term)))
     }
 
     /// Starts a member. A new one starts with empty files.
     pub fn start(&mut self, id: u64) {
         let tail_bytes = self.tail_bytes;
-        let new =
-            || Member { replica: None, disk: Disk::new(Recovered::default()), long_command: None, now: 0, starts: 0 };
-        let member = self.members.entry(id).or_insert_with(new);
+        let member = self.members.entry(id).or_default();
         member.starts += 1;
         let MemberInfo { name, client_urls, .. } = member_info(id);
         let config = Config {
@@ -120,7 +122,7 @@ impl Cluster {
             strict_reconfig_check: true,
             seed: member.starts << 8 | id,
         };
-        member.replica = Some(Replica::new(config, member.disk.durable()));
+        member.replica = Some(Replica::new(config, member.disk.durable.clone()));
         self.input(id, Input::InboxEmpty);
     }
 
@@ -129,8 +131,33 @@ impl Cluster {
     pub fn crash(&mut self, id: u64, lost: usize) {
         let member = self.member(id);
         member.replica = None;
-        member.disk.fail(0, 0);
-        member.disk.lose(lost);
+        member.received.clear();
+        member.disk.crash(Survivors::default());
+        let durable = &mut member.disk.durable;
+        durable.entries.truncate(durable.entries.len() - lost);
+        durable.hard_state.commit = durable.hard_state.commit.min(durable.last());
+    }
+
+    /// Ends a member as a power failure does that keeps all but the hard state of the last batch.
+    pub fn tear(&mut self, id: u64) {
+        let disk = &mut self.member(id).disk;
+        disk.crash(disk.outcomes().into_iter().nth_back(1).expect("a batch is being written"));
+        self.crash(id, 0);
+    }
+
+    /// The member's iteration does not end until `release`.
+    pub fn hold(&mut self, id: u64) {
+        self.member(id).held = Some(Vec::new());
+    }
+
+    pub fn release(&mut self, id: u64) {
+        let out = self.member(id).held.take().expect("the member is held");
+        out.into_iter().for_each(|output| self.output(id, output));
+        self.input(id, Input::InboxEmpty);
+    }
+
+    pub fn unreachable(&mut self, id: u64, peer: u64) {
+        self.input(id, Input::Unreachable(MemberId(peer)));
     }
 
     /// From now on, all messages from and to this member are lost.
@@ -230,7 +257,8 @@ impl Cluster {
         let count = snapshots.len();
         for SnapshotInFlight { message, snapshot, .. } in snapshots {
             if delivered {
-                assert!(self.member(to).disk.receive(&snapshot), "there is one snapshot of an index at a time");
+                let earlier = self.member(to).received.insert(snapshot.0.applied(), snapshot.clone());
+                assert!(earlier.is_none(), "there is one snapshot of an index at a time");
                 self.input(to, Input::Snapshot { message, snapshot });
             }
             if is_answered {
@@ -276,7 +304,10 @@ impl Cluster {
         if self.stalled.contains(&id) {
             return;
         }
-        if let Some(persist) = self.member(id).disk.complete(count) {
+        let disk = &mut self.member(id).disk;
+        let last = disk.awaited().take(count).last();
+        if let Some(persist) = last {
+            disk.complete(persist);
             self.input(id, Input::Persisted(persist));
         }
     }
@@ -308,7 +339,7 @@ impl Cluster {
             for (from, to) in &busy {
                 self.deliver(*from, *to, usize::MAX);
             }
-            let written = |id: &u64| self.stalled.contains(id) || self.members[id].disk.pending_syncs() == 0;
+            let written = |id: &u64| self.stalled.contains(id) || self.members[id].disk.awaited().next().is_none();
             if busy.is_empty() && ids.iter().all(written) {
                 return;
             }
@@ -316,7 +347,10 @@ impl Cluster {
     }
 
     fn input(&mut self, id: u64, input: Input) {
-        let Some(replica) = self.member(id).replica.as_mut() else { return };
+        let Member { replica: Some(replica), held, .. } = self.member(id) else { return };
+        if let Some(out) = held {
+            return replica.step(input, out);
+        }
         let mut out = Vec::new();
         replica.step(input, &mut out);
         let is_last = |output: &Output| matches!(output, Output::Halt(_) | Output::Removed | Output::Stopped);
@@ -356,10 +390,11 @@ impl Cluster {
                 let to = message.to().0;
                 self.snapshots.push(SnapshotInFlight { from: id, to, message, snapshot });
             }
-            Output::DropSnapshot { index } => self.member(id).disk.drop_received(index),
+            Output::DropSnapshot { index } => assert!(self.member(id).received.remove(&index).is_some()),
             Output::Persist(batch) => {
-                let stamp = batch.snapshot.as_ref().map(|record| Stamp { term: record.term, chain: 0 });
-                self.member(id).disk.start(batch, stamp);
+                let Member { disk, received, .. } = self.member(id);
+                let snapshot = batch.snapshot.as_ref().and_then(|record| received.remove(&record.index));
+                disk.begin(batch, snapshot);
             }
             Output::Apply(command) => self.member(id).long_command = Some(command),
             _ => {}

@@ -9,6 +9,8 @@
 //! | `deliver A B [N]` | delivers N messages from A to B, or all |
 //! | `duplicate A B` | duplicates the first message in flight from A to B |
 //! | `drop A B` | loses all messages in flight from A to B |
+//! | `unreachable A B` | tells A that messages to B were lost |
+//! | `hold M`, `release M` | M takes all inputs between these two in one iteration |
 //! | `in-flight` | lists the messages and snapshots in flight |
 //! | `persist M [N]` | completes the next N batches with a sync on M's disk, or all |
 //! | `stabilize [M...]` | delivers messages and completes batches among these members, or all, until nothing is left |
@@ -23,6 +25,7 @@
 //! | `isolate M`, `reconnect` | loses all messages from and to M from now on; ends all isolations |
 //! | `stall M`, `heal M` | M's disk completes nothing; M's disk works again |
 //! | `crash M [losing N]` | M ends as in a power failure, and its disk also loses the last N durable entries |
+//! | `tear M` | M ends as in a power failure that keeps all but the hard state of its last batch |
 //! | `stop M`, `start M` | asks M to stop; starts M, with empty files if it is new |
 //! | `status` | shows the status of each member |
 //!
@@ -86,6 +89,10 @@ fn run(cluster: &mut Cluster, line: &str) {
         cluster.trace.extend(lines.lines().filter(kept).flat_map(|line| [line, "\n"]));
         return;
     }
+    execute(cluster, line);
+}
+
+fn execute(cluster: &mut Cluster, line: &str) {
     let words: Vec<_> = line.split_whitespace().collect();
     let number = |at: usize| -> u64 { words[at].parse().unwrap_or_else(|_| panic!("{line}: a number is missing")) };
     let count = |at: usize| words.get(at).map_or(usize::MAX, |_| number(at) as usize);
@@ -136,6 +143,10 @@ fn run(cluster: &mut Cluster, line: &str) {
         "isolate" => cluster.isolate(number(1)),
         "reconnect" => cluster.join(),
         "crash" => cluster.crash(number(1), if words.len() > 2 { number(3) as usize } else { 0 }),
+        "tear" => cluster.tear(number(1)),
+        "unreachable" => cluster.unreachable(number(1), number(2)),
+        "hold" => cluster.hold(number(1)),
+        "release" => cluster.release(number(1)),
         "stop" => cluster.stop(number(1)),
         "start" => cluster.start(number(1)),
         "status" => status(cluster),
@@ -143,7 +154,7 @@ fn run(cluster: &mut Cluster, line: &str) {
     }
 }
 
-fn pass(cluster: &mut Cluster, ids: &[u64]) {
+pub fn pass(cluster: &mut Cluster, ids: &[u64]) {
     ids.iter().for_each(|id| cluster.tick(*id));
     cluster.stabilize(ids);
 }
@@ -216,7 +227,7 @@ fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-fn single(key: &str) -> KeyRange {
+pub fn single(key: &str) -> KeyRange {
     KeyRange { start: bytes(key), end: RangeEnd::Single }
 }
 

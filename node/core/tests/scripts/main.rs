@@ -13,16 +13,24 @@
 //!
 //! After a change of behaviour, `DETCD_REWRITE=1 cargo test -p detcd-core --test scripts` replaces the expected outputs
 //! by the present ones. Review the diff.
+// The simulator depends on the core, so its disk is included as a file.
+#[expect(dead_code, reason = "scripts make no checkpoints")]
+#[path = "../../../../sim/core/src/engine/batch_disk.rs"]
+mod batch_disk;
 mod cluster;
 mod commands;
-#[path = "../disk/mod.rs"]
-mod disk;
 mod show;
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use detcd_core::{limits, proto::raftpb, types::Index};
+use detcd_core::{
+    limits,
+    mvcc::RangeOptions,
+    proto::raftpb,
+    state_machine::command::{Command, Range},
+    types::Index,
+};
 
 use self::{cluster::Cluster, commands::Script};
 
@@ -67,6 +75,22 @@ fn the_same_inputs_give_the_same_outputs_byte_for_byte() {
     }
 }
 
+/// The seeds of these members differ in the same bits as their ids. With equal timeouts they would split the vote for ever.
+#[test]
+fn members_with_adjacent_seeds_elect_a_leader() {
+    let mut cluster = Cluster::new(2, limits::LOG_TAIL_BYTES);
+    let [first, second] = [1, 2].map(|id| {
+        let campaigns = |_: &u32| {
+            cluster.tick(id);
+            cluster.drop_messages(id, 3 - id) > 0
+        };
+        (0..100).filter(campaigns).collect::<Vec<_>>()
+    });
+    assert_ne!(first, second);
+    (0..40).for_each(|_| commands::pass(&mut cluster, &[1, 2]));
+    assert_ne!(cluster.replica(1).unwrap().status().leader.0, 0);
+}
+
 #[test]
 fn a_follower_that_is_behind_receives_entries_in_messages_of_limited_size() {
     let mut cluster = Cluster::new(3, limits::LOG_TAIL_BYTES);
@@ -83,6 +107,21 @@ fn a_follower_that_is_behind_receives_entries_in_messages_of_limited_size() {
     assert_eq!(cluster.replica(1).unwrap().status(), cluster.replica(2).unwrap().status());
     let limit = limits::APPEND_BYTES_MAX as usize + 1_000;
     assert!(cluster.largest > value.len() * 10 && cluster.largest <= limit, "{} bytes", cluster.largest);
+}
+
+#[test]
+fn a_range_may_be_in_the_log_but_no_command_that_is_too_large() {
+    let mut cluster = Cluster::new(3, limits::LOG_TAIL_BYTES);
+    commands::elect(&mut cluster, 1);
+    let (before, _) = cluster.durable(1);
+    cluster.propose(2, commands::put(Bytes::from_static(b"a"), vec![0; limits::REQUEST_BYTES_MAX].into()));
+    assert!(cluster.trace.contains("too large"), "{}", cluster.trace);
+    let range =
+        Range { range: commands::single("a"), options: RangeOptions::default(), keys_only: false, serializable: false };
+    cluster.propose(2, Command::Range(range));
+    cluster.stabilize(&[1, 2, 3]);
+    assert!(cluster.trace.contains("2 answers #2"), "{}", cluster.trace);
+    assert_eq!(cluster.replica(3).unwrap().status().applied, Index(before.0 + 1));
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! An acknowledged write is on the disks of a quorum, and no crash or change of leader loses it.
 //!
 //! How it checks: the checker follows each member's log, in memory and on disk, by the events that the member reports.
-//! - When a leader commits an entry, a quorum of the voters that the leader knows holds this entry durably.
+//! - When a leader commits an entry, a quorum of the voters that the leader knows holds this entry durably. So it does if
+//!   another member commits the entry first.
 //! - A member acknowledges only committed entries.
 //! - What a member reports durable is on its disk.
 //! - A member that restarts recovers everything that it had reported durable, and of its pending writes a prefix.
-//! - A new leader has every acknowledged entry of earlier terms. (Late votes can elect a leader of a past term. It may
+//! - A new leader has every committed entry of earlier terms. (Late votes can elect a leader of a past term. It may
 //!   lack newer entries, because it cannot commit anything.)
 //!
 //! What it does not see: a write that a client believes acknowledged although no member reports this (see
@@ -159,10 +160,11 @@ impl Durability {
     fn committed(&mut self, at: Nanos, node: NodeNumber, index: u64) -> Finding {
         let member = &mut self.members[node];
         let before = std::mem::replace(&mut member.commit, index).min(index);
-        if !member.is_leader && member.stepped_down_at != Some(at) {
+        let is_first = (1..index as usize).contains(&self.committed.len()) && before < index;
+        if !member.is_leader && member.stepped_down_at != Some(at) && !is_first {
             return Ok(NOTHING);
         }
-        let (is_leader, leader_term, voters) = (member.is_leader, member.leader_term, member.voters.clone());
+        let (decides, leader_term, voters) = (member.is_leader || is_first, member.leader_term, member.voters.clone());
         let entries = member.log.memory.get(before as usize..index as usize).map(<[EntryDigest]>::to_vec);
         let subject = || format!("{node} commits entry {index}");
         let Some(last) = entries.as_ref().and_then(|entries| entries.last()).copied() else {
@@ -170,14 +172,14 @@ impl Durability {
             return Violation::new(subject(), "the entry in its log", got).at_index(index).report();
         };
         // As a follower it may have committed an entry of any term.
-        if !is_leader && last.term != leader_term {
+        if !decides && last.term != leader_term {
             return Ok(NOTHING);
         }
         let position = index as usize - 1;
         let holds = |log: &MemberLog| log.durable.get(position).is_some_and(|held| held.matches(last));
         let holders: Vec<_> = self.members.iter().filter(|(.., it)| holds(&it.log)).map(|(_, id, _)| id).collect();
         if voters.iter().filter(|id| holders.contains(id)).count() <= voters.len() / 2 {
-            if !is_leader {
+            if !decides {
                 return Ok(NOTHING);
             }
             let ids = |ids: &[u64]| ids.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(" ");
@@ -247,6 +249,19 @@ impl Durability {
             }
         }
         member.verified = verified;
-        Ok(CHECKED)
+        self.has_last_committed(node, term)
+    }
+
+    /// With the last entry that was committed before this term, a log has all earlier ones (see `log_matching`).
+    fn has_last_committed(&self, node: NodeNumber, term: u64) -> Finding {
+        let mut committed = self.committed.iter().enumerate().filter_map(|(position, it)| Some((position, (*it)?)));
+        let Some((position, last)) = committed.rfind(|(_, it)| it.term < term) else { return Ok(CHECKED) };
+        if self.members[node].log.memory.get(position).is_some_and(|held| held.matches(last.entry)) {
+            return Ok(CHECKED);
+        }
+        let index = position as u64 + 1;
+        let subject = format!("{node} becomes leader in term {term}");
+        let expected = format!("entry {index} of term {} in its log, as it was committed", last.entry.term);
+        Violation::new(subject, expected, "it has no such entry").at_index(index).report()
     }
 }

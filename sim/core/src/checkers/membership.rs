@@ -203,7 +203,7 @@ impl Membership {
             let expected = || format!("no change, as it is not valid: {}", before.show());
             return check(before == now, || violation(expected(), &now));
         }
-        if now.voters.is_empty() || before.distance(&now) > 1 {
+        if now.voters.is_empty() || !now.voters.is_disjoint(&now.learners) || before.distance(&now) > 1 {
             let expected = format!("a change of one member that keeps a voter, from {}", before.show());
             return violation(expected, &now).report();
         }

@@ -10,8 +10,8 @@
 //!   votes are durable.
 //! - A member that accepts entries has all of them on its disk.
 //! - A candidate has been granted a pre-vote by a majority, and a member that hears from a leader grants no vote. Neither
-//!   holds for the target of a leader transfer.
-//! - A leader commits only up to an entry of its own term.
+//!   holds for the target of a leader transfer. A member may repeat its vote, and does not hear a leader that it knows to be removed.
+//! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
 //! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that it
 //!   does not know to be committed.
 //! - No other member and no caller learns that a conf change is committed before this is durable on the member that says
@@ -20,7 +20,10 @@
 //! What it does not see: whether a disk keeps what it reports as durable (see `durability`).
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use detcd_core::event::{NodeEvent, Role};
+use detcd_core::{
+    event::{NodeEvent, Role},
+    types::MemberId,
+};
 
 use super::shared::{
     finding::{CHECKED, Checker, Finding, NOTHING, Violation},
@@ -39,6 +42,8 @@ pub struct RaftRules {
     members: PerMember<Member>,
     /// The members that granted a pre-vote, by the candidate and its term.
     pre_votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
+    /// The same for votes.
+    votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
     /// The members that their leader has asked to take over, each with the term of its election. It needs no pre-votes, and has
     /// the votes of members that hear from the leader.
     successors: BTreeSet<(u64, u64)>,
@@ -56,7 +61,9 @@ struct Member {
     conf_changes: BTreeSet<u64>,
     leads_in: Option<u64>,
     /// The voters, as far as the member has applied its log.
-    voters: usize,
+    voters: Vec<MemberId>,
+    /// It ignores their messages. Learners may be missing.
+    removed: Vec<MemberId>,
     /// When it last heard from the leader that it follows.
     heard_at: Option<Nanos>,
     /// A message may have ended its term. It reports that only after all messages that came at the same time.
@@ -87,6 +94,11 @@ struct Batch {
 }
 
 impl Member {
+    fn change_voters(&mut self, voters: &[MemberId]) {
+        self.removed.extend(self.voters.iter().filter(|id| !voters.contains(id)));
+        self.voters = voters.to_vec();
+    }
+
     fn hear_of_term(&mut self, term: u64) {
         if term > self.written.term {
             self.heard_at = None;
@@ -141,8 +153,9 @@ impl RaftRules {
                 let is_conf_change = |(index, term): &(u64, &u64)| self.conf_changes.contains(&(*index, **term));
                 let conf_changes = (1..).zip(&terms).filter(is_conf_change).map(|(index, _)| index).collect();
                 let disk = Disk { term: term.0, vote: vote.0, commit: commit.0, last: terms.len() as u64 };
-                let (voters, commit, written, durable) = (members.voters.len(), commit.0, disk, disk);
+                let (voters, commit, written, durable) = (members.voters.clone(), commit.0, disk, disk);
                 *member = Member { terms, conf_changes, voters, commit, written, durable, ..Member::default() };
+                member.removed.clone_from(&members.removed);
             }
             NodeEvent::Appended { index, term, .. } => {
                 member.cut_log(index.0);
@@ -169,12 +182,17 @@ impl RaftRules {
             }
             NodeEvent::RoleChanged { role, term, .. } => {
                 (member.leads_in, member.heard_at) = ((*role == Role::Leader).then_some(term.0), None);
-                if *role == Role::Candidate {
-                    return self.candidate(node, term.0);
+                match role {
+                    Role::Candidate => return self.candidate(node, term.0),
+                    Role::Leader => return self.elected(node, term.0),
+                    _ => {}
                 }
             }
-            NodeEvent::ConfChangeApplied { voters, .. } => member.voters = voters.len(),
-            NodeEvent::SnapshotInstalled { members, .. } => member.voters = members.voters.len(),
+            NodeEvent::ConfChangeApplied { voters, .. } => member.change_voters(voters),
+            NodeEvent::SnapshotInstalled { members, .. } => {
+                member.voters.clone_from(&members.voters);
+                member.removed.clone_from(&members.removed);
+            }
             NodeEvent::Received { kind, term, from, rejects, .. } => {
                 self.received(node, kind, from.0, term.0, *rejects, at)
             }
@@ -196,6 +214,7 @@ impl RaftRules {
     fn received(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, rejects: bool, at: Nanos) {
         let member = &mut self.members[node];
         match kind {
+            "heartbeat" | "append" if member.removed.contains(&MemberId(from)) => {}
             "heartbeat" | "append" if term == member.written.term => {
                 member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
             }
@@ -212,7 +231,8 @@ impl RaftRules {
         let is_successor = self.successors.contains(&(from, term));
         let member = &mut self.members[node];
         let hears = member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
-        *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor;
+        let is_repeated = (member.written.term, member.written.vote) == (term, from);
+        *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor && !is_repeated;
         if is_successor || kind == "vote" && !hears {
             member.hear_of_term(term);
         }
@@ -224,15 +244,24 @@ impl RaftRules {
             let (does, expected) = (format!("sends {kind} to {to:x}"), "no vote while a leader is alive".to_owned());
             return broken(node, does, expected, "it heard from its leader when it was asked".to_owned());
         }
-        if kind == "pre_vote_response" {
-            let id = self.members.id(node);
-            self.pre_votes.entry((to, term)).or_default().insert(id);
+        let votes = if kind == "pre_vote_response" { &mut self.pre_votes } else { &mut self.votes };
+        votes.entry((to, term)).or_default().insert(self.members.id(node));
+        Ok(CHECKED)
+    }
+
+    fn elected(&self, node: NodeNumber, term: u64) -> Finding {
+        let voters = &self.members[node].voters;
+        let votes = self.votes.get(&(self.members.id(node), term));
+        let granted = voters.iter().filter(|voter| votes.is_some_and(|votes| votes.contains(&voter.0))).count();
+        if granted < voters.len() / 2 {
+            let expected = format!("votes of a majority of {} voters", voters.len());
+            return broken(node, format!("becomes leader in term {term}"), expected, format!("{granted} of others"));
         }
         Ok(CHECKED)
     }
 
     fn candidate(&mut self, node: NodeNumber, term: u64) -> Finding {
-        let (id, voters) = (self.members.id(node), self.members[node].voters);
+        let (id, voters) = (self.members.id(node), self.members[node].voters.len());
         let granted = self.pre_votes.get(&(id, term)).map_or(0, |from| from.iter().filter(|from| **from != id).count());
         if granted < voters / 2 && !self.successors.contains(&(id, term)) {
             let expected = format!("pre-votes of a majority of {voters} voters");

@@ -1,13 +1,15 @@
 //! The disk of a core that runs without a node: it takes the batches of the log as they are, and has no files.
 //!
 //! Batches become durable in order. A crash keeps some of the first ones that were not durable, and some entries of the next one.
+//!
+//! It uses only the core, because `node/core/tests/scripts` includes this file.
 use std::collections::VecDeque;
 
 use detcd_core::{
     consensus::Entry,
     image,
     replica::{Persist, Recovered, Snapshot},
-    types::{Index, PersistId},
+    types::{Index, PersistId, Term},
 };
 
 #[derive(Clone, Default)]
@@ -77,13 +79,16 @@ impl BatchDisk {
         }
     }
 
-    /// Replaces the log up to the snapshot, if the disk knows that to be committed. Returns whether it does.
-    pub fn checkpoint(&mut self, snapshot: &Snapshot) -> bool {
+    /// Stores the snapshot, if the disk knows its entries to be committed. Returns whether it does. The last `kept` of them stay in the log.
+    pub fn checkpoint(&mut self, snapshot: &Snapshot, kept: u64) -> bool {
         let (index, durable) = (snapshot.0.applied(), &mut self.durable);
-        let is_possible = durable.before.0 < index && index <= durable.hard_state.commit.min(durable.last());
+        let is_possible =
+            durable.snapshot.0.applied() < index && index <= durable.hard_state.commit.min(durable.last());
         if is_possible {
-            durable.entries.drain(..(index.0 - durable.before.0.0) as usize);
-            durable.before = (index, snapshot.0.applied_term());
+            let count = (index.0 - durable.before.0.0).saturating_sub(kept) as usize;
+            if let Some(last) = durable.entries.drain(..count).next_back() {
+                durable.before = (Index(last.index), Term(last.term));
+            }
             durable.snapshot = snapshot.clone();
         }
         is_possible
@@ -104,7 +109,7 @@ impl BatchDisk {
 
 #[cfg(test)]
 mod tests {
-    use detcd_core::{format::wal::HardState, types::Term};
+    use detcd_core::format::wal::HardState;
 
     use super::*;
 

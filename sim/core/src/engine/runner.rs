@@ -204,6 +204,8 @@ pub struct Shared {
     pub exits: Vec<(NodeNumber, String)>,
     /// Machines on which a change of the membership was not completed after the faults.
     pub incomplete: Vec<NodeNumber>,
+    /// How a replica of the fast world has broken its contract.
+    pub breach: Option<String>,
 }
 
 /// Executes a run. `progress` gets the simulated time now and then.
@@ -238,6 +240,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
         let text = format!("after the faults, these machines did not join or leave the cluster as planned: {machines}");
         abort = Some(Abort { kind: "incomplete", text });
     }
+    let abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: "contract", text }));
     // A simulation that hangs may hold the lock. Then the report has only the abort.
     let results = recorder.and_then(|recorder| {
         recorder.try_with(LOCK_TIMEOUT, |record| {
@@ -339,10 +342,11 @@ async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
         bug: plan.bug,
         fault_stats,
     };
-    let fast::Troubles { exits, incomplete } = fast::simulate(setup);
+    let fast::Troubles { exits, incomplete, breach } = fast::simulate(setup);
     recorder.flush();
     let mut shared = shared.lock();
     (shared.exits, shared.incomplete) = (exits, incomplete);
+    shared.breach = breach;
 }
 
 fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {

@@ -31,9 +31,17 @@ pub enum Effect {
     Replace {
         is_learner: bool,
     },
+    /// Only the fast world has it.
+    RandomRequests {
+        period: Duration,
+    },
 }
 
 impl Effect {
+    pub fn is_in_full_world(self) -> bool {
+        !matches!(self, Effect::RandomRequests { .. })
+    }
+
     pub fn is_in_fast_world(self) -> bool {
         self != Effect::FailedWrites
     }

@@ -7,10 +7,13 @@ use tonic::async_trait;
 use super::{
     Effect, Fault, FaultFields, Injection, Properties, Targets,
     context::Context,
+    effect::millis,
+    fields::{HOUR_MS, REQUIRED},
     quorum::majority,
     reconfigure::{Arrival, REMOVED},
 };
 use crate::{
+    fields::Span,
     history::{ExitKind, NodeNumber, OperatorRequest, Text},
     monitor::target::Order,
     world::addresses::{node_ip, peer_url},
@@ -27,6 +30,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(RivalOperators),
         Box::new(TransferLeadership),
         Box::new(RefusedRemoval),
+        Box::new(RandomOperators { period_ms: REQUIRED }),
     ]
 }
 
@@ -412,6 +416,39 @@ impl Fault for RivalOperators {
             context.wait_before_retry().await;
         }
         changes
+    }
+}
+
+#[derive(Debug, Clone)]
+struct RandomOperators {
+    period_ms: Span,
+}
+
+#[async_trait]
+impl Fault for RandomOperators {
+    fn kind(&self) -> &'static str {
+        "random_operators"
+    }
+
+    fn description(&self) -> &'static str {
+        "any member is asked for any change of the members or of the leader, again and again; only in the fast world"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "the mean time from one request to the next, in milliseconds";
+        fields.span("period_ms", doc, 1..=HOUR_MS, &mut self.period_ms);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties { targets: Targets::OneNode, reconfigures: true, ..Properties::NONE }
+    }
+
+    fn effect(&self) -> Option<Effect> {
+        Some(Effect::RandomRequests { period: millis(self.period_ms) })
+    }
+
+    async fn inject(&self, _: &Injection<'_>) -> u64 {
+        unreachable!("the full world refuses this fault")
     }
 }
 

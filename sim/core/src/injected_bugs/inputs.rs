@@ -1,4 +1,5 @@
 //! Bugs that change what a replica gets to see.
+use bytes::Bytes;
 use detcd_core::{
     consensus::Message,
     long_work::Preview,
@@ -28,6 +29,12 @@ impl<R: Step> Broken<R> {
     /// The input that the replica gets instead of this one, if any.
     pub fn alter_input(&mut self, input: Input, out: &mut Vec<Output>) -> Option<Input> {
         match input {
+            Input::Message(message) if self.bug == Bug::CountedLearner => {
+                if let Some(forged) = self.as_of_voter(&message) {
+                    self.replica.step(Input::Message(forged), out);
+                }
+                Some(Input::Message(message))
+            }
             Input::Message(message) => self.alter_message(message).map(Input::Message),
             Input::Propose(proposal) => Some(Input::Propose(self.alter_proposal(proposal, out))),
             Input::Watch { stream, request } => {
@@ -49,6 +56,14 @@ impl<R: Step> Broken<R> {
             }
             input => self.alter_other(input, out),
         }
+    }
+
+    /// A learner's acknowledgement, in the name of a voter.
+    fn as_of_voter(&self, message: &Message) -> Option<Message> {
+        let membership = &self.replica.state_machine().membership;
+        let voter = membership.voters().find(|voter| voter.id != message.to())?;
+        let is_counted = message.kind() == "append_response" && membership.get(message.from())?.is_learner;
+        is_counted.then(|| altered(message, |message| message.from = Some(voter.id.0)))
     }
 
     fn revision(&self) -> Revision {
@@ -77,6 +92,12 @@ impl<R: Step> Broken<R> {
                 Some(Input::Previewed(previewed))
             }
             (Bug::LostSnapshotReport, Input::SnapshotSent { .. }) => None,
+            (Bug::LostSnapshotError, Input::SnapshotSent { delivered: false, .. }) => None,
+            (Bug::LostConfChangeError, input @ Input::ConfChange { ticket, .. })
+            | (Bug::LostTransferAnswer, input @ Input::Transfer { ticket, .. }) => {
+                self.marked.push(ticket);
+                Some(input)
+            }
             (Bug::IgnoredSnapshot, Input::Snapshot { snapshot, .. }) => {
                 out.push(Output::DropSnapshot { index: snapshot.0.applied() });
                 None
@@ -170,18 +191,20 @@ pub fn altered(message: &Message, alter: impl FnOnce(&mut raftpb::Message)) -> M
     Message::decode(&message.encode_to_vec()).expect("a valid message")
 }
 
-/// Adds a byte to the value of each put, so that the entry stays valid.
 fn alter_values(message: &mut raftpb::Message) {
     for entry in &mut message.entries {
-        let Some(data) = &entry.data else { continue };
-        let Ok(mut request) = detcd_core::proto::etcdserverpb::InternalRaftRequest::decode(data.clone()) else {
-            continue;
-        };
-        if let Some(put) = &mut request.put {
-            put.value = [&put.value[..], b"!"].concat().into();
-            entry.data = Some(request.encode_to_vec().into());
+        if let Some(data) = entry.data.as_ref().and_then(with_other_value) {
+            entry.data = Some(data);
         }
     }
+}
+
+/// If this is the entry of a put, adds a byte to its value, so that the entry stays valid.
+pub fn with_other_value(data: &Bytes) -> Option<Bytes> {
+    let mut request = detcd_core::proto::etcdserverpb::InternalRaftRequest::decode(data.clone()).ok()?;
+    let put = request.put.as_mut()?;
+    put.value = [&put.value[..], b"!"].concat().into();
+    Some(request.encode_to_vec().into())
 }
 
 /// Replaces each addition of a learner by that of a voter.

@@ -18,6 +18,7 @@ use std::{fmt, iter, net::IpAddr, sync::LazyLock, time::Duration};
 use clap::{ValueEnum, builder::PossibleValue};
 use detcd_node::driver::Step;
 
+pub(crate) use self::inputs::with_other_value;
 pub use self::replica::Broken;
 use crate::{
     history::NodeNumber,
@@ -180,6 +181,26 @@ pub enum InjectedBug {
     UnsyncedSnapshot,
     /// A snapshot is renamed into place, and its directory is not synced before the log is removed.
     UnsyncedRename,
+    /// Members take a received snapshot for durable before the fsync.
+    EarlySnapshot,
+    /// A leader takes the acknowledgement of a learner for that of a voter, too.
+    CountedLearner,
+    /// One in 50 answers is sent twice.
+    DuplicateAnswer,
+    /// Linearizable reads that fail are never answered.
+    LostReadError,
+    /// Conf changes that fail are never answered.
+    LostConfChangeError,
+    /// Leader transfers are never answered.
+    LostTransferAnswer,
+    /// A leader is not told that a snapshot was lost.
+    LostSnapshotError,
+    /// In the fast world, entries that conflict with a received snapshot stay on disk.
+    KeptConflicts,
+    /// In the fast world, one member reads puts back from its disk with other values.
+    MisreadValue,
+    /// In the fast world, one member reads removals of members back from its disk as empty entries.
+    MisreadRemoval,
     /// Which messages are sent depends on a counter that all runs of the process share.
     GlobalCounter,
     /// The order of messages depends on memory addresses.
@@ -324,7 +345,7 @@ pub fn list() -> String {
         out += &format!("{bug}: {breaks}\n");
         let mut rows = DETECTIONS.iter().filter(|detection| detection.bug == *bug).peekable();
         if rows.peek().is_none() {
-            out += &format!("  found in {}\n", SWARM.join(", "));
+            out += &format!("  found in {}\n", bug.storm().unwrap_or(SWARM[0]));
         }
         for detection in rows {
             out += &format!("  {} in {}\n", detection.found_by, detection.scenarios.join(", "));
@@ -379,6 +400,19 @@ impl InjectedBug {
     /// Whether the bug strikes at a member that is in this term.
     fn strikes_in(self, term: u64) -> bool {
         self.is_crude() || term > FIRST_TERM
+    }
+
+    /// The scenario of the fast world that finds the bug, if the swarm of the full world need not.
+    pub fn storm(self) -> Option<&'static str> {
+        use InjectedBug::*;
+        match self {
+            DuplicateAnswer | LostReadError | MisreadValue => Some("scenarios/fast/storm-of-elections.toml"),
+            EarlySnapshot | LostSnapshotError | KeptConflicts => Some("scenarios/fast/storm-of-snapshots.toml"),
+            CountedLearner | LostConfChangeError | LostTransferAnswer | MisreadRemoval => {
+                Some("scenarios/fast/storm-of-changes.toml")
+            }
+            _ => None,
+        }
     }
 
     /// Whether no single run can show the bug, but only the comparison of two.

@@ -42,6 +42,7 @@ impl<R: Step> Broken<R> {
     fn alter_persist(&mut self, mut persist: Persist, out: &mut Vec<Output>) {
         let is_early = match self.bug {
             Bug::EarlyDurable => true,
+            Bug::EarlySnapshot => persist.snapshot.is_some(),
             Bug::EarlyVote => persist.entries.is_empty(),
             _ => false,
         };
@@ -95,6 +96,10 @@ impl<R: Step> Broken<R> {
         match (self.bug, &mut output) {
             (Bug::MissedWakeup, _) if self.is_one_in(10) => return self.held.push(output),
             (Bug::LostAnswer, _) if self.is_one_in(100) => return,
+            (Bug::DuplicateAnswer, _) if self.is_one_in(50) => out.push(output.clone()),
+            (Bug::LostReadError, Output::ReadReady { result: Err(_), .. }) => return,
+            (Bug::LostConfChangeError, Output::Respond { answer, .. }) if answer.result.is_ok() => {}
+            (_, Output::Respond { ticket, .. }) if self.marked.contains(ticket) => return,
             (Bug::WrongRevision, Output::Respond { answer, .. }) if self.is_one_in(20) => {
                 answer.revision = Revision(answer.revision.0 - 1);
             }

@@ -31,6 +31,8 @@ pub struct Broken<R> {
     blocked: Option<Vec<Input>>,
     /// A watch update that the next one overtakes.
     pub(super) overtaken: Option<WatchUpdate>,
+    /// The requests whose answers the bug may lose.
+    pub(super) marked: Vec<Ticket>,
     outputs: Vec<Output>,
     pub(super) ticks: u64,
     /// Counts the things of which the bug affects one in some.
@@ -51,6 +53,7 @@ impl<R: Step> Broken<R> {
             held: Vec::new(),
             blocked: None,
             overtaken: None,
+            marked: Vec::new(),
             outputs: Vec::new(),
             ticks: 0,
             count: seed.child("bug", node.0 as u64).0 % 16,

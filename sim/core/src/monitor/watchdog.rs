@@ -48,6 +48,7 @@ pub struct Abort {
     /// - "hang": simulated time stood still.
     /// - "memory": the run needed too much memory.
     /// - "exit": a node's process ended by itself, and the scenario does not expect this.
+    /// - "contract": in the fast world, a replica broke its contract with its driver,
     /// - "incomplete": a change of the membership was not completed after the faults.
     pub kind: &'static str,
     pub text: String,

@@ -48,7 +48,7 @@ pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
 /// The last event before a panic, a hang or too much memory, or that of the process that ended by itself.
 fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
     match abort.kind {
-        "incomplete" => None,
+        "incomplete" | "contract" => None,
         "exit" => history.iter().rev().find(|stamped| match &stamped.event {
             Event::Exited { node, .. } => abort.text.contains(&format!(" {node} ")),
             _ => false,
@@ -62,7 +62,7 @@ impl Symptom<'_> {
     /// noticed what a checker has seen before.
     pub fn rank(&self, run: &Run) -> usize {
         match self.what {
-            What::Abort(Abort { kind: "exit" | "incomplete", .. }) => usize::MAX,
+            What::Abort(Abort { kind: "exit" | "incomplete" | "contract", .. }) => usize::MAX,
             What::Abort(_) => 0,
             What::Violation(name, _) => 1 + run.checkers.iter().position(|(other, _)| *other == name).unwrap_or(0),
         }

@@ -1,5 +1,5 @@
 //! One entry of a scenario's `faults`: a fault that is injected again and again.
-use super::{Cluster, DAY_MS};
+use super::{Cluster, DAY_MS, World};
 use crate::{
     faults,
     faults::{Fault, FaultFields, Targets, partition::Shape, quorum::quorum_remains},
@@ -42,7 +42,13 @@ const HOUR_MS: i64 = 3_600_000;
 
 impl FaultEntry {
     /// `taken` are the names of the entries before it.
-    pub fn read(fields: &mut Fields, cluster: &Cluster, run_ms: u64, taken: &[String]) -> Option<FaultEntry> {
+    pub fn read(
+        fields: &mut Fields,
+        world: World,
+        cluster: &Cluster,
+        run_ms: u64,
+        taken: &[String],
+    ) -> Option<FaultEntry> {
         let mut kinds = faults::kinds();
         let variants: Vec<_> = kinds.iter().map(|fault| (fault.kind(), fault.description())).collect();
         let kind = fields.variant("kind", "what happens", &variants)?;
@@ -56,6 +62,9 @@ impl FaultEntry {
         check_target(fields, &*fault, target, cluster);
         let duration_ms = fields.span("duration_ms", "how long it lasts each time, in milliseconds", 1..=HOUR_MS, None);
         fault.fields(&mut FaultFields::Read(fields));
+        if world == World::Full && fault.effect().is_some_and(|effect| !effect.is_in_full_world()) {
+            fields.wrong("kind", "only the fast world has this fault; expected another one");
+        }
         let quorum_doc = "whether the fault is injected only while a quorum remains without its target";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         check_cut(fields, &*fault, target, cluster.nodes);

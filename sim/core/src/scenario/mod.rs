@@ -347,7 +347,7 @@ impl Scenario {
         let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
         let mut names = Vec::new();
         let faults = fields.tables("faults", "the faults that are injected", faults::kinds().len(), |fields| {
-            let fault = FaultEntry::read(fields, &cluster, run_ms, &names)?;
+            let fault = FaultEntry::read(fields, world, &cluster, run_ms, &names)?;
             names.push(fault.name.clone());
             Some(fault)
         });

@@ -37,9 +37,12 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
     let is_of_node =
         |request: &Request| matches!(request, Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_));
     let mix = workload.mix;
+    let has = |kind| scenario.faults.iter().any(|entry| entry.fault.kind() == kind);
+    let has_operator = has("replace_member") || has("transfer_leadership");
     let settings = [
         (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
-        (cluster.spares > 0, "cluster.spares"),
+        (cluster.spares > 0 && !has("random_operators"), "cluster.spares without random_operators"),
+        (has_operator && has("random_operators"), "replace_member or transfer_leadership beside random_operators"),
         (cluster.upkeep != Default::default(), "cluster.upkeep"),
         (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent (it has the fault loss)"),
         (cluster.signs_tokens, "cluster.jwt"),
@@ -79,5 +82,9 @@ mod tests {
         let text = error("world = 'fast'\ncluster.jwt = true\nworkload = { users = 1, fragment_percent = 5 }");
         assert!(text.contains("cluster.jwt; workload.fragment_percent; workload.users; remove that"), "{text}");
         assert!(error("network.doubled_percent = 1").contains("only the fast world has network.doubled_percent"));
+        let faults = "faults = [{ kind = 'random_operators', period_ms = 5, at_ms = [1], duration_ms = 9 }, \
+                      { kind = 'replace_member', at_ms = [1], duration_ms = 9 }]";
+        assert!(error(faults).contains("only the fast world has this fault"));
+        assert!(error(&format!("world = 'fast'\n{faults}")).contains("beside random_operators"));
     }
 }

@@ -433,6 +433,18 @@ impl World {
         if !voters.iter().all(keeps) || self.isolated.is_some_and(|at| voters.iter().any(|(voter, _)| *voter == at)) {
             return;
         }
+        let to = MemberId(id(candidate));
+        let vote = NodeEvent::Sent {
+            to,
+            kind: "vote_response",
+            term: Term(term),
+            index: Index(0),
+            commit: Index(0),
+            rejects: false,
+        };
+        for (voter, _) in voters.iter().filter(|(voter, _)| *voter != candidate) {
+            self.note(*voter, vote.clone());
+        }
         let count = self.members.len();
         let leader = &mut self.members[candidate];
         (leader.leads, leader.leader, leader.matched) = (true, Some(candidate), vec![0; count]);

@@ -246,7 +246,7 @@ fn members_that_differ_break_state_machine_safety() {
 #[test]
 fn two_leaders_in_a_term_break_election_safety() {
     let end = |history: &History| history.events.len() - 1;
-    breaks(ELECTION, |history| {
+    breaks_both(ELECTION, &["raft_rules"], |history| {
         let (node, term) = history.last_leader();
         let other = node.0 % 3;
         let event = NodeEvent::RoleChanged { role: Role::Leader, term, leader: MemberId(id(other)) };
@@ -454,13 +454,11 @@ fn a_changed_entry_after_a_restart_breaks_log_matching() {
     });
 }
 
-/// A leader in term 5 commits and acknowledges a write. Then another member without this entry becomes leader in
-/// `term`.
-fn elected_late(term: u64) -> Verdict {
+/// A leader in term 5 commits a write, which the third member lacks. Then these nodes do this.
+fn after_a_commit(then: &[(usize, NodeEvent)]) -> Verdict {
     let voters: Vec<_> = (1..=3).map(MemberId).collect();
     let configured = NodeEvent::ConfChangeApplied { index: Index(0), voters, learners: Vec::new(), valid: true };
-    let leads =
-        |node: u64, term: u64| NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: MemberId(node) };
+
     let appended = NodeEvent::Appended { index: Index(1), term: Term(5), hash: 7 };
     let persist = PersistId(1);
     let started = |term: u64| NodeEvent::PersistStarted {
@@ -482,10 +480,25 @@ fn elected_late(term: u64) -> Verdict {
             .for_each(|event| note(node, event));
     }
     note(1, NodeEvent::Committed { index: Index(1) });
-    note(1, NodeEvent::Acknowledged { request: RequestId(1), index: Index(1) });
-    note(3, leads(3, term));
+    then.iter().for_each(|(node, event)| note(*node, event.clone()));
     let stamped = (0..).zip(events).map(|(sequence, event)| Stamped { at: Nanos(sequence), sequence, event });
     check(DURABILITY, &stamped.collect::<Vec<_>>())
+}
+
+fn leads(node: u64, term: u64) -> NodeEvent {
+    NodeEvent::RoleChanged { role: Role::Leader, term: Term(term), leader: MemberId(node) }
+}
+
+fn elected_late(term: u64) -> Verdict {
+    after_a_commit(&[(1, NodeEvent::Acknowledged { request: RequestId(1), index: Index(1) }), (3, leads(3, term))])
+}
+
+#[test]
+fn a_committed_entry_counts_without_an_acknowledgement_and_without_a_leader() {
+    assert!(matches!(after_a_commit(&[(3, leads(3, 6))]), Verdict::Violated(_)));
+    let appended = NodeEvent::Appended { index: Index(2), term: Term(5), hash: 7 };
+    let committed = NodeEvent::Committed { index: Index(2) };
+    assert!(matches!(after_a_commit(&[(2, appended), (2, committed)]), Verdict::Violated(_)));
 }
 
 /// Its votes may arrive late. Such a leader cannot commit anything.

@@ -165,6 +165,19 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     after_start(&[&hears[..3], &asked_again].concat(), "no vote");
 }
 
+#[test]
+fn a_member_may_repeat_its_vote_and_does_not_hear_a_removed_leader() {
+    let asked_again = [received("heartbeat", OTHER, 2), received("vote", OTHER, 2), sent("vote_response", 2, 0, 0)];
+    after_start(&[&[written(1, 2, OTHER, 2, 0), durable(1)][..], &asked_again].concat(), "");
+    let has = |voters: &[u64]| {
+        let voters = voters.iter().copied().map(MemberId).collect();
+        [NodeEvent::ConfChangeApplied { index: Index(2), voters, learners: vec![], valid: true }]
+    };
+    let asked = [received("heartbeat", 13, 1), received("pre_vote", OTHER, 2), sent("pre_vote_response", 2, 0, 0)];
+    after_start(&[&has(&[OWN, OTHER, 13])[..], &has(&[OWN, OTHER]), &asked].concat(), "");
+    after_start(&[&has(&[OWN, OTHER, 13])[..], &has(&[OWN, 13]), &asked].concat(), "no vote");
+}
+
 /// After a pause, the messages of several terms arrive together.
 #[test]
 fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
@@ -181,10 +194,11 @@ fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
 }
 
 #[test]
-fn a_candidate_has_pre_votes_of_a_majority() {
+fn a_candidate_has_pre_votes_of_a_majority_and_a_leader_its_votes() {
     let voters = [OWN, OTHER, 13].map(MemberId).to_vec();
     let configured = NodeEvent::ConfChangeApplied { index: Index(2), voters, learners: vec![], valid: true };
     let stands = NodeEvent::RoleChanged { role: Role::Candidate, term: Term(2), leader: MemberId(0) };
     after_start(&[configured.clone(), stands.clone()], "pre-votes of a majority of 3 voters");
+    after_start(&[configured.clone(), leads(2)], "votes of a majority of 3 voters");
     after_start(&[configured, received("timeout_now", OTHER, 1), stands], "");
 }

@@ -84,6 +84,9 @@ impl World {
     }
 
     pub(super) fn respond(&mut self, process: Process, ticket: Ticket, answer: replica::Answer) {
+        if self.random_operators.wait_for(ticket) {
+            return self.random_operator_is_answered(ticket, answer.result);
+        }
         if ticket.0 & CHANGE_TRACE != 0 {
             return self.operator_is_answered(ticket, answer.result);
         }

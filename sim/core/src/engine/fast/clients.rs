@@ -134,7 +134,7 @@ impl World {
         self.recorder.record(Event::Return { op, outcome });
         // Now and then a client also moves without a reason, so that no member is left without calls.
         let moves = has_failed || self.below(100) == 0;
-        let other = NodeNumber(1 + self.below(self.machines.len() as u64) as usize);
+        let other = self.any_node();
         if let Some(client) = self.clients.all.get_mut(op.client() as usize) {
             client.open -= 1;
             client.node = if moves && client.node == node { other } else { client.node };

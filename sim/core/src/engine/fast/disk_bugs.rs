@@ -1,50 +1,77 @@
-//! The injected bugs of storage, for disks without files: what a member takes for durable, a power loss takes away.
+//! The injected bugs of storage, for disks without files: a member starts from something else than it has made durable.
 use detcd_core::{
+    consensus::Entry,
     format::wal::HardState,
+    proto::raftpb::{ConfChange, ConfChangeType, EntryType},
     replica::{Recovered, Snapshot},
-    types::{Index, Term},
+    types::PersistId,
 };
+use prost::Message as _;
 
-use crate::{engine::batch_disk::BatchDisk, injected_bugs::InjectedBug};
+use crate::{
+    engine::batch_disk::BatchDisk,
+    history::NodeNumber,
+    injected_bugs::{InjectedBug, with_other_value},
+};
 
 /// As in the full world.
 const SKIPPED_ONE_IN: u64 = 20;
 
 pub struct DiskBug {
     bug: Option<InjectedBug>,
+    node: NodeNumber,
     syncs: u64,
     /// What is really on the disk, if that is less than the member was told.
     really: Option<Recovered>,
-    /// The snapshot that a power loss brings back, with its last entry.
-    earlier_snapshot: Option<((Index, Term), Snapshot)>,
+    /// The snapshot that a power loss brings back.
+    earlier_snapshot: Option<Snapshot>,
 }
 
 impl DiskBug {
-    pub fn new(bug: Option<InjectedBug>) -> DiskBug {
-        DiskBug { bug, syncs: 0, really: None, earlier_snapshot: None }
+    pub fn new(bug: Option<InjectedBug>, node: NodeNumber) -> DiskBug {
+        DiskBug { bug, node, syncs: 0, really: None, earlier_snapshot: None }
     }
 
     /// The disk is replaced by an empty one.
     pub fn wipe(&mut self) {
-        *self = DiskBug::new(self.bug);
+        *self = DiskBug::new(self.bug, self.node);
     }
 
-    /// An fsync of the log is about to add to `durable`.
-    pub fn sync(&mut self, durable: &Recovered) {
+    /// See [`BatchDisk::complete`].
+    pub fn sync(&mut self, disk: &mut BatchDisk, batch: PersistId) {
         self.syncs += 1;
         let is_ignored = match self.bug {
             Some(InjectedBug::LyingDisk) => true,
             Some(InjectedBug::SkippedFsync) => self.syncs.is_multiple_of(SKIPPED_ONE_IN),
             _ => false,
         };
-        self.really = is_ignored.then(|| self.really.take().unwrap_or_else(|| durable.clone()));
+        self.really = is_ignored.then(|| self.really.take().unwrap_or_else(|| disk.durable.clone()));
+        let old = (self.bug == Some(InjectedBug::KeptConflicts)).then(|| disk.durable.entries.clone());
+        disk.complete(batch);
+        let Recovered { before, entries, .. } = &mut disk.durable;
+        if entries.is_empty() {
+            entries.extend(old.into_iter().flatten().filter(|entry| entry.index > before.0.0));
+        }
+    }
+
+    /// Changes what a process has read at its start.
+    pub fn read(&self, recovered: &mut Recovered) {
+        for entry in recovered.entries.iter_mut().filter(|_| self.node.0 == 1) {
+            match self.bug {
+                Some(InjectedBug::MisreadValue) if let Some(data) = with_other_value(&entry.data) => entry.data = data,
+                Some(InjectedBug::MisreadRemoval) if is_removal(entry) => {
+                    *entry = Entry { index: entry.index, term: entry.term, ..Entry::default() }
+                }
+                _ => {}
+            }
+        }
     }
 
     /// See [`BatchDisk::checkpoint`].
-    pub fn checkpoint(&mut self, disk: &mut BatchDisk, snapshot: &Snapshot) -> bool {
+    pub fn checkpoint(&mut self, disk: &mut BatchDisk, snapshot: &Snapshot, kept: u64) -> bool {
         let is_at_risk = matches!(self.bug, Some(InjectedBug::UnsyncedSnapshot | InjectedBug::UnsyncedRename));
-        let before = is_at_risk.then(|| (disk.durable.before, disk.durable.snapshot.clone()));
-        let is_written = disk.checkpoint(snapshot);
+        let before = is_at_risk.then(|| disk.durable.snapshot.clone());
+        let is_written = disk.checkpoint(snapshot, kept);
         if is_written {
             self.earlier_snapshot = before;
         }
@@ -56,9 +83,16 @@ impl DiskBug {
             *durable = really;
         }
         // The log after the earlier snapshot was removed, so no entry follows it.
-        if let Some((before, snapshot)) = self.earlier_snapshot.take() {
+        if let Some(snapshot) = self.earlier_snapshot.take() {
+            let before = (snapshot.0.applied(), snapshot.0.applied_term());
             let hard_state = HardState { commit: before.0, ..durable.hard_state };
             *durable = Recovered { before, snapshot, hard_state, entries: Vec::new() };
         }
     }
+}
+
+fn is_removal(entry: &Entry) -> bool {
+    let removes = |change: ConfChange| change.r#type() == ConfChangeType::ConfChangeRemoveNode;
+    entry.entry_type as i32 == EntryType::EntryConfChange as i32
+        && ConfChange::decode(entry.data.clone()).is_ok_and(removes)
 }

@@ -84,6 +84,10 @@ impl World {
         match effect(&planned) {
             Effect::Transfer => self.begin_transfer(fault, targets[0]),
             Effect::Replace { is_learner } => self.begin_replacement(fault, targets[0], is_learner),
+            Effect::RandomRequests { period } => {
+                self.after(Duration::ZERO, Due::RandomRequest(Box::new((period, end))));
+                self.queue.push(end.max(self.now), Due::FaultEnds(fault));
+            }
             effect => {
                 targets.iter().for_each(|target| self.apply(effect, *target, true));
                 self.change_cuts(&planned, &targets, 1);
@@ -97,6 +101,7 @@ impl World {
         let Active { name, targets, disturbed } = self.faults.active.remove(&fault).expect("the fault is on");
         let effects = match effect(&planned) {
             Effect::Cut | Effect::Latency(_) | Effect::Loss { .. } => self.disturbed(&planned, &targets) - disturbed,
+            Effect::RandomRequests { .. } => std::mem::take(&mut self.random_operators.changes),
             _ => targets.len() as u64,
         };
         self.change_cuts(&planned, &targets, -1);
@@ -140,7 +145,11 @@ impl World {
             Effect::Drift { ppm } => machine.drift_ppm += if begins { ppm } else { -ppm },
             Effect::Latency(extra) => delay(&mut network.latency[node.0], extra),
             Effect::Loss { ppm } => count(&mut network.loss_ppm[node.0], ppm),
-            Effect::Cut | Effect::Transfer | Effect::Replace { .. } | Effect::FailedWrites => {}
+            Effect::Cut
+            | Effect::Transfer
+            | Effect::Replace { .. }
+            | Effect::RandomRequests { .. }
+            | Effect::FailedWrites => {}
         }
         match (effect, begins, self.process(node)) {
             (Effect::Crash { power_loss, is_torn }, true, _) => self.kill(node, power_loss, is_torn),
@@ -167,7 +176,7 @@ impl World {
     /// A voter without a machine is node 0.
     fn voters(&self) -> Vec<NodeNumber> {
         match self.recorder.members().voters {
-            ids if ids.is_empty() => self.nodes().collect(),
+            ids if ids.is_empty() => self.nodes().take(self.scenario.cluster.nodes).collect(),
             ids => ids.into_iter().map(|id| self.node_of(MemberId(id)).unwrap_or(NodeNumber(0))).collect(),
         }
     }
@@ -189,15 +198,14 @@ impl World {
         (planned.keep_quorum && !remains).then(|| "no quorum would have remained".into())
     }
 
-    fn record_healthy(&self) {
+    pub(super) fn record_healthy(&self) {
         let divided: Vec<_> = self.faults.on().flat_map(|(planned, targets)| self.cuts(planned, targets)).collect();
         let is_affected =
             |node| self.faults.on().any(|(it, targets)| effect(it) != Effect::Cut && targets.contains(&node));
         let unaffected: Vec<_> = self.nodes().filter(|node| self.works(*node) && !is_affected(*node)).collect();
         let is_divided = |a, b| divided.contains(&(a, b)) || divided.contains(&(b, a));
         let nodes = healthy(&self.voters(), &unaffected, is_divided).into();
-        let is_changing =
-            self.faults.on().any(|(it, _)| matches!(effect(it), Effect::Transfer | Effect::Replace { .. }));
+        let is_changing = self.faults.on().any(|(it, _)| it.fault.properties().reconfigures);
         self.recorder.record(Event::Healthy { nodes, unaffected: unaffected.into(), is_changing });
     }
 }

@@ -13,7 +13,7 @@ use detcd_core::{
 };
 use detcd_node::{config::CLUSTER_VERSION, driver::Step};
 
-use super::{Due, Process, World, disk_bugs::DiskBug};
+use super::{Due, Process, World, contract::Contract, disk_bugs::DiskBug};
 use crate::{
     engine::batch_disk::{BatchDisk, Survivors},
     history::{Event, ExitKind, NodeNumber, OpId},
@@ -28,6 +28,8 @@ use crate::{
 
 /// What an entry is taken to add to a log on disk.
 const ENTRY_BYTES: u64 = 100;
+/// A checkpoint leaves fewer of its entries in the log.
+const KEPT_ENTRIES_BOUND: u64 = 4;
 const MILLION: i64 = 1_000_000;
 
 pub struct Machine {
@@ -48,6 +50,7 @@ pub struct Machine {
 
 pub struct Running {
     pub replica: Box<dyn Step>,
+    contract: Contract,
     inbox: VecDeque<Work>,
     outputs: Vec<Output>,
     busy_until: Duration,
@@ -76,19 +79,19 @@ impl Machine {
     pub fn of_new_cluster(scenario: &Scenario, seed: Seed, bug: Option<InjectedBug>) -> Vec<Machine> {
         let members: Vec<_> = (1..=scenario.cluster.nodes).map(|node| described(NodeNumber(node), "")).collect();
         let drift_max = u64::from(scenario.clock.drift_ppm_max);
-        let machine = |member: &Member| Machine {
-            member: member.id,
+        let machine = |node: NodeNumber| Machine {
+            member: members.get(node.0 - 1).map_or(MemberId(0), |member| member.id),
             disk: BatchDisk::new(bootstrap_log(&members)),
-            disk_bug: DiskBug::new(bug),
+            disk_bug: DiskBug::new(bug, node),
             process: None,
             starts: 0,
             start_blocks: 0,
             pauses: 0,
             stalls: 0,
             sync_delay: Duration::ZERO,
-            drift_ppm: seed.child("drift", member.id.0).draws().between(0, 2 * drift_max) as i64 - drift_max as i64,
+            drift_ppm: seed.child("drift", node.0 as u64).draws().between(0, 2 * drift_max) as i64 - drift_max as i64,
         };
-        members.iter().map(machine).collect()
+        (1..=members.len() + scenario.cluster.spares).map(NodeNumber).map(machine).collect()
     }
 
     /// Gives it to a new member, or to none. No process may run on it.
@@ -146,9 +149,10 @@ impl World {
             return;
         }
         machine.starts += 1;
-        let (id, number, recovered) = (machine.member, machine.starts, machine.disk.durable.clone());
+        let (id, number, mut recovered) = (machine.member, machine.starts, machine.disk.durable.clone());
         self.recorder.record(Event::Started { node, member: id.0 });
         self.note(node, recovered.event());
+        self.machine(node).disk_bug.read(&mut recovered);
         let cluster = &self.scenario.cluster;
         let config = Config {
             id,
@@ -165,6 +169,7 @@ impl World {
             seed: self.seed.child("node", node.0 as u64).child("start", number).0,
         };
         self.machine(node).process = Some(Running {
+            contract: Contract::new(&config, &recovered),
             replica: (self.wrap)(node, Replica::new(config, recovered)),
             inbox: VecDeque::new(),
             outputs: Vec::new(),
@@ -184,9 +189,7 @@ impl World {
     /// `is_torn`: whether the disk may keep some of what is not durable.
     pub(super) fn kill(&mut self, node: NodeNumber, power_loss: bool, is_torn: bool) {
         if self.process(node).is_some() {
-            let outcomes = self.machine(node).disk.outcomes();
-            let kept =
-                if is_torn { outcomes[self.below(outcomes.len() as u64) as usize] } else { Survivors::default() };
+            let kept = if is_torn { self.draw_survivors(node) } else { Survivors::default() };
             self.recorder.record(Event::Killed { node, power_loss });
             self.end_process(node, kept);
             if power_loss {
@@ -196,11 +199,20 @@ impl World {
         }
     }
 
+    fn draw_survivors(&mut self, node: NodeNumber) -> Survivors {
+        let outcomes = self.machine(node).disk.outcomes();
+        outcomes[self.below(outcomes.len() as u64) as usize]
+    }
+
+    /// The power may fail right afterwards.
     fn exit(&mut self, node: NodeNumber, kind: ExitKind, reason: String) {
         self.note(node, NodeEvent::Stopped { reason: reason.clone() });
         self.recorder.record(Event::Exited { node, kind });
-        let all = self.machine(node).disk.outcomes().pop().expect("a crash may keep everything");
-        self.end_process(node, all);
+        let kept = self.draw_survivors(node);
+        self.end_process(node, kept);
+        if kind == ExitKind::Removed {
+            self.plan_retirement(self.machines[node.0 - 1].member);
+        }
         if kind == ExitKind::Halted {
             self.machine(node).start_blocks += 1;
             self.troubles.exits.push((node, reason));
@@ -291,14 +303,23 @@ impl World {
     }
 
     fn step_tick(&mut self, process: Process) {
-        let (now, entries_max) = (self.clock(process), self.scenario.cluster.checkpoint_bytes / ENTRY_BYTES);
+        self.checkpoint(process);
+        let now = self.clock(process);
+        self.step(process, Input::Tick { now });
+    }
+
+    /// Ends the checkpoint that has begun, or begins one if the log is long.
+    fn checkpoint(&mut self, process: Process) {
+        let entries_max = self.scenario.cluster.checkpoint_bytes / ENTRY_BYTES;
+        let kept = self.below(KEPT_ENTRIES_BOUND);
         let Machine { disk, disk_bug, process: Some(running), .. } = self.machine(process.node) else { return };
-        let before = disk.durable.before.0;
-        running.checkpoint.take_if(|snapshot| snapshot.0.applied() <= before || disk_bug.checkpoint(disk, snapshot));
-        if running.checkpoint.is_none() && disk.durable.entries.len() as u64 > entries_max {
+        let latest = disk.durable.snapshot.0.applied();
+        running.checkpoint.take_if(|snapshot| snapshot.0.applied() <= latest);
+        if let Some(done) = running.checkpoint.take_if(|snapshot| disk_bug.checkpoint(disk, snapshot, kept)) {
+            self.note(process.node, NodeEvent::CheckpointDone { index: done.0.applied() });
+        } else if running.checkpoint.is_none() && disk.durable.last().0 > latest.0 + entries_max {
             running.checkpoint = Some(Snapshot(Box::new(running.replica.state_machine().clone())));
         }
-        self.step(process, Input::Tick { now });
     }
 
     pub(super) fn step(&mut self, process: Process, input: Input) {
@@ -308,9 +329,14 @@ impl World {
             _ => None,
         };
         event.into_iter().for_each(|event| self.note(process.node, event));
-        let Some(running) = self.running(process) else { return };
+        let Machine { disk, process: Some(running), .. } = &mut self.machines[process.node.0 - 1] else { return };
         let mut outputs = take(&mut running.outputs);
-        running.replica.step(input, &mut outputs);
+        let kept = running.contract.step(&mut *running.replica, input, &mut outputs, &disk.durable, &mut self.ledger);
+        if let Err(breach) = kept {
+            self.troubles
+                .breach
+                .get_or_insert_with(|| format!("{} {breach}, at {:.6}s", process.node, self.now.as_secs_f64()));
+        }
         outputs.drain(..).for_each(|output| self.start_output(process, output));
         if let Some(running) = self.running(process) {
             running.outputs = outputs;
@@ -320,6 +346,10 @@ impl World {
     fn start_output(&mut self, process: Process, output: Output) {
         let node = process.node;
         match output {
+            Output::Note(event @ NodeEvent::ConfChangeApplied { .. }) => {
+                self.note(node, event);
+                self.install_newcomers();
+            }
             Output::Note(event) => self.note(node, event),
             Output::Send(message) => {
                 self.note(node, message.sent());
@@ -365,8 +395,7 @@ impl World {
         let Some(running) = self.running(process) else { return };
         running.is_syncing = false;
         let Machine { disk, disk_bug, .. } = self.machine(process.node);
-        disk_bug.sync(&disk.durable);
-        disk.complete(batch);
+        disk_bug.sync(disk, batch);
         self.give(process, Input::Persisted(batch));
     }
 }

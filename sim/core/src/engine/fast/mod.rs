@@ -4,14 +4,17 @@
 //! members takes a time of its own, so they overtake each other, and some arrive twice.
 //!
 //! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` what its services do.
+//! `contract/` checks each step of a replica.
 mod api;
 mod clients;
+mod contract;
 mod disk_bugs;
 mod faults;
 mod machine;
 mod network;
 mod operator;
 mod queue;
+mod random_operators;
 mod watchers;
 
 use std::{sync::Arc, time::Duration};
@@ -24,8 +27,8 @@ use detcd_core::{
 use rand_chacha::ChaCha8Rng;
 
 use self::{
-    clients::Clients, faults::Faults, machine::Machine, network::Network, operator::Operator, queue::Queue,
-    watchers::Watcher,
+    clients::Clients, contract::Ledger, faults::Faults, machine::Machine, network::Network, operator::Operator,
+    queue::Queue, random_operators::RandomOperators, watchers::Watcher,
 };
 use super::injector::FaultStatsMap;
 use crate::{
@@ -65,6 +68,8 @@ pub struct Setup {
 pub struct Troubles {
     pub exits: Vec<(NodeNumber, String)>,
     pub incomplete: Vec<NodeNumber>,
+    /// The first time that a replica has broken its contract.
+    pub breach: Option<String>,
 }
 
 struct World {
@@ -83,6 +88,8 @@ struct World {
     watchers: Vec<Watcher>,
     faults: Faults,
     operator: Operator,
+    random_operators: RandomOperators,
+    ledger: Ledger,
     troubles: Troubles,
 }
 
@@ -101,7 +108,8 @@ enum Due {
     Applied(Process, Box<LongCommand>),
     Input(Process, Box<Input>),
     Message(Box<Message>),
-    Snapshot(Process, Box<(Message, Snapshot)>),
+    /// With the sender that waits for the result. A second copy has none.
+    Snapshot(Option<Process>, Box<(Message, Snapshot)>),
     NextCall(u64),
     Arrives(OpId),
     Returns(OpId, Box<Outcome>),
@@ -109,6 +117,10 @@ enum Due {
     Round,
     Fork(Seed),
     Reinstall(NodeNumber, MemberId),
+    /// With the mean time until the next one, and the end of all.
+    RandomRequest(Box<(Duration, Duration)>),
+    Join(NodeNumber),
+    Retire(MemberId),
     /// By its place in the schedule.
     FaultBegins(usize),
     FaultEnds(usize),
@@ -150,6 +162,8 @@ impl World {
             watchers: Watcher::all(&scenario.workload, seed),
             faults: Faults::new(schedule, fault_stats),
             operator: Operator::default(),
+            random_operators: RandomOperators::default(),
+            ledger: Ledger::default(),
             troubles: Troubles::default(),
             scenario,
         };
@@ -176,6 +190,14 @@ impl World {
 
     fn below(&mut self, bound: u64) -> u64 {
         self.random.next_u64() % bound
+    }
+
+    fn up_to(&mut self, most: Duration) -> Duration {
+        Duration::from_micros(self.below(most.as_micros() as u64))
+    }
+
+    fn any_node(&mut self) -> NodeNumber {
+        NodeNumber(1 + self.below(self.machines.len() as u64) as usize)
     }
 
     fn run_until(&mut self, end: Duration) {
@@ -207,10 +229,17 @@ impl World {
                 self.give_up_calls();
                 (0..self.watchers.len()).for_each(|watcher| self.let_watcher_act(watcher));
                 self.operate();
+                self.look_for_removed_members();
                 self.after(self.election / 4, Due::Round);
             }
             Due::Fork(timing) => self.random = timing.rng(),
             Due::Reinstall(node, member) => self.reinstall(node, member),
+            Due::RandomRequest(times) => self.ask_at_random(times.0, times.1),
+            Due::Join(node) => {
+                self.start(node);
+                self.record_healthy();
+            }
+            Due::Retire(member) => self.retire(member),
             Due::FaultBegins(fault) => self.begin_fault(fault),
             Due::FaultEnds(fault) => self.end_fault(fault),
         }

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 use detcd_core::{
     consensus::Message,
     replica::{Input, Snapshot},
+    types::MemberId,
 };
 
 use super::{Due, Process, World};
@@ -15,7 +16,9 @@ use crate::{
 };
 
 /// The second copy of a message is late by up to so many election timeouts.
-const COPY_ELECTIONS_MAX: u64 = 3;
+const COPY_ELECTIONS_MAX: u32 = 3;
+/// The sender learns of one in so many lost messages, as if its connection was reset.
+const NOTICED_ONE_IN: u64 = 4;
 
 /// What faults do to the links. Nodes are counted from 1.
 #[derive(Default)]
@@ -43,14 +46,22 @@ impl World {
         (!is_lost).then_some(latency + extra)
     }
 
+    /// How much later a second copy arrives, if there is one.
+    fn draw_copy(&mut self) -> Option<Duration> {
+        happens(self.scenario.network.doubled_ppm, &mut self.random)
+            .then(|| self.up_to(COPY_ELECTIONS_MAX * self.election))
+    }
+
     pub(super) fn send(&mut self, sender: Process, message: Message) {
-        let Some(to) = self.node_of(message.to()).filter(|to| self.process(*to).is_some()) else {
-            return self.after(Duration::ZERO, Due::Input(sender, Box::new(Input::Unreachable(message.to()))));
+        let to = self.node_of(message.to()).filter(|to| self.process(*to).is_some());
+        let Some(takes) = to.and_then(|to| self.travel(sender.node, to)) else {
+            if to.is_none() || self.below(NOTICED_ONE_IN) == 0 {
+                self.after(Duration::ZERO, Due::Input(sender, Box::new(Input::Unreachable(message.to()))));
+            }
+            return;
         };
-        let Some(takes) = self.travel(sender.node, to) else { return };
         // A second copy of a proposal would be applied twice.
-        if happens(self.scenario.network.doubled_ppm, &mut self.random) && !message.is_proposal() {
-            let late = Duration::from_micros(self.below(COPY_ELECTIONS_MAX * self.election.as_micros() as u64));
+        if let Some(late) = self.draw_copy().filter(|_| !message.is_proposal()) {
             self.after(takes + late, Due::Message(Box::new(message.clone())));
         }
         self.after(takes, Due::Message(Box::new(message)));
@@ -68,15 +79,23 @@ impl World {
 
     pub(super) fn send_snapshot(&mut self, sender: Process, message: Message, snapshot: Snapshot) {
         let to = message.to();
-        match self.node_of(to).and_then(|to| self.travel(sender.node, to)) {
-            Some(takes) => self.after(takes, Due::Snapshot(sender, Box::new((message, snapshot)))),
-            None => {
-                self.after(self.election, Due::Input(sender, Box::new(Input::SnapshotSent { to, delivered: false })))
-            }
+        let Some(takes) = self.node_of(to).and_then(|to| self.travel(sender.node, to)) else {
+            return self.report_snapshot(sender, to, false);
+        };
+        if let Some(late) = self.draw_copy() {
+            self.after(takes + late, Due::Snapshot(None, Box::new((message.clone(), snapshot.clone()))));
         }
+        self.after(takes, Due::Snapshot(Some(sender), Box::new((message, snapshot))));
     }
 
-    pub(super) fn deliver_snapshot(&mut self, sender: Process, message: Message, snapshot: Snapshot) {
+    /// If the answer is lost, the sender gives up after an election timeout.
+    fn report_snapshot(&mut self, sender: Process, to: MemberId, has_arrived: bool) {
+        let takes = self.node_of(to).and_then(|to| self.travel(to, sender.node));
+        let report = Input::SnapshotSent { to, delivered: has_arrived && takes.is_some() };
+        self.after(takes.unwrap_or(self.election), Due::Input(sender, Box::new(report)));
+    }
+
+    pub(super) fn deliver_snapshot(&mut self, sender: Option<Process>, message: Message, snapshot: Snapshot) {
         let (to, index) = (message.to(), snapshot.0.applied());
         let receiver = self.receiver(&message);
         let files = receiver.and_then(|receiver| self.running(receiver)).map(|running| &mut running.received);
@@ -85,6 +104,8 @@ impl World {
         if let Some(receiver) = receiver.filter(|_| delivered.is_some()) {
             self.give(receiver, Input::Snapshot { message, snapshot });
         }
-        self.give(sender, Input::SnapshotSent { to, delivered: delivered.is_some() });
+        if let Some(sender) = sender {
+            self.report_snapshot(sender, to, delivered.is_some());
+        }
     }
 }

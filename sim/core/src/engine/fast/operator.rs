@@ -11,7 +11,7 @@ use detcd_core::{
     types::{MemberId, Ticket, TraceId},
 };
 
-use super::{Due, World, machine::described};
+use super::{Due, Process, World, machine::described};
 use crate::history::{CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer};
 
 /// How long the operator waits for an answer, in election timeouts.
@@ -34,7 +34,7 @@ struct Job {
 }
 
 #[derive(Clone)]
-enum Step {
+pub enum Step {
     Transfer(MemberId),
     Change(ConfChange),
 }
@@ -76,19 +76,23 @@ impl World {
             Some(_) => return self.operator_is_answered(self.ticket(), Err(RequestError::Timeout)),
             None => {}
         }
-        let any = NodeNumber(1 + self.below(self.machines.len() as u64) as usize);
+        let any = self.any_node();
         let needs_leader = matches!(step, Step::Transfer(_) | Step::Change(ConfChange::Promote(_)));
         let node = self.recorder.leader().filter(|_| needs_leader).unwrap_or(any);
         let Some(process) = self.process(node) else { return };
-        self.operator.calls += 1;
-        let (ticket, until) = (self.ticket(), self.now + PATIENCE * self.election);
+        let until = self.now + PATIENCE * self.election;
         self.operator.job.iter_mut().for_each(|job| job.waits_until = Some(until));
+        self.ask(process, step, self.peers(node));
+    }
+
+    pub(super) fn ask(&mut self, process: Process, step: Step, peers: Peers) {
+        let ticket = self.next_ticket();
+        let node = process.node;
+        self.operator.calls += 1;
         self.recorder.record(Event::OperatorCall { change: self.operator.calls, node, what: request(&step) });
         let input = match step {
             Step::Transfer(to) => Input::Transfer { ticket, to },
-            Step::Change(change) => {
-                Input::ConfChange { ticket, trace: TraceId(ticket.0), change, peers: self.peers(node) }
-            }
+            Step::Change(change) => Input::ConfChange { ticket, trace: TraceId(ticket.0), change, peers },
         };
         self.give(process, input);
     }
@@ -96,6 +100,10 @@ impl World {
     /// That of the last call.
     fn ticket(&self) -> Ticket {
         Ticket(CHANGE_TRACE | self.operator.calls)
+    }
+
+    pub(super) fn next_ticket(&self) -> Ticket {
+        Ticket(self.ticket().0 + 1)
     }
 
     fn peers(&self, node: NodeNumber) -> Peers {
@@ -110,12 +118,7 @@ impl World {
         let is_last = ticket == self.ticket();
         let Some(job) = self.operator.job.as_mut().filter(|job| is_last && job.waits_until.is_some()) else { return };
         job.waits_until = None;
-        let outcome = match &result {
-            Ok(Response::Members(members)) => Ok(members.members().map(peer).collect()),
-            Ok(_) => Ok(Vec::new()),
-            Err(error) => Err(OperatorError { definite: error.is_definite(), why: error.to_string().into() }),
-        };
-        self.recorder.record(Event::OperatorReturn { change: self.operator.calls, outcome });
+        self.recorder.record(returned(ticket, &result));
         // A transfer is tried once. The errors of the conf changes say that an earlier attempt has succeeded.
         let is_done = matches!(
             (&job.steps[0], result),
@@ -143,6 +146,15 @@ impl World {
     }
 }
 
+pub fn returned(ticket: Ticket, result: &Result<Response, RequestError>) -> Event {
+    let outcome = match result {
+        Ok(Response::Members(members)) => Ok(members.members().map(peer).collect()),
+        Ok(_) => Ok(Vec::new()),
+        Err(error) => Err(OperatorError { definite: error.is_definite(), why: error.to_string().into() }),
+    };
+    Event::OperatorReturn { change: ticket.0 & !CHANGE_TRACE, outcome }
+}
+
 fn request(step: &Step) -> OperatorRequest {
     match step {
         Step::Transfer(to) => OperatorRequest::MoveLeader { to: to.0 },
@@ -151,7 +163,9 @@ fn request(step: &Step) -> OperatorRequest {
         }
         Step::Change(ConfChange::Promote(member)) => OperatorRequest::Promote { member: member.0 },
         Step::Change(ConfChange::Remove(member)) => OperatorRequest::Remove { member: member.0 },
-        Step::Change(ConfChange::UpdatePeers(..)) => unreachable!("no job has such a step"),
+        Step::Change(ConfChange::UpdatePeers(member, urls)) => {
+            OperatorRequest::Update { member: member.0, urls: urls.iter().map(|url| url.as_str().into()).collect() }
+        }
     }
 }
 

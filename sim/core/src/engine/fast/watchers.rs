@@ -81,7 +81,7 @@ impl World {
 
     fn ask_for_watch(&mut self, at: usize) {
         if self.watchers[at].process.is_none() {
-            let node = NodeNumber(1 + self.below(self.machines.len() as u64) as usize);
+            let node = self.any_node();
             self.watchers[at].streams += 1;
             self.watchers[at].process = self.process(node);
         }
