@@ -9,10 +9,13 @@ mod source;
 
 use regex::Regex;
 use source::{File, TREE, line_of};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
+const FOLDER_ENTRIES_MAX: usize = 15;
+/// The entries of these folders are of one kind, so there may be more.
+const FOLDERS_OF_ONE_KIND: [&str; 3] = ["sim/core/src/checkers", "sim/core/src/faults", "sim/src/commands"];
 
 /// Rule, file and reason. An exception that no offence needs any more is an offence itself.
 const EXCEPTIONS: &[(&str, &str, &str)] =
@@ -29,6 +32,26 @@ fn files_are_short() {
         (file.path.as_str(), FILE_LINES_MAX + 1, format!("the file has {lines} lines, the limit is {FILE_LINES_MAX}"))
     });
     report("files_are_short", offences);
+}
+
+#[test]
+fn folders_of_source_are_small() {
+    let mut entries: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for file in &TREE.files {
+        let mut path = file.path.as_str();
+        while let Some((folder, name)) = path.rsplit_once('/') {
+            entries.entry(folder).or_default().insert(name);
+            path = folder;
+        }
+    }
+    entries.retain(|folder, names| {
+        let has_source = names.iter().any(|name| name.ends_with(".rs"));
+        has_source && names.len() > FOLDER_ENTRIES_MAX && !FOLDERS_OF_ONE_KIND.contains(folder)
+    });
+    let offences = entries.into_iter().map(|(folder, names)| {
+        (folder, 1, format!("{} entries, the limit is {FOLDER_ENTRIES_MAX}: give each part a folder", names.len()))
+    });
+    report("folders_of_source_are_small", offences);
 }
 
 #[test]
