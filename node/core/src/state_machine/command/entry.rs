@@ -3,13 +3,9 @@
 //! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule: an entry is an
 //! `InternalRaftRequest`, and otherwise a request of the old v2 API. Of these, only those about the members and the cluster version change anything here.
 use bytes::Bytes;
-use prost::{DecodeError, Message, encoding::message};
+use prost::{DecodeError, Message};
 
-use super::{
-    Command, Put, Range, Txn, auth,
-    convert::alarm_request,
-    plain_txn::{self, HEADER},
-};
+use super::{Command, Put, Range, Txn, auth, convert::alarm_request, plain_txn};
 use crate::{
     error::RequestError,
     image,
@@ -17,7 +13,7 @@ use crate::{
     limits::STEP_WORK_MAX,
     proto::{
         etcdserverpb::{self as pb, alarm_request::AlarmAction},
-        membershippb,
+        membershippb, wire,
     },
     state_machine::Downgrade,
     types::{LeaseId, MemberId, RequestId, Revision},
@@ -219,7 +215,11 @@ impl EncodedCommand {
     /// The data of the entry. etcd writes the header last, too.
     pub fn with_header(mut self, Header { request, caller }: Header) -> Bytes {
         let Caller { user: username, auth_revision } = caller;
-        message::encode(HEADER, &pb::RequestHeader { id: request.0, username, auth_revision }, &mut self.0);
+        wire::put_message(
+            pb::InternalRaftRequest::HEADER,
+            &pb::RequestHeader { id: request.0, username, auth_revision },
+            &mut self.0,
+        );
         self.0.into()
     }
 

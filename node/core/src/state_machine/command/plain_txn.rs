@@ -5,52 +5,32 @@
 //!
 //! Only the plain form is read, which members of etcd and detcd write. For anything else the result is `None`, and prost decides.
 use bytes::Bytes;
-use prost::{
-    Message,
-    encoding::{WireType, decode_key, decode_varint},
-};
+use prost::Message;
 
 use super::{Compare, Op, Put, Txn};
 use crate::{
     limits::TXN_DEPTH_MAX,
-    proto::etcdserverpb::{
-        self as pb,
-        compare::TargetUnion,
-        range_request::{SortOrder, SortTarget},
+    proto::{
+        etcdserverpb::{
+            self as pb,
+            compare::TargetUnion,
+            range_request::{SortOrder, SortTarget},
+        },
+        wire::{self, Value},
     },
     types::LeaseId,
 };
 
-/// Fields of `InternalRaftRequest`.
-const TXN: u32 = 6;
-pub(super) const HEADER: u32 = 100;
-/// Fields of `TxnRequest`.
-const COMPARE: u32 = 1;
-const SUCCESS: u32 = 2;
-const FAILURE: u32 = 3;
-/// Fields of `RequestOp`.
-const RANGE: u32 = 1;
-const PUT: u32 = 2;
-const DELETE: u32 = 3;
-const NESTED: u32 = 4;
-/// Fields of `Compare`.
-const RESULT: u32 = 1;
-const TARGET: u32 = 2;
-const KEY: u32 = 3;
-const VERSION: u32 = 4;
-const CREATED: u32 = 5;
-const MODIFIED: u32 = 6;
-const VALUE: u32 = 7;
-const LEASE: u32 = 8;
-const RANGE_END: u32 = 64;
+/// In each operation, the fields from this one on are numbers.
+const FIRST_NUMBER: u32 = pb::RangeRequest::LIMIT;
 /// The fields of `RangeRequest` after its key and the end of its range. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
 
 /// The encoded transaction of an entry, and its header.
 pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
     let mut rest = &data[..];
-    let (TXN, txn) = take_field(&mut rest)? else { return None };
-    let (HEADER, header) = take_field(&mut rest)? else { return None };
+    let (pb::InternalRaftRequest::TXN, txn) = wire::take_delimited(&mut rest)? else { return None };
+    let (pb::InternalRaftRequest::HEADER, header) = wire::take_delimited(&mut rest)? else { return None };
     let header = decode_plain(data, header).filter(|_| rest.is_empty())?;
     Some((data.slice_ref(txn), header))
 }
@@ -68,17 +48,17 @@ fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
     txn.success.reserve_exact(success);
     txn.failure.reserve_exact(failure);
     while !message.is_empty() {
-        let (ops, op) = match take_field(&mut message)? {
-            (COMPARE, compare) => {
+        let (ops, op) = match wire::take_delimited(&mut message)? {
+            (pb::TxnRequest::COMPARE, compare) => {
                 txn.compare.push(FlatCompare::read(compare)?.to_compare(whole));
                 continue;
             }
-            (SUCCESS, op) => (&mut txn.success, op),
-            (FAILURE, op) => (&mut txn.failure, op),
+            (pb::TxnRequest::SUCCESS, op) => (&mut txn.success, op),
+            (pb::TxnRequest::FAILURE, op) => (&mut txn.failure, op),
             _ => return None,
         };
         match only_field(op)? {
-            (NESTED, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth)?)),
+            (pb::RequestOp::REQUEST_TXN, nested) => ops.push(Op::Txn(decode_part(whole, nested, depth)?)),
             (kind, op) => ops.push(Flat::default().read(kind, op)?.to_op(kind, whole)),
         }
     }
@@ -95,10 +75,10 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
     let depth = depth.checked_sub(1)?;
     while !message.is_empty() {
         left = left.checked_sub(1)?;
-        match take_field(&mut message)? {
-            (COMPARE, compare) => _ = FlatCompare::read(compare)?,
-            (SUCCESS | FAILURE, op) => match only_field(op)? {
-                (NESTED, nested) => left = count_down(nested, depth, left)?,
+        match wire::take_delimited(&mut message)? {
+            (pb::TxnRequest::COMPARE, compare) => _ = FlatCompare::read(compare)?,
+            (pb::TxnRequest::SUCCESS | pb::TxnRequest::FAILURE, op) => match only_field(op)? {
+                (pb::RequestOp::REQUEST_TXN, nested) => left = count_down(nested, depth, left)?,
                 (kind, op) => _ = Flat::default().read(kind, op)?,
             },
             _ => return None,
@@ -110,9 +90,10 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
 /// Whether an encoded transaction has nothing but compares and ranges. An unknown field may hide a write, so it counts as one.
 pub fn has_only_ranges(mut txn: &[u8]) -> bool {
     while !txn.is_empty() {
-        match take_field(&mut txn) {
-            Some((COMPARE, _)) => {}
-            Some((SUCCESS | FAILURE, op)) if matches!(only_field(op), Some((RANGE, _))) => {}
+        match wire::take_delimited(&mut txn) {
+            Some((pb::TxnRequest::COMPARE, _)) => {}
+            Some((pb::TxnRequest::SUCCESS | pb::TxnRequest::FAILURE, op))
+                if matches!(only_field(op), Some((pb::RequestOp::REQUEST_RANGE, _))) => {}
             _ => return false,
         }
     }
@@ -131,25 +112,23 @@ impl<'a> Flat<'a> {
     #[inline(always)]
     fn read(&mut self, kind: u32, mut message: &'a [u8]) -> Option<&Self> {
         let numbers = match kind {
-            RANGE => &mut self.numbers[..],
-            PUT => &mut self.numbers[..4],
-            DELETE => &mut self.numbers[..1],
+            pb::RequestOp::REQUEST_RANGE => &mut self.numbers[..],
+            pb::RequestOp::REQUEST_PUT => &mut self.numbers[..4],
+            pb::RequestOp::REQUEST_DELETE_RANGE => &mut self.numbers[..1],
             _ => return None,
         };
-        while let [key, rest @ ..] = message {
-            if key & 7 == WireType::Varint as u8 {
-                message = rest;
-                *numbers.get_mut(usize::from(key >> 3).checked_sub(3)?)? = decode_varint(&mut message).ok()?;
-            } else {
-                let (number, bytes) = take_field(&mut message)?;
-                *self.bytes.get_mut(number as usize - 1)? = bytes;
+        while !message.is_empty() {
+            match wire::take(&mut message)? {
+                (field, Value::Number(number)) => *numbers.get_mut(field.checked_sub(FIRST_NUMBER)? as usize)? = number,
+                (field, Value::Delimited(bytes)) => *self.bytes.get_mut(field as usize - 1)? = bytes,
+                (_, Value::Other) => return None,
             }
         }
         let is_valid = match (kind, &self.numbers) {
-            (RANGE, [_, _, order, target, ..]) => {
+            (pb::RequestOp::REQUEST_RANGE, [_, _, order, target, ..]) => {
                 *order <= SortOrder::Descend as u64 && *target <= SortTarget::Value as u64
             }
-            _ => kind == DELETE || !self.bytes[0].is_empty(),
+            _ => kind == pb::RequestOp::REQUEST_DELETE_RANGE || !self.bytes[0].is_empty(),
         };
         is_valid.then_some(self)
     }
@@ -158,33 +137,36 @@ impl<'a> Flat<'a> {
     fn to_op(&self, kind: u32, whole: &Bytes) -> Op {
         let key = whole.slice_ref(self.bytes[0]);
         let second = part_of(whole, self.bytes[1]);
-        let number = |field: usize| self.numbers[field - 3] as i64;
+        let number = |field: u32| self.numbers[(field - FIRST_NUMBER) as usize] as i64;
         let flag = |field| number(field) != 0;
         match kind {
-            PUT => Op::Put(Put {
+            pb::RequestOp::REQUEST_PUT => Op::Put(Put {
                 key,
                 value: second,
-                lease: LeaseId(number(3)),
-                previous: flag(4),
-                ignore_value: flag(5),
-                ignore_lease: flag(6),
+                lease: LeaseId(number(pb::PutRequest::LEASE)),
+                previous: flag(pb::PutRequest::PREV_KV),
+                ignore_value: flag(pb::PutRequest::IGNORE_VALUE),
+                ignore_lease: flag(pb::PutRequest::IGNORE_LEASE),
             }),
-            DELETE => Op::Delete(pb::DeleteRangeRequest { key, range_end: second, prev_kv: flag(3) }.into()),
+            pb::RequestOp::REQUEST_DELETE_RANGE => Op::Delete(
+                pb::DeleteRangeRequest { key, range_end: second, prev_kv: flag(pb::DeleteRangeRequest::PREV_KV) }
+                    .into(),
+            ),
             _ => {
                 let range = pb::RangeRequest {
                     key,
                     range_end: second,
-                    limit: number(3),
-                    revision: number(4),
-                    sort_order: number(5) as i32,
-                    sort_target: number(6) as i32,
-                    serializable: flag(7),
-                    keys_only: flag(8),
-                    count_only: flag(9),
-                    min_mod_revision: number(10),
-                    max_mod_revision: number(11),
-                    min_create_revision: number(12),
-                    max_create_revision: number(13),
+                    limit: number(pb::RangeRequest::LIMIT),
+                    revision: number(pb::RangeRequest::REVISION),
+                    sort_order: number(pb::RangeRequest::SORT_ORDER) as i32,
+                    sort_target: number(pb::RangeRequest::SORT_TARGET) as i32,
+                    serializable: flag(pb::RangeRequest::SERIALIZABLE),
+                    keys_only: flag(pb::RangeRequest::KEYS_ONLY),
+                    count_only: flag(pb::RangeRequest::COUNT_ONLY),
+                    min_mod_revision: number(pb::RangeRequest::MIN_MOD_REVISION),
+                    max_mod_revision: number(pb::RangeRequest::MAX_MOD_REVISION),
+                    min_create_revision: number(pb::RangeRequest::MIN_CREATE_REVISION),
+                    max_create_revision: number(pb::RangeRequest::MAX_CREATE_REVISION),
                 };
                 Op::Range(Box::new(range.try_into().expect("`read` has checked its order")))
             }
@@ -209,29 +191,27 @@ impl<'a> FlatCompare<'a> {
     #[inline(always)]
     fn read(mut message: &'a [u8]) -> Option<FlatCompare<'a>> {
         let mut compare = FlatCompare::default();
-        while let [key, rest @ ..] = message {
-            if key & 7 == WireType::Varint as u8 {
-                message = rest;
-                let number = decode_varint(&mut message).ok()?;
-                match u32::from(key >> 3) {
-                    RESULT => compare.result = number,
-                    TARGET => compare.target = number,
-                    field @ (VERSION | CREATED | MODIFIED | LEASE) => {
-                        compare.operand_field = field;
-                        compare.number = number;
-                    }
-                    _ => return None,
+        while !message.is_empty() {
+            match wire::take(&mut message)? {
+                (pb::Compare::RESULT, Value::Number(result)) => compare.result = result,
+                (pb::Compare::TARGET, Value::Number(target)) => compare.target = target,
+                (pb::Compare::KEY, Value::Delimited(key)) => compare.key = key,
+                (pb::Compare::RANGE_END, Value::Delimited(end)) => compare.range_end = end,
+                (
+                    field @ (pb::Compare::VERSION
+                    | pb::Compare::CREATE_REVISION
+                    | pb::Compare::MOD_REVISION
+                    | pb::Compare::LEASE),
+                    Value::Number(number),
+                ) => {
+                    compare.operand_field = field;
+                    compare.number = number;
                 }
-            } else {
-                match take_field(&mut message)? {
-                    (KEY, key) => compare.key = key,
-                    (RANGE_END, end) => compare.range_end = end,
-                    (VALUE, value) => {
-                        compare.operand_field = VALUE;
-                        compare.value = value;
-                    }
-                    _ => return None,
+                (pb::Compare::VALUE, Value::Delimited(value)) => {
+                    compare.operand_field = pb::Compare::VALUE;
+                    compare.value = value;
                 }
+                _ => return None,
             }
         }
         Some(compare)
@@ -241,11 +221,11 @@ impl<'a> FlatCompare<'a> {
     fn to_compare(&self, whole: &Bytes) -> Compare {
         let number = self.number as i64;
         let target_union = match self.operand_field {
-            VERSION => Some(TargetUnion::Version(number)),
-            CREATED => Some(TargetUnion::CreateRevision(number)),
-            MODIFIED => Some(TargetUnion::ModRevision(number)),
-            LEASE => Some(TargetUnion::Lease(number)),
-            VALUE => Some(TargetUnion::Value(part_of(whole, self.value))),
+            pb::Compare::VERSION => Some(TargetUnion::Version(number)),
+            pb::Compare::CREATE_REVISION => Some(TargetUnion::CreateRevision(number)),
+            pb::Compare::MOD_REVISION => Some(TargetUnion::ModRevision(number)),
+            pb::Compare::LEASE => Some(TargetUnion::Lease(number)),
+            pb::Compare::VALUE => Some(TargetUnion::Value(part_of(whole, self.value))),
             _ => None,
         };
         Compare::from(pb::Compare {
@@ -266,7 +246,7 @@ fn part_of(whole: &Bytes, part: &[u8]) -> Bytes {
 
 #[inline(always)]
 fn only_field(mut message: &[u8]) -> Option<(u32, &[u8])> {
-    take_field(&mut message).filter(|_| message.is_empty())
+    wire::take_delimited(&mut message).filter(|_| message.is_empty())
 }
 
 /// Decodes a part of `whole`, unless it has unknown fields.
@@ -274,35 +254,12 @@ fn decode_plain<M: Message + Default>(whole: &Bytes, part: &[u8]) -> Option<M> {
     M::decode(whole.slice_ref(part)).ok().filter(|message| message.encoded_len() == part.len())
 }
 
-/// Takes the number and the content of the first field, if that is a message.
-#[inline(always)]
-fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
-    match *message {
-        // Nearly always the key and the length have one byte each.
-        [key @ 8..128, length @ ..128, rest @ ..] if key & 7 == WireType::LengthDelimited as u8 => {
-            *message = rest;
-            Some((u32::from(key >> 3), message.split_off(..usize::from(*length))?))
-        }
-        // The key of `RANGE_END` has two bytes.
-        [0x82, 0x04, length @ ..128, rest @ ..] => {
-            *message = rest;
-            Some((RANGE_END, message.split_off(..usize::from(*length))?))
-        }
-        _ => take_long_field(message),
-    }
-}
-
-fn take_long_field<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
-    let (number, WireType::LengthDelimited) = decode_key(message).ok()? else { return None };
-    let length = usize::try_from(decode_varint(message).ok()?).ok()?;
-    Some((number, message.split_off(..length)?))
-}
-
 /// The lengths of the three lists of a transaction.
 fn count_fields(mut message: &[u8]) -> [usize; 3] {
     let mut counts = [0; 3];
-    while let Some((number @ COMPARE..=FAILURE, _)) = take_field(&mut message) {
-        counts[(number - COMPARE) as usize] += 1;
+    while let Some((number @ pb::TxnRequest::COMPARE..=pb::TxnRequest::FAILURE, _)) = wire::take_delimited(&mut message)
+    {
+        counts[(number - pb::TxnRequest::COMPARE) as usize] += 1;
     }
     counts
 }
