@@ -6,7 +6,7 @@
 //! A part may use those before it:
 //!
 //! 1. `config`, `error` and `runtime`: what a node is given, and why it ends.
-//! 2. `long_work`, `net` and `metrics`: budgets for large requests, connections, and counters.
+//! 2. `long_work`, `metrics` and `net`: budgets for large requests, counters, and connections.
 //! 3. `storage`: the log and the snapshots.
 //! 4. `shared`: the driver's inbox, and what the driver publishes.
 //! 5. `gate`: checks who calls, and with which rights.

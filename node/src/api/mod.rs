@@ -1,4 +1,6 @@
 //! etcd's gRPC API. Each service has a file, which translates between protobuf messages and the core's types.
+//!
+//! May use `config`, `gate`, `long_work`, `metrics`, `net`, `peers`, `runtime`, `shared`, `storage` and `upkeep`.
 pub mod check;
 mod grpc;
 pub mod json;

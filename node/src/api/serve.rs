@@ -108,7 +108,7 @@ async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> R
     Ok(call::answer(api, request).await)
 }
 
-/// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web.rs`.
+/// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web`.
 fn is_grpc(request: &Request<Incoming>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))

@@ -1,4 +1,6 @@
 //! A node's configuration. The daemon makes it from flags, the simulator from a scenario.
+//!
+//! Uses no other part of this crate.
 mod parse;
 
 use std::{fmt::Debug, path::PathBuf, sync::Arc, time::Duration};

@@ -5,6 +5,8 @@
 //!
 //! The log is written beside the event loop. While one write is under way the next batches are collected, so that one
 //! fsync covers many.
+//!
+//! May use `error`, `long_work`, `metrics`, `peers`, `runtime`, `shared` and `storage`.
 pub mod flight_recorder;
 mod views;
 

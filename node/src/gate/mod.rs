@@ -12,6 +12,8 @@
 //! | another write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
 //! | what only root may change | the cluster's present ones; `admit` has the exceptions for a member that has never seen a user |
 //! | a new watch, the renewal of a lease | this member's |
+//!
+//! May use `config`, `long_work`, `runtime` and `shared`.
 mod credentials;
 mod leases;
 mod long_writes;

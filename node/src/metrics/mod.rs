@@ -1,4 +1,6 @@
 //! The node's metrics, in Prometheus' text format and under etcd's names.
+//!
+//! May use `config` and `runtime`.
 mod calls;
 mod histogram;
 mod messages;

@@ -13,6 +13,8 @@
 //!
 //! A member that joins must talk to peers before its log lists them, and its peers must talk to it before theirs does.
 //! Such peers are *remotes*. They are dialled like members until the log says whether they are.
+//!
+//! May use `config`, `error`, `gate`, `long_work`, `metrics`, `net`, `runtime`, `shared` and `storage`.
 pub mod calls;
 mod client;
 mod identity;

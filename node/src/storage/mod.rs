@@ -33,6 +33,8 @@
 //!
 //! Here the record comes first, because the log before it may be of another history, and does not fit the new snapshot.
 //! After a crash between steps 2 and 3, the restart completes step 3.
+//!
+//! May use `config`, `error`, `long_work`, `metrics` and `runtime`.
 pub mod checkpoint;
 pub mod directory_id;
 mod disk;

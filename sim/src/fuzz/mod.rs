@@ -2,6 +2,8 @@
 //!
 //! Each input is a valid sample with some random changes, and depends only on the seed and its number. Where a format has checksums,
 //! half of the inputs get right ones, so that the code behind them is reached.
+//!
+//! Uses no other part of this crate.
 mod backend;
 mod log;
 mod mutate;

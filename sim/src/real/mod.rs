@@ -6,6 +6,8 @@
 //! - `machines.rs` has the processes and their network namespaces.
 //! - `sockets.rs` connects the clients to them.
 //! - `faults.rs` injects the faults.
+//!
+//! Uses no other part of this crate.
 mod faults;
 mod machines;
 mod sockets;

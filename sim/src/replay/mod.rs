@@ -4,6 +4,8 @@
 //! - `timeline.rs` merges the events of several members into one history.
 //! - `agreement.rs` checks that history.
 //! - `scenario.rs` turns its end into a scenario.
+//!
+//! Uses no other part of this crate.
 mod agreement;
 mod member;
 mod scenario;

@@ -8,6 +8,8 @@
 //!
 //! The answers that clients get are not checked, because their calls are not in the history. When clients have gone, a few
 //! simulated ones call the cluster, to show whether it recovers.
+//!
+//! Uses no other part of this crate.
 mod control;
 mod fault_request;
 mod ports;

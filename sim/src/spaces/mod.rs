@@ -5,6 +5,8 @@
 //! - `member.rs` has what one member does at an event, and the rules that it must keep by itself.
 //! - `facts.rs` has what members have done, and `rules.rs` the rules that concern several of them.
 //! - `search.rs` visits the states.
+//!
+//! Uses no other part of this crate.
 mod facts;
 mod member;
 mod rules;

@@ -20,6 +20,8 @@
 //! - A proposal that raft-rs would silently drop is deferred instead, up to a limit (`proposals.rs`).
 //!
 //! Not here: what an entry does (`state_machine`), and which client waits for it (`replica`).
+//!
+//! May use `format`, `state_machine` and the basic types.
 mod acknowledgements;
 mod algorithm;
 mod appends;

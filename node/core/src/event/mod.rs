@@ -2,6 +2,8 @@
 //!
 //! Checkers, triggers, metrics and logs read them. A node reports each event when it happens, so their order is the
 //! order in which things happened.
+//!
+//! May use the basic types.
 pub mod rare;
 
 use crate::{

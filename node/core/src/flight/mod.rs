@@ -7,6 +7,8 @@
 //! ```
 //!
 //! Every later version begins its recordings with the same line. The parts after it are [images](crate::image).
+//!
+//! May use `consensus`, `replica` and the basic types.
 mod player;
 mod tape;
 #[cfg(test)]

@@ -1,4 +1,6 @@
 //! etcd's file formats: encoders and decoders for the bytes of its files. They do no I/O.
+//!
+//! May use the basic types.
 pub mod bbolt;
 pub mod snap;
 pub mod wal;

@@ -4,6 +4,8 @@
 //!
 //! An image has no names and no types: numbers are varints, a struct is its fields in order, a list begins with its length. So each
 //! change of a field needs a new [`FORMAT`](crate::flight::FORMAT). No file that a member needs is an image.
+//!
+//! Uses no other part of this crate.
 mod mask;
 
 use std::{

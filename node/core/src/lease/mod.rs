@@ -1,4 +1,6 @@
 //! Leases and the keys attached to them: the replicated part.
+//!
+//! May use `mvcc` and the basic types.
 mod deadlines;
 
 use std::ops::Bound;

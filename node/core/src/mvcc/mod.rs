@@ -18,6 +18,8 @@
 //!   position, the version was compacted or never existed.
 //! - `keys` has the newest record of every key in `log`, and no others.
 //! - `cleaned <= compacted <= revision`. Each key has at most one record up to the revision `cleaned`.
+//!
+//! May use the basic types.
 mod btree;
 mod compact;
 mod image;

@@ -8,6 +8,8 @@
 //! - `shutdown.rs` decides when the run ends.
 //!
 //! Only `replica` creates [`Output`]s. `consensus` and `watch` return types of their own and do not depend on it.
+//!
+//! May use `consensus`, `format`, `lease`, `long_work`, `state_machine`, `watch` and the basic types.
 mod apply;
 mod conf_change_entry;
 mod conf_changes;

@@ -8,6 +8,8 @@
 //! - A command that fails changes nothing, and it fails on every member.
 //! - `digest` depends only on all entries so far and their effects. If two members with the same applied index have
 //!   different digests, one of them is wrong.
+//!
+//! May use `format`, `lease`, `mvcc` and the basic types.
 pub mod alarms;
 pub mod auth;
 pub mod backend;

@@ -15,6 +15,8 @@
 //!   several if they are many. All but the last of these say that more will follow.
 //! - A topic has watches. A group has watches, unless it is being served.
 //! - The undelivered bytes of a stream exceed the limit by at most one update.
+//!
+//! May use `mvcc` and the basic types.
 mod behind;
 mod events;
 mod history;

@@ -5,6 +5,8 @@
 //!   an error to give both.
 //! - An unknown `ETCD_` variable causes only a warning, because Kubernetes sets such variables.
 //! - If there is a configuration file, it replaces all flags and variables.
+//!
+//! May use `flight`, `jwt_key` and `log`.
 mod auth;
 mod features;
 mod file;

@@ -14,7 +14,7 @@ use crate::{
     log::{LogOptions, Output, Rotation},
 };
 
-/// As in etcd, `http` and `https` URLs may have the same host and port. They become one URL `http+https`, see `net.rs`.
+/// As in etcd, `http` and `https` URLs may have the same host and port. They become one URL `http+https`, see `net`.
 fn join_schemes(urls: &[String]) -> Vec<String> {
     let joined = urls.iter().filter_map(|url| {
         if url.starts_with("https://") && urls.contains(&url.replacen("https", "http", 1)) {

@@ -1,6 +1,8 @@
 //! `--flight-recorder`: writes a recording when the member stops by a fault, on SIGUSR1, and on request.
 //!
 //! A thread of its own waits for the signal and for requests, so that a member that hangs gives a recording, too.
+//!
+//! May use `host`.
 #[cfg(debug_assertions)]
 mod injected_bug;
 

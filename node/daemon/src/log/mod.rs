@@ -1,4 +1,6 @@
 //! Writes log lines: JSON objects with etcd's fields, or text for a console.
+//!
+//! Uses no other part of this crate.
 pub mod events;
 mod file;
 pub mod limits;

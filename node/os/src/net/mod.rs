@@ -1,4 +1,6 @@
 //! The daemon's network: TCP, with TLS where a URL has the scheme https, and Unix sockets for clients.
+//!
+//! May use `tcp` and `tls`.
 mod connection_limit;
 mod unix;
 

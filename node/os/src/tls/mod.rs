@@ -9,6 +9,8 @@
 //! - Clients may speak HTTP/2 or HTTP/1.1. Go's gRPC requires the choice in ALPN. Peers do not use ALPN.
 //!
 //! TLS 1.2 and 1.3 are supported. Sessions are not resumed, so that the certificate of every connection is verified.
+//!
+//! May use `tcp`.
 pub mod client;
 mod failure;
 mod handshakes;

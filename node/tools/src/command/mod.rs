@@ -1,4 +1,6 @@
 //! Describes commands and their flags, once for the parser, for `--help` and for completion.
+//!
+//! May use `error` and `go`.
 mod arguments;
 
 pub use self::arguments::{Args, utf8};

@@ -1,4 +1,6 @@
 //! `etcdctl`: the list of its commands. Each runs on one thread.
+//!
+//! May use `command`, `completion`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and `utl`.
 mod answers;
 mod calls;
 mod child;

@@ -13,6 +13,8 @@
 //!
 //! Checkers share no logic with the node, so that a bug there cannot hide itself. The tests prove of each checker that
 //! it can fail: they change one event of a good history and expect a violation.
+//!
+//! May use `describe`, `history` and `model`.
 mod access;
 mod answers;
 mod availability;

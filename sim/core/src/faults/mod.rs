@@ -14,6 +14,8 @@
 //! - `reconfigure.rs` adds, removes and replaces members.
 //!
 //! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
+//!
+//! May use `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
 mod clock;
 pub mod context;
 mod corruption;

@@ -4,6 +4,8 @@
 //! The checkers observe it as it grows. Reports and the linearizability checker read it afterwards. Requests and
 //! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
 //! checks.
+//!
+//! May use `world`.
 mod auth;
 mod contest;
 pub mod failure;

@@ -7,6 +7,8 @@
 //! - `answers.rs` changes answers on their way to the client, as a bug in the service would.
 //! - `tokens.rs` changes the tokens of calls on their way to the member, as if it left out a check.
 //! - Here are disks that ignore fsyncs, and links that fail without notice.
+//!
+//! May use `history` and `world`.
 mod answers;
 mod inputs;
 mod outputs;

@@ -4,7 +4,9 @@
 //! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
 //!
 //! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
-//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm.rs` draws a scenario from a seed.
+//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm` draws a scenario from a seed.
+//!
+//! May use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `workload` and `world`.
 pub mod built_in;
 mod fault_entry;
 mod file;

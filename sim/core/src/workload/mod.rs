@@ -1,4 +1,6 @@
 //! Clients of the cluster, which use the real gRPC client and make random calls from a seed.
+//!
+//! May use `fields`, `history`, `injected_bugs`, `model`, `monitor` and `world`.
 pub mod accounts;
 mod channel;
 mod client;

@@ -2,6 +2,8 @@
 //!
 //! It knows no tests: it runs the node's own code, can be made to fail in the ways in which real hardware fails, and
 //! reports what happens to a [`observer::WorldObserver`].
+//!
+//! Uses no other part of this crate.
 pub mod addresses;
 pub mod clock;
 pub mod cluster;

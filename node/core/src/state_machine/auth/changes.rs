@@ -54,7 +54,7 @@ impl Auth {
         }
     }
 
-    /// In the unit of `work.rs`. A change copies the lists of users and roles, and the permissions of its role.
+    /// In the unit of `long_work/estimate.rs`. A change copies the lists of users and roles, and the permissions of its role.
     pub fn work(&self, change: &AuthChange) -> usize {
         let permissions = self.roles.get(change.subject()).map_or(0, |role| role.row.key_permission.len());
         1 + self.users.len() + self.roles.len() + permissions
