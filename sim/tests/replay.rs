@@ -1,7 +1,7 @@
 //! `cargo sim replay` with what three real members wrote on another machine, when their leader panicked under load.
 //!
-//! If this fails after a change of the core, the recordings of earlier versions do not replay any more. Then raise `flight::FORMAT`, and
-//! write these again: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
+//! The recordings of every released format must stay replayable. After you have raised `flight::FORMAT`, add those of the new
+//! format: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -14,20 +14,32 @@ fn cargo_sim(args: &[&str], dir: &Path) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 
-/// A new folder with the recordings.
-fn folder(name: &str) -> PathBuf {
+/// A new folder with the recordings of this format.
+fn folder(name: &str, format: u64) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let _ = fs::remove_dir_all(&dir); // it may not exist
     fs::create_dir_all(&dir).unwrap();
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/recordings")).unwrap().map(Result::unwrap) {
+    let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/recordings/format-{format}"));
+    for file in fs::read_dir(recordings).unwrap().map(Result::unwrap) {
         fs::copy(file.path(), dir.join(file.file_name())).unwrap();
     }
     dir
 }
 
 #[test]
+fn recordings_of_every_format_are_replayed_to_their_end() {
+    for format in 1..=detcd_core::flight::FORMAT {
+        let dir = folder("formats", format);
+        let (_, text) = cargo_sim(&["replay", "m0.recording", "m1.recording", "m2.recording", "--runs", "runs"], &dir);
+        for (words, count) in [("STOPS at the same input", 1), ("ends in the member's state", 2), (": holds (", 2)] {
+            assert_eq!(text.matches(words).count(), count, "format {format}: {words}\n{text}");
+        }
+    }
+}
+
+#[test]
 fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
-    let dir = folder("replay");
+    let dir = folder("replay", 1);
     let line = "replay m0.recording m1.recording m2.recording --runs runs --scenario end.toml --at 100s";
     let (code, text) = cargo_sim(&line.split(' ').collect::<Vec<_>>(), &dir);
     assert_eq!(code, Some(1), "{text}");
@@ -49,7 +61,7 @@ fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
 
 #[test]
 fn a_wrong_file_is_named_with_what_to_do() {
-    let dir = folder("replay-errors");
+    let dir = folder("replay-errors", 1);
     let whole = fs::read(dir.join("m1.recording")).unwrap();
     fs::write(dir.join("cut"), &whole[..whole.len() / 2]).unwrap();
     fs::write(dir.join("text"), "claim = 'A scenario.'").unwrap();

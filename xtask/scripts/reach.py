@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 CODE_REGION = 0
-COUNTED = re.compile(r"node/(core/)?src/")
+COUNTED = re.compile(r"node/(core/|proto/)?src/")
 
 
 class Region(NamedTuple):

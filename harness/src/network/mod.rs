@@ -31,7 +31,7 @@ use crate::{
 
 /// [`Network::channel`]: a client that hears nothing for this long, and then gets no answer to a ping for as long again, connects anew.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// [`Network::channel`]: a connection that is not there after this time is tried anew, with another member.
+/// [`Network::channel`]: a connection that is not there after this time is tried anew.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
 /// The network as one machine sees it. Clones belong to the same machine.
@@ -76,7 +76,7 @@ impl Network {
     }
 
     /// A channel for the test's own calls. It pings after a second of silence, gives up the connection after another, and fails over
-    /// to the next member. An attempt to connect ends after two seconds.
+    /// to the member after the one that its machine tried last. An attempt to connect ends after two seconds.
     ///
     /// **The client in production does none of this**, unless it is set to. So a service that hangs there may pass with this channel.
     /// Give a service [`Network::default_channel`] or [`Network::channel_with`].
@@ -84,8 +84,9 @@ impl Network {
         self.connect(None)
     }
 
-    /// A channel to one member, from 1. It pings as [`Network::channel`] does, and unlike the client in production. For a service use
+    /// A channel to one member, from 1. It pings as [`Network::channel`] does; the client in production does not. For a service use
     /// [`ClientSettings::with_members`].
+    #[track_caller]
     pub fn channel_to(&self, member: usize) -> Channel {
         self.expect_member(member);
         self.connect(Some(member))

@@ -61,7 +61,7 @@ impl ClientSettings {
         ClientSettings { connect_timeout: Some(timeout), ..self }
     }
 
-    /// The address is of no account, because the connector chooses the member.
+    /// The address is a placeholder, because the connector chooses the member.
     pub(super) fn endpoint(&self) -> Endpoint {
         let mut endpoint = Endpoint::from_static("http://detcd");
         if let Some((interval, timeout)) = self.keep_alive {

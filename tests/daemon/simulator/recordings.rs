@@ -1,7 +1,7 @@
 //! `--flight-recorder`: what real members write, and its replay.
 use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
-use detcd_core::flight::Cause;
+use detcd_core::flight::{Cause, FORMAT};
 use detcd_sim::replay::{End, Replay, replay};
 use detcd_sim_core::{checkers::Verdict, scenario::Scenario};
 use detcd_tests::support::{
@@ -82,7 +82,8 @@ fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
     let scenario = Scenario::parse("the end", &replay.scenario()).unwrap();
     assert!(scenario.faults.iter().any(|entry| entry.fault.kind() == "kill"));
     if env::var_os("DETCD_REWRITE").is_some() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../sim/tests/recordings");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../sim/tests/recordings/format-{FORMAT}"));
+        fs::create_dir(&dir).expect("this format has no recordings yet");
         (0..)
             .zip(&files)
             .for_each(|(number, (_, bytes))| fs::write(dir.join(format!("m{number}.recording")), bytes).unwrap());

@@ -1,10 +1,10 @@
 //! The leader appends one long write at a time, so that a write of another client waits for one at most.
 //!
-//! Each member proposes only one long write at a time, so few wait here. If the leader needed more than a tick to apply one, it pauses
-//! for as long, and it never goes faster than a slow member would. Otherwise such a member would apply the log later and later.
+//! Each member proposes only one long write at a time, so few wait here. If a tick passed while the leader applied one, it pauses
+//! for as long, up to a limit. It never goes faster than a slow member would. Otherwise such a member would apply the log later and later.
 //!
 //! Writes that wait here are like deferred ones: they are dropped if they are too many or too old, and they go on to the next leader.
-//! That appends them at once, because their members soon take them for lost.
+//! The new leader appends them at once, because their members would soon consider them lost.
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;

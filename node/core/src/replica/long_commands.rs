@@ -1,7 +1,7 @@
 //! Connects the replica with `long_work`: queues long writes, hands long commands to the driver, and answers clients from their previews.
 //!
 //! The committed entries after the long command are applied to its preview, in order, until one needs its records. When the long command is
-//! done, the state machine applies the same entries. Only then watches get their events, and leases their deadlines.
+//! done, the state machine applies the same entries. Only then do watches get their events, and leases their deadlines.
 //!
 //! Invariant: once a preview has included an entry, no later request sees this member in a state before that entry.
 use raft::eraftpb::{Entry, EntryType};
@@ -19,9 +19,9 @@ use crate::{
 
 #[derive(Clone, Default)]
 pub(super) struct Previews {
-    /// That of the present long command, as long as it can take further entries.
+    /// The preview of the current long command, while it can take more entries.
     pub open: Option<Preview>,
-    /// The farthest that any has come.
+    /// The farthest point that any preview has reached.
     pub frontier: Frontier,
 }
 
@@ -29,7 +29,7 @@ pub(super) struct Previews {
 image_by!(for Previews, |_, _out| (), |_bytes| Ok(Previews::default()));
 
 impl Replica {
-    /// Passes on what a peer forwards, except for entries that members cannot apply. These would halt every member for good.
+    /// Passes on what a peer forwards, except for entries that members cannot apply. Such entries would halt every member for good.
     pub(super) fn pass_forwarded(&mut self, mut entries: Vec<Entry>) {
         entries.retain(|entry| self.entry_work(entry).is_some_and(|work| !self.queue_if_long(entry, work)));
         self.consensus.propose(entries);
@@ -113,7 +113,7 @@ impl Replica {
 
     pub(super) fn long_command_previewed(&mut self, done: PreviewedLongCommand, out: &mut Vec<Output>) {
         let PreviewedLongCommand { preview, request, last } = done;
-        // Otherwise a snapshot has replaced the state machine.
+        // It is of no use if a snapshot has replaced the state machine.
         if self.long_command == Some(last) {
             if self.extend_frontier(&preview, request, out) {
                 out.push(Output::Preview(preview.clone()));

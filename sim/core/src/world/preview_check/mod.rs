@@ -3,7 +3,7 @@
 //! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of its state machine, the
 //! *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must be the shadow's.
 //!
-//! It is a part of the world because isolated machines have it, too. `--log previews=debug` shows each comparison.
+//! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug` shows each comparison.
 mod compare;
 
 use std::{borrow::Borrow, collections::BTreeMap};
