@@ -156,7 +156,7 @@ impl Row {
 /// Shrinks the runs that found these bugs, one after another, each on all cores.
 fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     let mut out = format!(
-        "# How small failing runs become\n\n`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a \
+        "`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a \
          bug, and shrinks it on all cores,\nhere for up to {} seconds. The seconds of the table include the runs that check the result.\nThe repro file must fail for the same reason with the \
          bug, and not without it. The files are left in\n`{REPROS}`.\n\n\
          | bug | seed | faults before | after | calls after | seconds | fails | fails without the bug |\n\
@@ -165,18 +165,24 @@ fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     );
     fs::create_dir_all(REPROS).map_err(|error| format!("{REPROS}: {error}"))?;
     let swarm = Scenario::load(Path::new(SWARM)).map_err(|error| error.to_string())?;
+    let mut faults_left = Vec::new();
     for Row { bug, swarm: found, .. } in rows {
         let Some(Found { runs: seed, .. }) = found else { continue };
         let before = Schedule::new(&swarm.clone().of_seed(*seed), Seed(*seed)).faults.len();
-        let row = shrink(*bug, *seed, before, time)?;
+        let (row, after) = shrink(*bug, *seed, before, time)?;
+        faults_left.push(after);
         print!("{row}");
         out += &row;
     }
-    Ok(out)
+    let all = faults_left.len();
+    let small = faults_left.iter().filter(|faults| **faults <= 2).count();
+    Ok(format!(
+        "# How small failing runs become\n\nOf {all} failing runs, {small} shrink to two faults or fewer.\n\n{out}"
+    ))
 }
 
-/// The row of the table for this bug. `before` is how many faults the run had.
-fn shrink(bug: InjectedBug, seed: u64, before: usize, time: Duration) -> Result<String, String> {
+/// The row of the table for this bug, and the number of faults that are left. `before` is how many faults the run had.
+fn shrink(bug: InjectedBug, seed: u64, before: usize, time: Duration) -> Result<(String, usize), String> {
     let file = Path::new(REPROS).join(format!("{bug}.toml"));
     let began = Instant::now();
     let mut shrink = child("shrink", Path::new(SWARM), seed, Some(BugChoice(Some(bug))))?;
@@ -196,7 +202,7 @@ fn shrink(bug: InjectedBug, seed: u64, before: usize, time: Duration) -> Result<
     let (with, without) = (fails(Some(bug))?, fails(None)?);
     let calls = small.calls.as_ref().map_or("random".into(), |calls| calls.len().to_string());
     let after = small.faults.len();
-    Ok(format!("| `{bug}` | {seed} | {before} | {after} | {calls} | {seconds} | {with} | {without} |\n"))
+    Ok((format!("| `{bug}` | {seed} | {before} | {after} | {calls} | {seconds} | {with} | {without} |\n"), after))
 }
 
 fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
