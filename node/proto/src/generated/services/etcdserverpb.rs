@@ -81,9 +81,7 @@ pub mod kv_client {
         }
         pub async fn range(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::RangeRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::RangeResponse>,
             tonic::Status,
@@ -104,14 +102,10 @@ pub mod kv_client {
         }
         pub async fn range_stream(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::RangeRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    crate::etcdserverpb::RangeStreamResponse,
-                >,
+                tonic::codec::Streaming<crate::etcdserverpb::RangeStreamResponse>,
             >,
             tonic::Status,
         > {
@@ -134,9 +128,7 @@ pub mod kv_client {
         }
         pub async fn put(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::PutRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::PutRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::PutResponse>,
             tonic::Status,
@@ -157,9 +149,7 @@ pub mod kv_client {
         }
         pub async fn delete_range(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::DeleteRangeRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::DeleteRangeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::DeleteRangeResponse>,
             tonic::Status,
@@ -183,9 +173,7 @@ pub mod kv_client {
         }
         pub async fn txn(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::TxnRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::TxnRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::TxnResponse>,
             tonic::Status,
@@ -206,9 +194,7 @@ pub mod kv_client {
         }
         pub async fn compact(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::CompactionRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::CompactionRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::CompactionResponse>,
             tonic::Status,
@@ -274,9 +260,7 @@ pub mod kv_server {
         >;
         async fn delete_range(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::DeleteRangeRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::DeleteRangeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::DeleteRangeResponse>,
             tonic::Status,
@@ -377,9 +361,8 @@ pub mod kv_server {
                     struct RangeSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::RangeRequest,
-                    > for RangeSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::RangeRequest>
+                    for RangeSvc<T> {
                         type Response = crate::etcdserverpb::RangeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -387,9 +370,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::RangeRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::RangeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -436,9 +417,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::RangeRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::RangeRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -474,9 +453,8 @@ pub mod kv_server {
                     struct PutSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::PutRequest,
-                    > for PutSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::PutRequest>
+                    for PutSvc<T> {
                         type Response = crate::etcdserverpb::PutResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -484,9 +462,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::PutRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::PutRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -570,9 +546,8 @@ pub mod kv_server {
                     struct TxnSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::TxnRequest,
-                    > for TxnSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::TxnRequest>
+                    for TxnSvc<T> {
                         type Response = crate::etcdserverpb::TxnResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -580,9 +555,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::TxnRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::TxnRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -618,9 +591,8 @@ pub mod kv_server {
                     struct CompactSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::CompactionRequest,
-                    > for CompactSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::CompactionRequest>
+                    for CompactSvc<T> {
                         type Response = crate::etcdserverpb::CompactionResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -787,9 +759,7 @@ pub mod watch_client {
                 Message = crate::etcdserverpb::WatchRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                tonic::codec::Streaming<crate::etcdserverpb::WatchResponse>,
-            >,
+            tonic::Response<tonic::codec::Streaming<crate::etcdserverpb::WatchResponse>>,
             tonic::Status,
         > {
             self.inner
@@ -832,9 +802,7 @@ pub mod watch_server {
             + 'static;
         async fn watch(
             &self,
-            request: tonic::Request<
-                tonic::Streaming<crate::etcdserverpb::WatchRequest>,
-            >,
+            request: tonic::Request<tonic::Streaming<crate::etcdserverpb::WatchRequest>>,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -918,9 +886,8 @@ pub mod watch_server {
                     struct WatchSvc<T: Watch>(pub Arc<T>);
                     impl<
                         T: Watch,
-                    > tonic::server::StreamingService<
-                        crate::etcdserverpb::WatchRequest,
-                    > for WatchSvc<T> {
+                    > tonic::server::StreamingService<crate::etcdserverpb::WatchRequest>
+                    for WatchSvc<T> {
                         type Response = crate::etcdserverpb::WatchResponse;
                         type ResponseStream = T::WatchStream;
                         type Future = BoxFuture<
@@ -930,9 +897,7 @@ pub mod watch_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                tonic::Streaming<
-                                    crate::etcdserverpb::WatchRequest,
-                                >,
+                                tonic::Streaming<crate::etcdserverpb::WatchRequest>,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1086,9 +1051,7 @@ pub mod lease_client {
         }
         pub async fn lease_grant(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::LeaseGrantRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::LeaseGrantRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseGrantResponse>,
             tonic::Status,
@@ -1112,9 +1075,7 @@ pub mod lease_client {
         }
         pub async fn lease_revoke(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::LeaseRevokeRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::LeaseRevokeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseRevokeResponse>,
             tonic::Status,
@@ -1143,9 +1104,7 @@ pub mod lease_client {
             >,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    crate::etcdserverpb::LeaseKeepAliveResponse,
-                >,
+                tonic::codec::Streaming<crate::etcdserverpb::LeaseKeepAliveResponse>,
             >,
             tonic::Status,
         > {
@@ -1168,9 +1127,7 @@ pub mod lease_client {
         }
         pub async fn lease_time_to_live(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::LeaseTimeToLiveRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::LeaseTimeToLiveRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseTimeToLiveResponse>,
             tonic::Status,
@@ -1194,9 +1151,7 @@ pub mod lease_client {
         }
         pub async fn lease_leases(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::LeaseLeasesRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::LeaseLeasesRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseLeasesResponse>,
             tonic::Status,
@@ -1242,9 +1197,7 @@ pub mod lease_server {
         >;
         async fn lease_revoke(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::LeaseRevokeRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::LeaseRevokeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseRevokeResponse>,
             tonic::Status,
@@ -1261,9 +1214,7 @@ pub mod lease_server {
         async fn lease_keep_alive(
             &self,
             request: tonic::Request<
-                tonic::Streaming<
-                    crate::etcdserverpb::LeaseKeepAliveRequest,
-                >,
+                tonic::Streaming<crate::etcdserverpb::LeaseKeepAliveRequest>,
             >,
         ) -> std::result::Result<
             tonic::Response<Self::LeaseKeepAliveStream>,
@@ -1271,18 +1222,14 @@ pub mod lease_server {
         >;
         async fn lease_time_to_live(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::LeaseTimeToLiveRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::LeaseTimeToLiveRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseTimeToLiveResponse>,
             tonic::Status,
         >;
         async fn lease_leases(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::LeaseLeasesRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::LeaseLeasesRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::LeaseLeasesResponse>,
             tonic::Status,
@@ -1369,9 +1316,8 @@ pub mod lease_server {
                     struct LeaseGrantSvc<T: Lease>(pub Arc<T>);
                     impl<
                         T: Lease,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::LeaseGrantRequest,
-                    > for LeaseGrantSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::LeaseGrantRequest>
+                    for LeaseGrantSvc<T> {
                         type Response = crate::etcdserverpb::LeaseGrantResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -1477,9 +1423,7 @@ pub mod lease_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                tonic::Streaming<
-                                    crate::etcdserverpb::LeaseKeepAliveRequest,
-                                >,
+                                tonic::Streaming<crate::etcdserverpb::LeaseKeepAliveRequest>,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1729,9 +1673,7 @@ pub mod cluster_client {
         }
         pub async fn member_add(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MemberAddRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MemberAddRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberAddResponse>,
             tonic::Status,
@@ -1755,9 +1697,7 @@ pub mod cluster_client {
         }
         pub async fn member_remove(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MemberRemoveRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MemberRemoveRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberRemoveResponse>,
             tonic::Status,
@@ -1781,9 +1721,7 @@ pub mod cluster_client {
         }
         pub async fn member_update(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MemberUpdateRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MemberUpdateRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberUpdateResponse>,
             tonic::Status,
@@ -1807,9 +1745,7 @@ pub mod cluster_client {
         }
         pub async fn member_list(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MemberListRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MemberListRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberListResponse>,
             tonic::Status,
@@ -1833,9 +1769,7 @@ pub mod cluster_client {
         }
         pub async fn member_promote(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MemberPromoteRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MemberPromoteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberPromoteResponse>,
             tonic::Status,
@@ -1881,18 +1815,14 @@ pub mod cluster_server {
         >;
         async fn member_remove(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::MemberRemoveRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::MemberRemoveRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberRemoveResponse>,
             tonic::Status,
         >;
         async fn member_update(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::MemberUpdateRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::MemberUpdateRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberUpdateResponse>,
             tonic::Status,
@@ -1906,9 +1836,7 @@ pub mod cluster_server {
         >;
         async fn member_promote(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::MemberPromoteRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::MemberPromoteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MemberPromoteResponse>,
             tonic::Status,
@@ -1995,9 +1923,8 @@ pub mod cluster_server {
                     struct MemberAddSvc<T: Cluster>(pub Arc<T>);
                     impl<
                         T: Cluster,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::MemberAddRequest,
-                    > for MemberAddSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::MemberAddRequest>
+                    for MemberAddSvc<T> {
                         type Response = crate::etcdserverpb::MemberAddResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2139,9 +2066,8 @@ pub mod cluster_server {
                     struct MemberListSvc<T: Cluster>(pub Arc<T>);
                     impl<
                         T: Cluster,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::MemberListRequest,
-                    > for MemberListSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::MemberListRequest>
+                    for MemberListSvc<T> {
                         type Response = crate::etcdserverpb::MemberListResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2352,9 +2278,7 @@ pub mod maintenance_client {
         }
         pub async fn alarm(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AlarmRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AlarmRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AlarmResponse>,
             tonic::Status,
@@ -2378,9 +2302,7 @@ pub mod maintenance_client {
         }
         pub async fn status(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::StatusRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::StatusRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::StatusResponse>,
             tonic::Status,
@@ -2404,9 +2326,7 @@ pub mod maintenance_client {
         }
         pub async fn defragment(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::DefragmentRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::DefragmentRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::DefragmentResponse>,
             tonic::Status,
@@ -2430,9 +2350,7 @@ pub mod maintenance_client {
         }
         pub async fn hash(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::HashRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::HashRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::HashResponse>,
             tonic::Status,
@@ -2456,9 +2374,7 @@ pub mod maintenance_client {
         }
         pub async fn hash_kv(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::HashKvRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::HashKvRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::HashKvResponse>,
             tonic::Status,
@@ -2482,14 +2398,10 @@ pub mod maintenance_client {
         }
         pub async fn snapshot(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::SnapshotRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::SnapshotRequest>,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    crate::etcdserverpb::SnapshotResponse,
-                >,
+                tonic::codec::Streaming<crate::etcdserverpb::SnapshotResponse>,
             >,
             tonic::Status,
         > {
@@ -2512,9 +2424,7 @@ pub mod maintenance_client {
         }
         pub async fn move_leader(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::MoveLeaderRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::MoveLeaderRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::MoveLeaderResponse>,
             tonic::Status,
@@ -2538,9 +2448,7 @@ pub mod maintenance_client {
         }
         pub async fn downgrade(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::DowngradeRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::DowngradeRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::DowngradeResponse>,
             tonic::Status,
@@ -2721,9 +2629,8 @@ pub mod maintenance_server {
                     struct AlarmSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::AlarmRequest,
-                    > for AlarmSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::AlarmRequest>
+                    for AlarmSvc<T> {
                         type Response = crate::etcdserverpb::AlarmResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2731,9 +2638,7 @@ pub mod maintenance_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::AlarmRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::AlarmRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2769,9 +2674,8 @@ pub mod maintenance_server {
                     struct StatusSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::StatusRequest,
-                    > for StatusSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::StatusRequest>
+                    for StatusSvc<T> {
                         type Response = crate::etcdserverpb::StatusResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2779,9 +2683,7 @@ pub mod maintenance_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::StatusRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::StatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2817,9 +2719,8 @@ pub mod maintenance_server {
                     struct DefragmentSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::DefragmentRequest,
-                    > for DefragmentSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::DefragmentRequest>
+                    for DefragmentSvc<T> {
                         type Response = crate::etcdserverpb::DefragmentResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2865,9 +2766,8 @@ pub mod maintenance_server {
                     struct HashSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::HashRequest,
-                    > for HashSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::HashRequest>
+                    for HashSvc<T> {
                         type Response = crate::etcdserverpb::HashResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2875,9 +2775,7 @@ pub mod maintenance_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::HashRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::HashRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2913,9 +2811,8 @@ pub mod maintenance_server {
                     struct HashKVSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::HashKvRequest,
-                    > for HashKVSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::HashKvRequest>
+                    for HashKVSvc<T> {
                         type Response = crate::etcdserverpb::HashKvResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2923,9 +2820,7 @@ pub mod maintenance_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::HashKvRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::HashKvRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2972,9 +2867,7 @@ pub mod maintenance_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                crate::etcdserverpb::SnapshotRequest,
-                            >,
+                            request: tonic::Request<crate::etcdserverpb::SnapshotRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -3010,9 +2903,8 @@ pub mod maintenance_server {
                     struct MoveLeaderSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::MoveLeaderRequest,
-                    > for MoveLeaderSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::MoveLeaderRequest>
+                    for MoveLeaderSvc<T> {
                         type Response = crate::etcdserverpb::MoveLeaderResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -3058,9 +2950,8 @@ pub mod maintenance_server {
                     struct DowngradeSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::DowngradeRequest,
-                    > for DowngradeSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::DowngradeRequest>
+                    for DowngradeSvc<T> {
                         type Response = crate::etcdserverpb::DowngradeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -3223,9 +3114,7 @@ pub mod auth_client {
         }
         pub async fn auth_enable(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthEnableRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthEnableRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthEnableResponse>,
             tonic::Status,
@@ -3249,9 +3138,7 @@ pub mod auth_client {
         }
         pub async fn auth_disable(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthDisableRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthDisableRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthDisableResponse>,
             tonic::Status,
@@ -3275,9 +3162,7 @@ pub mod auth_client {
         }
         pub async fn auth_status(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthStatusRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthStatusRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthStatusResponse>,
             tonic::Status,
@@ -3301,9 +3186,7 @@ pub mod auth_client {
         }
         pub async fn authenticate(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthenticateRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthenticateRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthenticateResponse>,
             tonic::Status,
@@ -3327,9 +3210,7 @@ pub mod auth_client {
         }
         pub async fn user_add(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthUserAddRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthUserAddRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserAddResponse>,
             tonic::Status,
@@ -3352,9 +3233,7 @@ pub mod auth_client {
         }
         pub async fn user_get(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthUserGetRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthUserGetRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserGetResponse>,
             tonic::Status,
@@ -3377,9 +3256,7 @@ pub mod auth_client {
         }
         pub async fn user_list(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthUserListRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthUserListRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserListResponse>,
             tonic::Status,
@@ -3403,9 +3280,7 @@ pub mod auth_client {
         }
         pub async fn user_delete(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthUserDeleteRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthUserDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserDeleteResponse>,
             tonic::Status,
@@ -3433,9 +3308,7 @@ pub mod auth_client {
                 crate::etcdserverpb::AuthUserChangePasswordRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserChangePasswordResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserChangePasswordResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3461,9 +3334,7 @@ pub mod auth_client {
                 crate::etcdserverpb::AuthUserGrantRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserGrantRoleResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserGrantRoleResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3489,9 +3360,7 @@ pub mod auth_client {
                 crate::etcdserverpb::AuthUserRevokeRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserRevokeRoleResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserRevokeRoleResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3513,9 +3382,7 @@ pub mod auth_client {
         }
         pub async fn role_add(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthRoleAddRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthRoleAddRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleAddResponse>,
             tonic::Status,
@@ -3538,9 +3405,7 @@ pub mod auth_client {
         }
         pub async fn role_get(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthRoleGetRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthRoleGetRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleGetResponse>,
             tonic::Status,
@@ -3563,9 +3428,7 @@ pub mod auth_client {
         }
         pub async fn role_list(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthRoleListRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthRoleListRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleListResponse>,
             tonic::Status,
@@ -3589,9 +3452,7 @@ pub mod auth_client {
         }
         pub async fn role_delete(
             &mut self,
-            request: impl tonic::IntoRequest<
-                crate::etcdserverpb::AuthRoleDeleteRequest,
-            >,
+            request: impl tonic::IntoRequest<crate::etcdserverpb::AuthRoleDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleDeleteResponse>,
             tonic::Status,
@@ -3619,9 +3480,7 @@ pub mod auth_client {
                 crate::etcdserverpb::AuthRoleGrantPermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthRoleGrantPermissionResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthRoleGrantPermissionResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3647,9 +3506,7 @@ pub mod auth_client {
                 crate::etcdserverpb::AuthRoleRevokePermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthRoleRevokePermissionResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthRoleRevokePermissionResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3693,9 +3550,7 @@ pub mod auth_server {
         >;
         async fn auth_disable(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthDisableRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthDisableRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthDisableResponse>,
             tonic::Status,
@@ -3709,138 +3564,100 @@ pub mod auth_server {
         >;
         async fn authenticate(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthenticateRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthenticateRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthenticateResponse>,
             tonic::Status,
         >;
         async fn user_add(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserAddRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserAddRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserAddResponse>,
             tonic::Status,
         >;
         async fn user_get(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserGetRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserGetRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserGetResponse>,
             tonic::Status,
         >;
         async fn user_list(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserListRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserListRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserListResponse>,
             tonic::Status,
         >;
         async fn user_delete(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserDeleteRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthUserDeleteResponse>,
             tonic::Status,
         >;
         async fn user_change_password(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserChangePasswordRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserChangePasswordRequest>,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserChangePasswordResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserChangePasswordResponse>,
             tonic::Status,
         >;
         async fn user_grant_role(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserGrantRoleRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserGrantRoleRequest>,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserGrantRoleResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserGrantRoleResponse>,
             tonic::Status,
         >;
         async fn user_revoke_role(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthUserRevokeRoleRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthUserRevokeRoleRequest>,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthUserRevokeRoleResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthUserRevokeRoleResponse>,
             tonic::Status,
         >;
         async fn role_add(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleAddRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleAddRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleAddResponse>,
             tonic::Status,
         >;
         async fn role_get(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleGetRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleGetRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleGetResponse>,
             tonic::Status,
         >;
         async fn role_list(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleListRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleListRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleListResponse>,
             tonic::Status,
         >;
         async fn role_delete(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleDeleteRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<crate::etcdserverpb::AuthRoleDeleteResponse>,
             tonic::Status,
         >;
         async fn role_grant_permission(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleGrantPermissionRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleGrantPermissionRequest>,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthRoleGrantPermissionResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthRoleGrantPermissionResponse>,
             tonic::Status,
         >;
         async fn role_revoke_permission(
             &self,
-            request: tonic::Request<
-                crate::etcdserverpb::AuthRoleRevokePermissionRequest,
-            >,
+            request: tonic::Request<crate::etcdserverpb::AuthRoleRevokePermissionRequest>,
         ) -> std::result::Result<
-            tonic::Response<
-                crate::etcdserverpb::AuthRoleRevokePermissionResponse,
-            >,
+            tonic::Response<crate::etcdserverpb::AuthRoleRevokePermissionResponse>,
             tonic::Status,
         >;
     }
@@ -3925,9 +3742,8 @@ pub mod auth_server {
                     struct AuthEnableSvc<T: Auth>(pub Arc<T>);
                     impl<
                         T: Auth,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::AuthEnableRequest,
-                    > for AuthEnableSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::AuthEnableRequest>
+                    for AuthEnableSvc<T> {
                         type Response = crate::etcdserverpb::AuthEnableResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -4021,9 +3837,8 @@ pub mod auth_server {
                     struct AuthStatusSvc<T: Auth>(pub Arc<T>);
                     impl<
                         T: Auth,
-                    > tonic::server::UnaryService<
-                        crate::etcdserverpb::AuthStatusRequest,
-                    > for AuthStatusSvc<T> {
+                    > tonic::server::UnaryService<crate::etcdserverpb::AuthStatusRequest>
+                    for AuthStatusSvc<T> {
                         type Response = crate::etcdserverpb::AuthStatusResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,

@@ -11,9 +11,7 @@ pub struct CampaignRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CampaignResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
     #[prost(message, optional, tag = "2")]
     pub leader: ::core::option::Option<LeaderKey>,
 }
@@ -36,9 +34,7 @@ pub struct LeaderRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
     #[prost(message, optional, tag = "2")]
     pub kv: ::core::option::Option<crate::mvccpb::KeyValue>,
 }
@@ -50,9 +46,7 @@ pub struct ResignRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ResignResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProclaimRequest {
@@ -64,9 +58,7 @@ pub struct ProclaimRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProclaimResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
 }
 /// Generated client implementations.
 pub mod election_client {

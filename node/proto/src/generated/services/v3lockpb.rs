@@ -9,9 +9,7 @@ pub struct LockRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LockResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
     #[prost(bytes = "bytes", tag = "2")]
     pub key: ::prost::bytes::Bytes,
 }
@@ -23,9 +21,7 @@ pub struct UnlockRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnlockResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<
-        crate::etcdserverpb::ResponseHeader,
-    >,
+    pub header: ::core::option::Option<crate::etcdserverpb::ResponseHeader>,
 }
 /// Generated client implementations.
 pub mod lock_client {
