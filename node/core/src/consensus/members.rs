@@ -43,7 +43,7 @@ impl Consensus {
     pub fn apply_conf_change(&mut self, index: Index, change: Option<&ConfChange>) {
         if change == Some(&ConfChange::Remove(MemberId(self.raft.id))) {
             // A follower learned from its leader that the removal is committed, so the leader knows it, too.
-            let leader_knows = self.role() != Role::Leader && index > self.commit_at_start;
+            let leader_knows = self.role() != Role::Leader && index > self.own_commit;
             self.removal_unconfirmed = (!leader_knows).then_some(index);
         }
         let single = |kind, id: MemberId| {
@@ -67,6 +67,13 @@ impl Consensus {
         self.raft.mut_store().conf_state = conf_state::of(&conf_state::configuration(&state));
         self.update_soft_state();
         self.step_down_if_removed();
+    }
+
+    /// To be called when a leader may have committed entries, because it may lose its role before it applies them.
+    pub(super) fn note_own_commit(&mut self) {
+        if self.role() == Role::Leader {
+            self.own_commit = self.committed();
+        }
     }
 
     /// Notes that a later leader knows this member's removal to be committed. That leader has it on its disk.

@@ -163,8 +163,8 @@ pub struct Consensus {
 
     /// The members that this leader heard from in the previous election timeout. raft-rs starts a new list after each.
     previously_active: BTreeSet<u64>,
-    /// The commit index at the start.
-    commit_at_start: Index,
+    /// The highest commit index that this member had at its start or as leader. Perhaps no other member knows it.
+    own_commit: Index,
     /// The index of this member's own removal, as long as no other member is known to know that it is committed.
     removal_unconfirmed: Option<Index>,
 }
@@ -197,7 +197,7 @@ image!(Consensus {
     ticks_without_leader,
     transferred_in_term,
     previously_active,
-    commit_at_start,
+    own_commit,
     removal_unconfirmed,
 });
 
@@ -241,7 +241,7 @@ impl Consensus {
             ticks_without_leader: 0,
             transferred_in_term: None,
             previously_active: BTreeSet::new(),
-            commit_at_start: commit,
+            own_commit: commit,
             removal_unconfirmed: removed.then_some(applied.0),
         };
         consensus.update_soft_state();
@@ -373,6 +373,7 @@ impl Consensus {
 
     /// To be called after anything that may have changed the role, the term or the leader.
     fn update_soft_state(&mut self) {
+        self.note_own_commit();
         self.timer.set_timeout(&mut self.raft);
         let soft_state = SoftState { role: self.role(), term: self.term(), leader: self.leader() };
         if soft_state != self.soft_state {

@@ -106,6 +106,7 @@ impl Consensus {
         }
         if let Some((index, term)) = last_entry {
             self.raft.on_persist_entries(index, term);
+            self.note_own_commit();
         }
     }
 
