@@ -52,8 +52,8 @@ fn acknowledged(event: &NodeEvent) -> Option<Index> {
 
 #[test]
 fn a_write_that_is_not_on_a_quorum_breaks_durability() {
-    // Two of three disks never report anything durable.
-    breaks(DURABILITY, |history| {
+    // Two of three disks never report anything durable, not even their votes.
+    breaks_both(DURABILITY, &["raft_rules"], |history| {
         history.events.retain(|event| {
             let Event::Node { node, event: NodeEvent::Persisted { .. } } = event.event else { return true };
             node == NodeNumber(1)
