@@ -30,6 +30,10 @@ fn tokens_leases_and_corruption_checks_work_whichever_program_leads() {
     auth::enable(&sites[1]);
     for (leader, follower) in [(0, 1), (1, 0)] {
         let token = log_in(&sites[follower], "root", "secret").expect("a token");
+        // etcd waits only for the entry before a log-in, and then rejects a token that it has not applied yet.
+        for site in &sites {
+            wait::until("the token is known", || call(site, &token, "kv/range", json!({ "key": "aw==" })).is_ok());
+        }
         let ask = |at: usize, path: &str, body: Value| call(&sites[at], &token, path, body).expect(path);
         let id = ask(leader, "lease/grant", json!({ "TTL": 3 }))["ID"].clone();
         ask(2, "kv/put", json!({ "key": "aw==", "lease": id }));
