@@ -19,7 +19,7 @@ const OWN: u64 = 1;
 const REMOVED: u64 = 2;
 const READ: Input = Input::Read { ticket: Ticket(1) };
 
-/// Gives these outputs, whatever the input is.
+/// Gives these outputs for every input.
 struct Scripted {
     replica: Replica,
     outputs: Vec<Output>,
