@@ -126,7 +126,7 @@ test('in a small window the cause comes first, and nothing is cut off above the 
   assert.match(await cause.textContent(), /^panic/)
   assert.equal(await cause.locator('details pre').isVisible(), false, 'the backtrace is folded')
   await cause.locator('summary').click()
-  assert.match(await cause.locator('details pre').textContent(), /at node\/src\/driver\.rs/)
+  assert.match(await cause.locator('details pre').textContent(), /at node\/src\/driver\/mod\.rs/)
   const overflows = await page.locator('header, .bar').evaluateAll((bars) =>
     bars.filter((bar) => bar.scrollHeight > bar.clientHeight || bar.scrollWidth > bar.clientWidth).map((bar) => bar.textContent))
   assert.deepEqual(overflows, [])
