@@ -1,6 +1,7 @@
 // The list of events. Only the lines in view are in the document.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
 import { countUpTo, seconds, type Run } from './run'
+import { foldedAway } from './story'
 
 const LINE = 20
 
@@ -34,6 +35,7 @@ export function EventList({ run, events, cursor, select, find }: Props) {
   }, [selected, events])
 
   const [first, last] = [Math.max(0, Math.floor(top / LINE) - 5), Math.min(events.length, Math.ceil((top + height) / LINE) + 5)]
+  const letters = Math.max(...run.subjects.map((subject) => subject.length))
   const lines = []
   for (let at = first; at < last; at++) {
     const event = events[at]
@@ -42,15 +44,28 @@ export function EventList({ run, events, cursor, select, find }: Props) {
       <li key={event} class={classes.filter(Boolean).join(' ')} style={{ top: `${at * LINE}px` }} onClick={() => select(event)}>
         <time title={`event ${run.sequence[event]}`}>{seconds(run.time[event]).padStart(10)}</time>
         <b>{run.subjectOf(event)}</b>
-        <span title={run.text(event)}><Linked text={run.text(event)} subject={run.subjectOf(event)} find={find} /></span>
+        <span title={run.text(event)}><Words run={run} event={event} find={find} /></span>
       </li>,
     )
   }
   return (
     <div class="events mono" ref={box} tabIndex={0} aria-label="events" onScroll={(event) => setTop(event.currentTarget.scrollTop)}>
-      <ol style={{ height: `${events.length * LINE}px` }}>{lines}</ol>
+      <ol style={{ height: `${events.length * LINE}px`, '--letters': letters }}>{lines}</ol>
     </div>
   )
+}
+
+/** The text of an event. In that of a program only the number of its call is a link: the other words are the user's. */
+function Words({ run, event, find }: { run: Run; event: number; find: (text: string) => void }) {
+  const subject = run.subjectOf(event)
+  const text = run.text(event)
+  if (!run.isProgram(subject)) return <Linked text={text} subject={subject} find={find} />
+  const call = text.match(/^call \d+/)?.[0] ?? ''
+  return <>{call && <Link name={call} follow={() => find(`${subject}: ${call}`)} />}{text.slice(call.length)}</>
+}
+
+function Link({ name, follow }: { name: string; follow: () => void }) {
+  return <span class="link" title={`Find ${name}`} onClick={(event) => { event.stopPropagation(); follow() }}>{name}</span>
 }
 
 const NAMES = /(c\d+#\d+|(?:entry|batch|watch|change|event) \d+)/
@@ -60,19 +75,12 @@ const NAMES = /(c\d+#\d+|(?:entry|batch|watch|change|event) \d+)/
 export function Linked({ text, subject, find }: { text: string; subject?: string; find: (text: string) => void }) {
   const parts = text.split(NAMES)
   const look = (part: string) => find(subject && part.startsWith('batch') ? `${subject}: ${part}` : part)
-  return (
-    <>
-      {parts.map((part, at) =>
-        at % 2 === 0
-          ? part
-          : <span class="link" title={`Find ${part}`} onClick={(event) => { event.stopPropagation(); look(part) }}>{part}</span>)}
-    </>
-  )
+  return <>{parts.map((part, at) => (at % 2 === 0 ? part : <Link name={part} follow={() => look(part)} />))}</>
 }
 
 /** The events that have all words of `find`, such as `event 12`. A word and the number after it belong together, and numbers
  * are whole: `entry 7` does not find `entry 71`. `n2:` stands for the events of n2 itself. */
-export function useMatches(run: Run, find: string, withHeartbeats: boolean): ArrayLike<number> {
+export function useMatches(run: Run, find: string, withHeartbeats: boolean, isFolded: boolean): ArrayLike<number> {
   return useMemo(() => {
     const words = find.match(/[a-z]+ \d+|\S+/gi) ?? []
     const isSubject = (word: string) => word.endsWith(':') && run.subjects.includes(word.slice(0, -1))
@@ -81,14 +89,15 @@ export function useMatches(run: Run, find: string, withHeartbeats: boolean): Arr
       const escaped = word.replace(/[.*+?^${}()|[\]\\]/g, '\\$&')
       return new RegExp(`${/^\w/.test(word) ? '\\b' : ''}${escaped}${/\d$/.test(word) ? '(?!\\d)' : ''}`, 'i')
     })
+    const isHidden = isFolded ? foldedAway(run) : () => false
     const matches = []
     for (let event = 0; event < run.length; event++) {
-      if (!withHeartbeats && run.isHeartbeat(event)) continue
+      if (isHidden(event) || (!withHeartbeats && run.isHeartbeat(event))) continue
       const subject = run.subjectOf(event)
       if (subjects.some((other) => other !== subject)) continue
       const text = patterns.length ? `event ${run.sequence[event]} ${subject} ${run.text(event)}` : ''
       if (patterns.every((pattern) => pattern.test(text))) matches.push(event)
     }
     return Float64Array.from(matches)
-  }, [run, find, withHeartbeats])
+  }, [run, find, withHeartbeats, isFolded])
 }

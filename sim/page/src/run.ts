@@ -1,4 +1,5 @@
 // The data of a run, as `sim/core/src/report/page` writes it. Events are named by their places in the timeline.
+import { readPrograms, type Program, type ProgramData } from './programs'
 
 interface Texts {
   templates: string[]
@@ -12,7 +13,7 @@ export interface Violation {
   subject: string
   expected: string
   got: string
-  /** Of a panic: a line for each function that was on the stack. */
+  /** Of a panic: a line for each function that was on the stack. Of a program: its last output. */
   backtrace: string
   story: number[]
 }
@@ -39,6 +40,8 @@ interface Data {
   violations: Violation[]
   members: string
   is_cut: boolean
+  programs: ProgramData[]
+  folds_members: boolean
   timeline: {
     sequence: number[]
     time: number[]
@@ -115,6 +118,12 @@ class TextList {
     }
     return text
   }
+
+  /** The places of the texts that match a pattern, which must not look at their numbers. */
+  matching(pattern: RegExp): number[] {
+    const matches = this.texts.templates.map((template) => pattern.test(template))
+    return [...this.texts.of.keys()].filter((at) => matches[this.texts.of[at]])
+  }
 }
 
 export class Run {
@@ -127,6 +136,11 @@ export class Run {
   readonly time: Float64Array
   readonly nodes: string[]
   readonly clients: string[]
+  readonly programs: Program[]
+  /** The run is about its programs, and no member has broken a guarantee. */
+  readonly foldsMembers: boolean
+  /** The events with which a member revokes a lease that has expired. Only in a run with programs. */
+  readonly expiries: number[]
   readonly calls: Call[]
   readonly faults: Fault[]
   readonly roles = new Map<string, Role[]>()
@@ -160,8 +174,11 @@ export class Run {
     this.subject = sums(timeline.subject)
     this.texts = new TextList(timeline.text)
     this.kinds = sums(timeline.kind)
+    this.programs = readPrograms(data.programs, this.length)
+    this.foldsMembers = data.folds_members
+    this.expiries = this.programs.length ? this.texts.matching(/^revokes lease \S+, which has expired/) : []
     const named = (letter: string) => {
-      const names = this.subjects.filter((subject) => new RegExp(`^${letter}\\d+$`).test(subject))
+      const names = this.subjects.filter((subject) => new RegExp(`^${letter}\\d+$`).test(subject) && !this.isProgram(subject))
       return names.sort((a, b) => Number(a.slice(1)) - Number(b.slice(1)))
     }
     this.nodes = named('n')
@@ -184,6 +201,10 @@ export class Run {
       changes.texts.push(at)
     })
     this.readLags(timeline.applied.map(sums))
+  }
+
+  isProgram(subject: string): boolean {
+    return this.programs.some((program) => program.name === subject)
   }
 
   isHeartbeat(event: number): boolean {

@@ -1,17 +1,24 @@
-// The whole cluster at the chosen moment.
+// The programs and the whole cluster at the chosen moment.
 import { Linked } from './events'
+import { ProgramState } from './program-state'
 import { countUpTo, seconds, type Run } from './run'
 
-interface Props { run: Run; cursor: number; find: (text: string) => void }
+interface Props { run: Run; cursor: number; find: (text: string) => void; isFolded: boolean }
 
-export function State({ run, cursor, find }: Props) {
+export function State({ run, cursor, find, isFolded }: Props) {
   const faults = run.faults.filter((fault) => fault.begin <= cursor && cursor < fault.end)
   const calls = run.calls.filter((call) => call.begin <= cursor && cursor < call.end)
+  const subject = run.subjectOf(cursor)
+  const programs = run.programs.map((program) => <ProgramState key={program.name} run={run} program={program} cursor={cursor} />)
+  const faultTexts = faults.map((fault) => `${fault.text}, since ${seconds(run.time[fault.begin])}`)
+  const faultList = <List title="Active faults" items={faultTexts} find={find} />
+  if (isFolded) return <div class="state" tabIndex={0} aria-label="state">{programs}{faultList}</div>
   return (
     <div class="state" tabIndex={0} aria-label="state">
-      <p>{run.subjectOf(cursor)[0] === 'c' ? '' : run.subjectOf(cursor)} <Linked text={run.text(cursor)} find={find} /></p>
+      <p>{run.clients.includes(subject) ? '' : subject} <Linked text={run.text(cursor)} find={find} /></p>
+      {programs}
       {run.nodes.map((node) => <Member key={node} run={run} node={node} cursor={cursor} />)}
-      <List title="Active faults" items={faults.map((fault) => `${fault.text}, since ${seconds(run.time[fault.begin])}`)} find={find} />
+      {faultList}
       <List title="Open calls" items={calls.map((call) => run.text(call.begin))} find={find} />
       <List title="Messages on their way" items={messages(run, cursor)} find={find} />
     </div>

@@ -1,8 +1,10 @@
-// Draws the timeline: a lane for each member with its roles and faults, and one for the calls of each client.
+// Draws the timeline: the lanes of the programs, a lane for each member with its roles and faults, and one for the calls of each
+// client.
+import { Lanes } from './lanes'
+import { inRows, type Hit, type Scale } from './marks'
+import { Pen } from './pen'
 import { countUpTo, Outcome, Run, seconds, type Fault } from './run'
-
-/** The part of the run that is shown, in microseconds. */
-export interface View { from: number; to: number }
+import type { View } from './view'
 
 interface Lane {
   name: string
@@ -12,7 +14,6 @@ interface Lane {
   faults: Fault[][]
 }
 
-const LEFT = 56
 const AXIS = 26
 const ROLE = 20
 const FAULT = 15
@@ -25,16 +26,21 @@ const TICKS_MAX = 3_000
 export class Timeline {
   readonly lanes: Lane[] = []
   readonly height: number
+  readonly programs: Lanes
+  /** Where the names of the lanes end. */
+  private left: number
 
-  constructor(private run: Run) {
-    let top = AXIS
-    for (const name of run.nodes) {
+  constructor(private run: Run, private isFolded: boolean) {
+    this.programs = new Lanes(run, AXIS, isFolded)
+    this.left = this.programs.left
+    let top = this.programs.bottom
+    for (const name of isFolded ? [] : run.nodes) {
       const faults = inRows(run.faults.filter((fault) => fault.nodes.includes(name)))
       const height = ROLE + faults.length * FAULT
       this.lanes.push({ name, top, height, faults })
       top += height + GAP
     }
-    const callers = new Set(run.calls.map((call) => call.client))
+    const callers = new Set(isFolded ? [] : run.calls.map((call) => call.client))
     for (const name of run.clients.filter((client) => callers.has(client))) {
       this.lanes.push({ name, top, height: CALL, faults: [] })
       top += CALL + 3
@@ -43,12 +49,12 @@ export class Timeline {
   }
 
   timeAt(x: number, width: number, view: View): number {
-    return view.from + ((x - LEFT) / (width - LEFT)) * (view.to - view.from)
+    return view.from + ((x - this.left) / (width - this.left)) * (view.to - view.from)
   }
 
   private x(time: number, width: number, view: View): number {
-    const x = LEFT + ((time - view.from) / (view.to - view.from)) * (width - LEFT)
-    return Math.max(LEFT - 5, Math.min(width + 5, x))
+    const x = this.left + ((time - view.from) / (view.to - view.from)) * (width - this.left)
+    return Math.max(this.left - 5, Math.min(width + 5, x))
   }
 
   private eventX(event: number, width: number, view: View): number {
@@ -56,11 +62,22 @@ export class Timeline {
     return this.x(event < run.length ? run.time[event] : Infinity, width, view)
   }
 
+  private scale(width: number, view: View): Scale {
+    const end = this.eventX(this.run.length - 1, width, view)
+    return { left: this.left, right: width, end, x: (event) => this.eventX(event, width, view) }
+  }
+
+  /** What is at this place in the lanes of the programs. */
+  hit(x: number, y: number, width: number, view: View): Hit | undefined {
+    return this.programs.hit(x, y, this.scale(width, view))
+  }
+
   /** What is at this place, for the tooltip. */
   describe(x: number, y: number, width: number, view: View): string {
     const { run } = this
+    if (y < this.programs.bottom) return this.hit(x, y, width, view)?.words ?? ''
     const lane = this.lanes.find(({ top, height }) => y >= top && y < top + height)
-    if (!lane || x < LEFT) return ''
+    if (!lane || x < this.left) return ''
     const covers = (item: { begin: number; end: number }) =>
       this.eventX(item.begin, width, view) - 2 <= x && x <= this.eventX(item.end, width, view) + 2
     if (!run.nodes.includes(lane.name)) {
@@ -81,7 +98,7 @@ export class Timeline {
     const width = canvas.clientWidth
     canvas.width = width * ratio
     canvas.height = this.height * ratio
-    const pen = new Pen(canvas, ratio)
+    const pen = new Pen(canvas, ratio, this.left)
     this.drawAxis(pen, width, view)
     const { run } = this
     const [first, last] = [countUpTo(run.time, view.from - 1), countUpTo(run.time, view.to)]
@@ -89,39 +106,48 @@ export class Timeline {
       pen.text(lane.name, 8, lane.top + Math.min(lane.height, ROLE) / 2, '--strong')
       if (run.nodes.includes(lane.name)) this.drawMember(pen, lane, width, view)
     }
-    this.drawCalls(pen, width, view, last)
+    if (!this.isFolded) this.drawCalls(pen, width, view, last)
     if (last - first < TICKS_MAX) this.drawTicks(pen, width, view, first, last)
     if (withMessages) this.drawMessages(pen, width, view, first, last)
+    if (run.programs.length) this.drawPrograms(pen, width, view)
     this.drawMarks(pen, width, view, cursor)
   }
 
   private drawAxis(pen: Pen, width: number, view: View) {
-    const step = niceStep((view.to - view.from) / ((width - LEFT) / 110))
+    const step = niceStep((view.to - view.from) / ((width - this.left) / 110))
     const digits = Math.max(0, 6 - Math.floor(Math.log10(step)))
-    for (let time = Math.ceil(view.from / step) * step; time <= view.to; time += step) {
+    const last = this.run.programs.length ? Math.min(view.to, this.run.time[this.run.length - 1]) : view.to
+    for (let time = Math.ceil(view.from / step) * step; time <= last; time += step) {
       const x = this.x(time, width, view)
       pen.line(x, AXIS - 5, x, this.height, '--grid')
       pen.text(`${(time / 1e6).toFixed(digits)}s`, x + 4, 10, '--weak')
     }
   }
 
+  /** There may be room after the end of the run, in which the members are nothing any more. */
+  private drawPrograms(pen: Pen, width: number, view: View) {
+    const scale = this.scale(width, view)
+    pen.box(scale.end, this.programs.bottom, width - scale.end, this.height, '--background')
+    this.programs.draw(pen, scale)
+  }
+
   private drawMember(pen: Pen, lane: Lane, width: number, view: View) {
     for (const { begin, end, role, term } of this.run.roles.get(lane.name) ?? []) {
       const [left, right] = [this.eventX(begin, width, view), this.eventX(end, width, view)]
-      if (right < LEFT || left > width) continue
+      if (right < this.left || left > width) continue
       pen.box(left, lane.top, Math.max(1, right - left), ROLE - 2, `--${role}`)
       const label = role === 'down' ? 'down' : `${role} ${term}`
       pen.textIn(label, left, right, lane.top + ROLE / 2 - 1, role === 'leader' ? '--on-leader' : '--text')
     }
     for (const { begin, end } of this.run.lags.get(lane.name) ?? []) {
       const [left, right] = [this.eventX(begin, width, view), this.eventX(end, width, view)]
-      if (right >= LEFT && left <= width) pen.box(left, lane.top + ROLE - 5, Math.max(1, right - left), 3, '--behind')
+      if (right >= this.left && left <= width) pen.box(left, lane.top + ROLE - 5, Math.max(1, right - left), 3, '--behind')
     }
     lane.faults.forEach((row, place) => {
       const top = lane.top + ROLE + place * FAULT
       for (const fault of row) {
         const [left, right] = [this.eventX(fault.begin, width, view), this.eventX(fault.end, width, view)]
-        if (right < LEFT || left > width) continue
+        if (right < this.left || left > width) continue
         pen.box(left, top, Math.max(2, right - left), FAULT - 3, '--fault')
         pen.textIn(fault.kind, left, right, top + FAULT / 2 - 1, '--text')
       }
@@ -136,7 +162,7 @@ export class Timeline {
       if (begin >= last) break
       const right = this.eventX(end, width, view)
       const key = client + outcome + reads
-      if (right < LEFT || right < (drawn.get(key) ?? 0) + 1) continue
+      if (right < this.left || right < (drawn.get(key) ?? 0) + 1) continue
       drawn.set(key, right)
       const left = this.eventX(begin, width, view)
       const lane = lanes.get(client)!
@@ -194,79 +220,6 @@ export class Timeline {
     pen.box(left, 0, 84, 18, '--cursor')
     pen.text(label, left + 6, 9.5, '--background')
   }
-}
-
-/** Colours are the names of CSS variables. */
-class Pen {
-  readonly context: CanvasRenderingContext2D
-  private colors = new Map<string, string>()
-  private style: CSSStyleDeclaration
-
-  constructor(canvas: HTMLCanvasElement, ratio: number) {
-    this.context = canvas.getContext('2d')!
-    this.context.scale(ratio, ratio)
-    this.context.textBaseline = 'middle'
-    this.style = getComputedStyle(canvas)
-    this.context.font = `11px ${this.style.fontFamily}`
-  }
-
-  private color(name: string): string {
-    const known = this.colors.get(name) ?? this.style.getPropertyValue(name)
-    this.colors.set(name, known)
-    return known
-  }
-
-  box(x: number, y: number, width: number, height: number, color: string) {
-    this.context.fillStyle = this.color(color)
-    this.context.fillRect(x, y, width, height)
-  }
-
-  line(x1: number, y1: number, x2: number, y2: number, color: string, width = 1) {
-    this.context.strokeStyle = this.color(color)
-    this.context.lineWidth = width
-    this.context.beginPath()
-    this.context.moveTo(x1, y1)
-    this.context.lineTo(x2, y2)
-    this.context.stroke()
-  }
-
-  dot(x: number, y: number, color: string) {
-    this.context.fillStyle = this.color(color)
-    this.context.beginPath()
-    this.context.arc(x, y, 2, 0, 2 * Math.PI)
-    this.context.fill()
-  }
-
-  flag(x: number, y: number, color: string) {
-    this.context.fillStyle = this.color(color)
-    this.context.beginPath()
-    this.context.moveTo(x - 6, y)
-    this.context.lineTo(x + 6, y)
-    this.context.lineTo(x, y + 9)
-    this.context.fill()
-  }
-
-  text(text: string, x: number, y: number, color: string) {
-    this.context.fillStyle = this.color(color)
-    this.context.fillText(text, x, y)
-  }
-
-  /** Draws the text if it fits between these places. */
-  textIn(text: string, left: number, right: number, y: number, color: string) {
-    const start = Math.max(left, LEFT)
-    if (this.context.measureText(text).width + 8 <= right - start) this.text(text, start + 4, y, color)
-  }
-}
-
-/** Puts spans into as few rows as possible, so that none overlaps another. */
-function inRows(faults: Fault[]): Fault[][] {
-  const rows: Fault[][] = []
-  for (const fault of faults) {
-    const row = rows.find((row) => row[row.length - 1].end <= fault.begin)
-    if (row) row.push(fault)
-    else rows.push([fault])
-  }
-  return rows
 }
 
 /** The least of 1, 2, 5, 10, 20, ... that is not below `least`. */

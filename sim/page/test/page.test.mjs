@@ -1,67 +1,28 @@
 // Opens the page of a failing run in Chromium, from disk, and looks for the cause as a developer would.
 import assert from 'node:assert/strict'
-import { execFileSync, spawnSync } from 'node:child_process'
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { delimiter, join } from 'node:path'
 import { after, before, beforeEach, test } from 'node:test'
-import { pathToFileURL } from 'node:url'
-import { chromium } from 'playwright-core'
+import { Bench, settled as pageSettled } from './bench.mjs'
 
-const ROOT = new URL('../../..', import.meta.url).pathname
 const LOSS = ['scenarios/crash/rolling-power-loss.toml', '--seed', '1', '--inject-bug', 'early-durable']
 const PANIC = ['scenarios/mixed/calm.toml', '--inject-bug', 'panic']
 
-/** CHROMIUM, or the first one in PATH. */
-function findChromium() {
-  const names = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable']
-  const places = process.env.PATH.split(delimiter).flatMap((folder) => names.map((name) => join(folder, name)))
-  const found = process.env.CHROMIUM ?? places.find(existsSync)
-  assert.ok(found, 'these tests need Chromium: install it, or set CHROMIUM to its path')
-  return found
-}
-
-/** The address of the page of a failing run. */
-function run(options) {
-  const runs = mkdtempSync(join(folder, 'run-'))
-  const run = spawnSync('cargo', ['sim', 'run', ...options, '--runs', runs], { cwd: ROOT, encoding: 'utf8' })
-  assert.equal(run.status, 1, `the run must fail: ${run.stdout}${run.stderr}`)
-  const [file] = execFileSync('find', [runs, '-name', 'page.html'], { encoding: 'utf8' }).trim().split('\n')
-  return pathToFileURL(file).href
-}
-
-let folder, address, browser, page, problems
+const bench = new Bench()
+const { problems } = bench
+let address
+let page
 
 before(async () => {
-  const executablePath = findChromium()
-  folder = mkdtempSync(join(tmpdir(), 'page-'))
-  address = run(LOSS)
-  browser = await chromium.launch({ executablePath, args: ['--disable-background-networking', '--disable-component-update'] })
+  await bench.start()
+  address = bench.run(LOSS)
 })
 
-after(async () => {
-  await browser?.close()
-  rmSync(folder, { recursive: true, force: true })
-})
+after(() => bench.stop())
 
 beforeEach(async () => {
-  await page?.close()
-  page = await browser.newPage({ viewport: { width: 1440, height: 900 } })
-  problems = []
-  page.on('pageerror', (error) => problems.push(String(error)))
-  page.on('console', (message) => message.type() === 'error' && problems.push(message.text()))
-  page.on('request', (request) => request.url().startsWith('file:') || problems.push(`it asks for ${request.url()}`))
-  await page.goto(address)
-  await page.locator('.result').waitFor()
-  await settled()
+  page = await bench.open(address, { width: 1440, height: 900 })
 })
 
-/** The page draws, listens for keys and changes its address some time after it shows a moment. The address comes last. */
-const settled = () => page.waitForFunction(() => {
-  const event = new URLSearchParams(location.hash.slice(1)).get('event')
-  return document.querySelector('main .bar').textContent.endsWith(`after event ${event}`)
-})
-
+const settled = () => pageSettled(page)
 const moment = () => page.locator('main .bar').first().textContent()
 const events = () => page.locator('.events li').allTextContents()
 
@@ -83,7 +44,7 @@ test('keys move through time, and the address leads back to the moment', async (
   const earlier = await moment()
   assert.notEqual(earlier, first)
   await settled()
-  const copy = await browser.newPage()
+  const copy = await bench.browser.newPage()
   await copy.goto(page.url())
   await copy.locator('.result').waitFor()
   assert.equal(await copy.locator('main .bar').first().textContent(), earlier)
@@ -121,7 +82,7 @@ test('the timeline is drawn, and a click in it chooses a moment', async () => {
 
 test('in a small window the cause comes first, and nothing is cut off above the lists', async () => {
   await page.setViewportSize({ width: 1000, height: 700 })
-  await page.goto(run(PANIC))
+  await page.goto(bench.run(PANIC))
   const cause = page.locator('.finding').first()
   assert.match(await cause.textContent(), /^panic/)
   assert.equal(await cause.locator('details pre').isVisible(), false, 'the backtrace is folded')
@@ -131,4 +92,9 @@ test('in a small window the cause comes first, and nothing is cut off above the 
     bars.filter((bar) => bar.scrollHeight > bar.clientHeight || bar.scrollWidth > bar.clientWidth).map((bar) => bar.textContent))
   assert.deepEqual(overflows, [])
   assert.deepEqual(problems, [])
+})
+
+test('a run without programs has no legend and nothing to unfold', async () => {
+  assert.equal(await page.locator('.legend, header h1').count(), 0)
+  assert.match(await moment(), /^The cluster at/)
 })

@@ -1,0 +1,78 @@
+// What the checkers have found.
+import { Fragment } from 'preact'
+import { Linked } from './events'
+import { seconds, type Run, type Violation } from './run'
+import { headline, isOfProgram } from './story'
+
+/** The claim of every test of `detcd-test`, which tells nothing. */
+const EMPTY_CLAIM = 'The test passes.'
+
+interface FindingsProps { run: Run; chosen: number; choose: (at: number) => void; find: (text: string) => void }
+
+/** The earliest violation comes first. The later ones may be its consequences. */
+export function Findings({ run, chosen, choose, find }: FindingsProps) {
+  const times = run.violations.map(({ event }) => run.time[event])
+  const later = times.findIndex((time) => time > times[0])
+  return (
+    <div class="findings">
+      {run.violations.map((violation, at) => (
+        <Fragment key={violation.checker}>
+          {at === later && <small class="later">Later, perhaps as consequences:</small>}
+          <div class={`finding ${at === chosen ? 'selected' : ''}`} role="button" tabIndex={0} onClick={() => choose(at)}
+            onKeyDown={(press) => press.key === 'Enter' && choose(at)}>
+            <div><b>{violation.checker}</b> <small>{seconds(times[at])}</small></div>
+            {at === 0 && headline(run)
+              ? <Circumstances run={run} violation={violation} />
+              : <Finding violation={violation} isChosen={at === chosen} find={find} />}
+          </div>
+        </Fragment>
+      ))}
+      {run.summary.result === 'undecided' && (
+        <div class="finding">
+          <b>undecided</b>
+          <div>Everything that was checked holds, but this run proves too little:{run.summary.why.map((why) => <div key={why}>{why}</div>)}</div>
+        </div>
+      )}
+    </div>
+  )
+}
+
+function Finding({ violation, isChosen, find }: { violation: Violation; isChosen: boolean; find: (text: string) => void }) {
+  const { subject, expected, got } = violation
+  if (!isChosen) return <div class="short"><Linked text={subject} find={find} /> <small>{got}</small></div>
+  return (
+    <div>
+      <Linked text={subject} find={find} />
+      {expected && (
+        <dl>
+          <dt>expected</dt><dd><Linked text={expected} find={find} /></dd>
+          <dt>got</dt><dd><Linked text={got} find={find} /></dd>
+        </dl>
+      )}
+      <Details violation={violation} />
+    </div>
+  )
+}
+
+/** Stands for the finding that is the page's title. */
+function Circumstances({ run, violation }: { run: Run; violation: Violation }) {
+  return (
+    <div>
+      {run.claim !== EMPTY_CLAIM && <span><small>Claim:</small> {run.claim} </span>}
+      <small>Seed {run.summary.seed}.</small>
+      <Details violation={violation} />
+    </div>
+  )
+}
+
+/** What a program said last often is the cause, so it is not folded. */
+function Details({ violation }: { violation: Violation }) {
+  if (!violation.backtrace) return null
+  const isOutput = isOfProgram(violation)
+  return (
+    <details open={isOutput} onClick={(click) => click.stopPropagation()}>
+      <summary>{isOutput ? 'Last output' : 'Backtrace'}</summary>
+      <pre>{violation.backtrace}</pre>
+    </details>
+  )
+}
