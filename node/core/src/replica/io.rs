@@ -31,7 +31,6 @@
 //! - **End.** After [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`] never step the replica again.
 use std::sync::Arc;
 
-use super::LeaseRequest;
 use crate::{
     consensus::{LogConflict, Message, Persist},
     error::RequestError,
@@ -44,9 +43,22 @@ use crate::{
         command::{Caller, EncodedCommand},
         membership::ConfChange,
     },
-    types::{Index, MemberId, Millis, PersistId, Revision, StreamId, Term, Ticket, TraceId},
+    types::{Index, LeaseId, MemberId, Millis, PersistId, Revision, StreamId, Term, Ticket, TraceId},
     watch,
 };
+
+/// A client's request about one lease.
+#[derive(Debug, Clone, Copy)]
+pub struct LeaseRequest {
+    pub ticket: Ticket,
+    pub id: LeaseId,
+    /// Whether to renew the lease. Otherwise the client only asks how long it has left.
+    pub renews: bool,
+    /// When the request arrived.
+    pub received: Millis,
+}
+
+image!(LeaseRequest { ticket, id, renews, received });
 
 /// An event that concerns the replica.
 #[derive(Debug, Clone)]

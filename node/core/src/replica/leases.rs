@@ -20,7 +20,7 @@ use std::{
 use prost::Message;
 use raft::eraftpb::Entry;
 
-use super::{Answer, Config, Output, Replica};
+use super::{Answer, Config, LeaseRequest, Output, Replica};
 use crate::{
     error::RequestError,
     event::{NodeEvent, Role},
@@ -34,19 +34,6 @@ use crate::{
     },
     types::{Index, LeaseId, Millis, RequestId, Term, Ticket},
 };
-
-/// A client's request about one lease.
-#[derive(Debug, Clone, Copy)]
-pub struct LeaseRequest {
-    pub ticket: Ticket,
-    pub id: LeaseId,
-    /// Whether to renew the lease. Otherwise the client only asks how long it has left.
-    pub renews: bool,
-    /// When the request arrived.
-    pub received: Millis,
-}
-
-image!(LeaseRequest { ticket, id, renews, received });
 
 /// Rounds of reads that confirm the leadership are started twice in an election timeout. An answer to an older one than these is not
 /// awaited any more.

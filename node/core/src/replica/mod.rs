@@ -32,8 +32,7 @@ use self::{
     shutdown::Shutdown, transfers::PendingTransfer,
 };
 pub use self::{
-    io::{Answer, Halt, Input, Output, Peers, Proposal, Status, Work},
-    leases::LeaseRequest,
+    io::{Answer, Halt, Input, LeaseRequest, Output, Peers, Proposal, Status, Work},
     members_at_start::{LogStart, MembersError, SnapshotFileError},
     start::{Config, Recovered, bootstrap_log},
 };

@@ -3,9 +3,9 @@
 //! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule: an entry is an
 //! `InternalRaftRequest`, and otherwise a request of the old v2 API. Of these, only those about the members and the cluster version change anything here.
 use bytes::Bytes;
-use prost::{DecodeError, Message};
+use prost::Message;
 
-use super::{Command, Put, Range, Txn, auth, convert::alarm_request, plain_txn};
+use super::{Command, CommandError, Put, Range, Txn, auth, convert::alarm_request, plain_txn};
 use crate::{
     error::RequestError,
     image,
@@ -65,21 +65,6 @@ pub struct LoggedCommand {
 pub struct EncodedCommand(Vec<u8>);
 
 image_by!(for EncodedCommand, |command, out| out.command(&command.0), |bytes| Ok(EncodedCommand(bytes.bytes()?.into())));
-
-/// The reason why this version cannot apply an entry.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum CommandError {
-    #[error("the entry is neither an InternalRaftRequest ({0}) nor a v2 request ({1})")]
-    Malformed(DecodeError, DecodeError),
-    #[error("the entry writes to a key of etcd's old v2 API ({method} {path}), which this version does not have")]
-    V2 { method: String, path: String },
-    #[error("the entry downgrades the cluster to {0:?}, which is no version")]
-    Version(String),
-    #[error("the entry has a password as etcd 3.4 logs it; let etcd 3.5 or later run on this directory first")]
-    ClearPassword,
-    #[error("the entry has a request that this version does not know")]
-    Unknown,
-}
 
 impl LoggedCommand {
     /// The leases that it grants, revokes or checkpoints.

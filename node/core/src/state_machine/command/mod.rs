@@ -2,12 +2,14 @@
 mod auth;
 mod convert;
 mod entry;
+mod error;
 mod plain_txn;
 
 use bytes::Bytes;
 
 pub use self::auth::AuthChange;
-pub use self::entry::{Caller, CommandError, EncodedCommand, Header, LargeTxn, LeaseFields, LoggedCommand};
+pub use self::entry::{Caller, EncodedCommand, Header, LargeTxn, LeaseFields, LoggedCommand};
+pub use self::error::CommandError;
 pub use self::plain_txn::{count_operations, has_only_ranges};
 use crate::{
     mvcc::{KeyRange, RangeEnd, RangeOptions},
