@@ -10,7 +10,8 @@ use std::{
 };
 
 /// The `cfg`, and a script that fails if it must be set.
-const SCRIPTS: [(&str, &str); 5] = [
+const SCRIPTS: [(&str, &str); 6] = [
+    ("no_guests", "test \"$(uname -sm)\" = 'Linux x86_64' && setarch --addr-no-randomize true"),
     ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),
     ("no_network", "unshare --map-root-user --net --mount --pid --fork ip link set lo up"),
     ("no_veth", "unshare --map-root-user --net sh -c 'ip link add switch type bridge && ip link add cable type veth'"),

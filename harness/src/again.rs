@@ -155,6 +155,8 @@ fn trace(run: &Run) -> String {
         Some(symptom) => format!("it fails: {}", symptom.to_string().lines().next().unwrap_or_default()),
         None => "it passes".to_owned(),
     };
+    // What a guest does differently shows first in its system calls.
+    let calls = run.guest_calls.iter().map(ToString::to_string);
     let events = event_lines(&run.history).map(|line| line.replace('\n', " "));
-    events.chain([result, format!("hash {:016x}", run.hash)]).collect::<Vec<_>>().join("\n")
+    calls.chain(events).chain([result, format!("hash {:016x}", run.hash)]).collect::<Vec<_>>().join("\n")
 }

@@ -65,11 +65,13 @@
 //!
 //! # What a program must keep to
 //!
+//! A program that does not keep to this runs as its binary: [`World::start_command`].
+//!
 //! It gets its channel from [`Network`], and opens no socket. It starts no thread and does not call `spawn_blocking`. Its
 //! `tokio::select!` has `biased;`. The manual, `docs/detcd-test.md` in the repository of detcd, has all rules and their reasons.
 mod again;
-mod calls;
 mod checks;
+mod command;
 mod environment;
 mod happenings;
 mod network;
@@ -84,6 +86,7 @@ mod world;
 
 pub use self::{
     checks::{Applied, Exclusive, Fenced, Holds, Inside},
+    command::Command,
     network::{BalancedChannel, ClientSettings, Network},
     report::Failure,
     test::{Test, run},

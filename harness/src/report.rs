@@ -70,7 +70,7 @@ pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
 pub fn last_steps(tried: &Tried, problem: &str) -> String {
     let history = &tried.run.history;
     let lines = report::event_lines(history).zip(history);
-    let notes = lines.filter(|(_, stamped)| matches!(stamped.event, Event::Note { .. }));
+    let notes = lines.filter(|(_, stamped)| matches!(stamped.event, Event::Note { .. } | Event::Program { .. }));
     let notes: Vec<_> = notes.map(|(line, _)| line).collect();
     let seed = tried.plan.seed;
     let steps = match &notes[notes.len().saturating_sub(NOTES_SHOWN)..] {

@@ -13,6 +13,11 @@ use detcd_sim_core::{
 /// How long this may take. The failure is already there.
 const TIME: Duration = Duration::from_secs(15);
 
+/// In place of tokio's advice to enable input and output, which is wrong here.
+const REAL_SOCKET: &str = "the program opens a real socket, as `Client::connect` and `TcpListener::bind` do. A closure of \
+                           `World::start` has none: give its client `network.default_channel()`. Or run the program's binary as it \
+                           is, with `World::start_command`";
+
 /// A run, and how long it took.
 pub struct Tried {
     pub plan: Plan,
@@ -23,7 +28,11 @@ pub struct Tried {
 impl Tried {
     pub fn new(plan: Plan) -> Tried {
         let begun = Instant::now();
-        let run = runner::run(&plan, &|_| {});
+        let mut run = runner::run(&plan, &|_| {});
+        if let Some(abort) = run.abort.as_mut().filter(|abort| abort.text.contains("IO is disabled")) {
+            let backtrace = abort.text.find('\n').unwrap_or(abort.text.len());
+            abort.text.replace_range(..backtrace, REAL_SOCKET);
+        }
         Tried { plan, run, wall: begun.elapsed() }
     }
 

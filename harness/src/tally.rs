@@ -57,6 +57,7 @@ struct State {
     made: BTreeMap<(Kind, Identity), (Arc<str>, &'static Location<'static>)>,
     ran: BTreeSet<(Kind, Identity)>,
     names_that_ran: BTreeSet<Arc<str>>,
+    obstacle: Option<String>,
 }
 
 /// The entry of one check.
@@ -77,6 +78,15 @@ pub struct Expected {
 impl Tally {
     pub fn begin_run(&self) {
         self.0.lock().is_counting = true;
+    }
+
+    /// The simulator cannot go on. That is no failure of the service.
+    pub fn give_up(&self, why: String) {
+        self.0.lock().obstacle = Some(why);
+    }
+
+    pub fn obstacle(&self) -> Option<String> {
+        self.0.lock().obstacle.clone()
     }
 
     pub fn end_run(&self) {

@@ -8,13 +8,17 @@ use std::{
     panic::panic_any,
     pin::pin,
     sync::Arc,
-    task::Context,
+    task::{Context, Poll},
     time::Duration,
 };
 
 use detcd_sim_core::{
-    engine::runner::{Plan, Program},
-    monitor::watchdog::FailedCheck,
+    engine::{
+        repetition::{self, REPETITION},
+        runner::{self, Plan, Program},
+    },
+    monitor::watchdog::{Abort, FailedCheck},
+    programs::Stop,
     report::{repro::idle_faults, symptom::symptoms},
     scenario::{Scenario, schedule::Schedule},
     world::seed::Seed,
@@ -153,10 +157,17 @@ impl Test {
         let mut first = None;
         for seed in seeds.clone() {
             let plan = Plan { program: Some(program.clone()), ..Plan::new(scenario.clone(), seed) };
-            let tried = Tried::new(plan);
+            let mut tried = Tried::new(plan);
             call.hand_over(&tried.run);
+            if let Some(why) = tally.obstacle() {
+                panic!("seed {seed} proves nothing: {why}");
+            }
             if !symptoms(&tried.run).is_empty() {
                 return Some(report::failure(call, leave_out_faults(tried)));
+            }
+            repetition::confirm(&mut tried.run, &tried.plan, |plan| runner::run(plan, &|_| {}));
+            if let Some(why) = tried.run.undecided(REPETITION) {
+                panic!("seed {seed} passes, but {why}");
             }
             unseen = unseen.and_then(|unseen| unseen.after(&tried));
             first.get_or_insert(tried);
@@ -189,7 +200,7 @@ impl Test {
             let tally = tally.clone();
             Box::pin(on_tokio(async move {
                 tally.begin_run();
-                until_failure(world.clone(), program(world)).await;
+                until_failure(world.clone(), &tally, program(world)).await;
                 tally.end_run();
             }))
         })
@@ -264,17 +275,23 @@ impl UnseenFaults {
 }
 
 /// Ends as the program does, or panics as soon as a check has failed in any task.
-async fn until_failure(world: World, program: impl Future<Output = ()>) {
+async fn until_failure(world: World, tally: &Tally, program: impl Future<Output = ()>) {
     world.runs_on(Handle::current());
     let mut program = pin!(program);
-    let check = |cx: &mut Context<'_>| {
-        if let Some(why) = world.poll_failure(cx) {
+    let check = |cx: &mut Context<'_>| match world.log().poll_stop(cx) {
+        Poll::Pending => {}
+        Poll::Ready(Stop::Failed(Abort { text, .. })) => panic_any(FailedCheck(text)),
+        Poll::Ready(Stop::Undecided(why)) => {
+            tally.give_up(why.clone());
             panic_any(FailedCheck(why));
         }
     };
     poll_fn(|cx| {
         check(cx);
         let result = program.as_mut().poll(cx);
+        if result.is_ready() {
+            world.finish();
+        }
         check(cx); // it may have failed in its last step
         result
     })

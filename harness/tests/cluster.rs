@@ -187,10 +187,10 @@ fn a_failure_shows_the_calls_that_led_to_it() {
     });
     let report = failure.unwrap().to_string();
     for expected in [
-        r#" writer call 1 to n2: PutRequest { key: b"a", value: b"1" }"#,
-        " writer call 1 is told PutResponse { revision: 2 }",
-        " writer call 2 fails with status 11: etcdserver: mvcc: required revision is a future revision",
-        r#"kvs: [KeyValue { key: b"done", "#,
+        r#" writer call 1 to n2: put a "1""#,
+        " writer call 1 is told: done at revision 2",
+        " writer call 2 fails with OutOfRange: etcdserver: mvcc: required revision is a future revision",
+        r#"is told: done="yes" (created 3, "#,
     ] {
         assert!(report.contains(expected), "expected {expected}, got:\n{report}");
     }

@@ -51,7 +51,7 @@ fn a_service_that_ends_at_its_first_error_does_not_pass() {
         "fenced(\"file\") at harness/tests/proof.rs:",
         "applied(\"order\") at harness/tests/proof.rs:",
         "`Test::need_not_run`",
-        "call 1 fails with status 11",
+        "call 1 fails with OutOfRange",
         "page.html",
     ];
     proves_nothing(test(), &expected, |world| async move {

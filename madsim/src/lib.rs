@@ -1,4 +1,4 @@
-//! Real members of detcd in a madsim simulation, in place of madsim's mock of etcd. `docs/madsim.md` is the manual.
+//! Real members of detcd in a madsim simulation, in place of madsim's mock of etcd. `madsim/README.md` is the manual.
 //!
 //! [`Cluster`] starts each member on a madsim node. [`channel()`] connects the unchanged `etcd-client` to them.
 //! The other modules are the parts of a member's [`Host`](detcd_node::runtime::host::Host).

@@ -4,6 +4,8 @@
 mod auth;
 mod deploy;
 mod durability;
+#[cfg(target_os = "linux")]
+mod guests;
 mod lifecycle;
 mod manual;
 mod membership;

@@ -6,7 +6,7 @@
 //! stderr and exit codes are compared as in [`super::etcdctl`].
 use super::files::formats::read;
 use bytes::Bytes;
-use detcd_core::types::Revision;
+use detcd_core::{proto::wire, types::Revision};
 use detcd_node::proto::{
     etcdserverpb::{
         DeleteRangeRequest, HashKvRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -444,9 +444,8 @@ fn value(number: usize, round: usize) -> Vec<u8> {
 }
 
 /// Encodes a protobuf field of type bytes.
-fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
-    let mut out = vec![number << 3 | 2];
-    prost::encode_length_delimiter(bytes.len(), &mut out).expect("a vector grows");
-    out.extend(bytes);
+fn field(number: u32, bytes: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    wire::put_delimited(number, bytes, &mut out);
     out
 }

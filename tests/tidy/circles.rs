@@ -2,7 +2,7 @@
 //!
 //! A module depends on what its code names through `crate::`, `super::` or `self::`; test code does not count. Only
 //! siblings are compared: when `a::b` uses `c::d`, then `a` depends on `c`. A module and its own submodules are one
-//! unit. Items of the crate's root, re-exports included, belong to no module.
+//! unit. An item that a module re-exports belongs to the submodule that has it. Items of the crate's root, re-exports included, belong to no module.
 use super::{
     modules,
     source::{File, Tree, line_of},
@@ -169,7 +169,7 @@ fn without_test_items(code: &str) -> String {
     String::from_utf8(out).expect("whole items were blanked")
 }
 
-/// The deepest module that a path leads to.
+/// The deepest module that a path leads to. If that has the item from one of its submodules, the path goes on there.
 fn resolve(module: &[String], names: &[String], modules: &BTreeMap<ModulePath, &File>) -> ModulePath {
     let mut target = if names[0] == "crate" { Vec::new() } else { module.to_vec() };
     for name in names {
@@ -180,12 +180,25 @@ fn resolve(module: &[String], names: &[String], modules: &BTreeMap<ModulePath, &
                 target.push(name.to_owned());
                 if !modules.contains_key(&target) {
                     target.pop();
-                    break;
+                    return origin(&target, name, modules).unwrap_or(target);
                 }
             }
         }
     }
     target
+}
+
+/// The submodule from which a module imports this name.
+fn origin(module: &[String], name: &str, modules: &BTreeMap<ModulePath, &File>) -> Option<ModulePath> {
+    let mut imports = Vec::new();
+    for tree in USE.captures_iter(&modules.get(module)?.code) {
+        expand(&tree[1], 0, &[], &mut imports);
+    }
+    let (names, _) = imports.iter().find(|(names, _)| {
+        let is_below = names[0] == "self" || modules.contains_key(&[module, &names[..1]].concat());
+        is_below && names.len() > 1 && names.last().is_some_and(|last| last == name)
+    })?;
+    Some(resolve(module, names, modules))
 }
 
 /// The shortest way from a module back to itself, without its end, and turned so that the first name is the smallest.
@@ -236,6 +249,9 @@ mod tests {
         // Below the crate's top modules as well.
         let inner = [("a", "mod x; mod y;"), ("a/x", "use super::y::Item;"), ("a/y", "use crate::a::x;")];
         check(&inner, &["c/src/a/x.rs:1: x -> y", "c/src/a/y.rs:1: y -> x"]);
+        let exported =
+            [("a", "mod x; mod y; pub use self::{x::X, y::Y};"), ("a/x", "use super::Y;"), ("a/y", "use super::X;")];
+        check(&exported, &["c/src/a/x.rs:1: x -> y", "c/src/a/y.rs:1: y -> x"]);
         let deep = [("a", "mod b;"), ("a/b", "mod x; mod y;"), ("a/b/x", "use super::y;"), ("a/b/y", "use super::x;")];
         check(&deep, &["c/src/a/b/x.rs:1: x -> y", "c/src/a/b/y.rs:1: y -> x"]);
     }

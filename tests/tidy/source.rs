@@ -15,6 +15,7 @@ const GENERATED_PATHS: &[&str] = &[
     "tests/reference-etcd/bin",
     "tests/data/histories",
     "reports/runs",
+    "examples/python/.venv",
     "sim/page/node_modules",
     "sim/page/dist",
 ];

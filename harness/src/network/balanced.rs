@@ -31,8 +31,8 @@ use tower::{
     util::{BoxCloneService, BoxCloneSyncService, BoxService, rng},
 };
 
-use super::{Network, closing::Closing};
-use crate::runtime::WeakConnection;
+use super::Network;
+use crate::runtime::{Connection, WeakConnection};
 
 /// So many calls may wait for a connection, as in tonic.
 const CALLS_WAITING_MAX: usize = 1024;
@@ -129,9 +129,11 @@ impl Member {
             let network = network.clone();
             let latest = latest.clone();
             async move {
-                let connection = network.open(number).await?;
+                let stream = network.open(number).await?;
+                stream.close_at_death();
+                let connection = Connection::new(Box::new(stream));
                 *latest.lock() = connection.downgrade();
-                io::Result::Ok(network.observe(Closing::new(connection, &network, number), number))
+                io::Result::Ok(network.observe(connection, number))
             }
         });
         let endpoint = self.endpoint.clone();

@@ -1,6 +1,5 @@
 //! The simulated network, as a program's client uses it.
 mod balanced;
-mod closing;
 mod settings;
 
 use std::{
@@ -15,19 +14,19 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::runtime::host::{ConnectionKind, Net};
 use detcd_sim_core::{
     engine::runner::Inside,
-    world::addresses::{NodeNumber, client_url},
+    programs::wiretap::{Calls, Observed},
+    world::{
+        addresses::{CLIENT_PORT, NodeNumber, node_ip},
+        net::{ProcessNet, SimStream},
+    },
 };
 use hyper_util::rt::TokioIo;
 use tonic::transport::Channel;
 
 pub use self::{balanced::BalancedChannel, settings::ClientSettings};
-use crate::{
-    calls::{Calls, Observed},
-    runtime::{Connection, poll_outside},
-};
+use crate::runtime::{Connection, poll_outside};
 
 /// [`Network::channel`]: a client that hears nothing for this long, and then gets no answer to a ping for as long again, connects anew.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -38,8 +37,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Network {
     inside: Inside,
-    ip: IpAddr,
-    net: Arc<dyn Net>,
+    net: ProcessNet,
     /// Counts the connections.
     opened: Arc<AtomicUsize>,
     calls: Calls,
@@ -47,7 +45,7 @@ pub struct Network {
 
 impl Network {
     pub(crate) fn of(inside: &Inside, ip: IpAddr, calls: Calls) -> Network {
-        Network { inside: inside.clone(), ip, net: inside.cluster.net.host(ip), opened: Arc::default(), calls }
+        Network { inside: inside.clone(), net: inside.cluster.net.sockets(ip), opened: Arc::default(), calls }
     }
 
     /// The channel that `etcd_client::Client::connect(all_members, None)` makes in production. It sends no pings and has no timeouts,
@@ -109,21 +107,19 @@ impl Network {
             let network = network.clone();
             async move {
                 let next = member.unwrap_or_else(|| network.opened.fetch_add(1, Relaxed) % network.members() + 1);
-                io::Result::Ok(network.observe(network.open(next).await?, next))
+                io::Result::Ok(network.observe(Connection::new(Box::new(network.open(next).await?)), next))
             }
         });
         let settings = ClientSettings::new().with_keep_alive(SILENCE_MAX, SILENCE_MAX);
         settings.with_connect_timeout(CONNECT_MAX).endpoint().connect_with_connector_lazy(connector)
     }
 
-    async fn open(&self, member: usize) -> io::Result<Connection> {
-        let url = client_url(NodeNumber(member));
-        let mut connecting = pin!(self.net.connect(ConnectionKind::Client, &url));
-        let stream = poll_fn(|cx| poll_outside(cx, |cx| connecting.as_mut().poll(cx))).await?;
-        Ok(Connection::new(stream))
+    async fn open(&self, member: usize) -> io::Result<SimStream> {
+        let mut connecting = pin!(self.net.connect_to((node_ip(member), CLIENT_PORT)));
+        poll_fn(|cx| poll_outside(cx, |cx| connecting.as_mut().poll(cx))).await
     }
 
     fn observe<S>(&self, connection: S, member: usize) -> TokioIo<Observed<S>> {
-        TokioIo::new(self.calls.observe(connection, member))
+        TokioIo::new(self.calls.observe(connection, NodeNumber(member)))
     }
 }

@@ -2,7 +2,8 @@
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_sim_core::{
-    history::Event,
+    history::{Event, ProgramEvent},
+    programs::{Guest, Pause},
     world::{addresses::NodeNumber, cluster::PauseId, executor::Process},
 };
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ pub struct Machine {
 pub(crate) enum Runs {
     Member { number: NodeNumber, pause: Arc<Mutex<Option<PauseId>>> },
     Program { start: Arc<Start>, process: Arc<Mutex<Process>> },
+    Guest { guest: Guest, pause: Arc<Mutex<Option<Pause>>> },
 }
 
 impl Machine {
@@ -52,8 +54,9 @@ impl Machine {
             }
             Runs::Program { process, .. } => {
                 self.world.inside().cluster.net.power_off(self.ip);
-                process.lock().kill();
+                self.end_program(process, "loses power");
             }
+            Runs::Guest { guest, .. } => drop(guest.power_off()),
         }
     }
 
@@ -66,9 +69,18 @@ impl Machine {
             }
             Runs::Program { process, .. } => {
                 self.world.inside().cluster.net.kill(self.ip);
-                process.lock().kill();
+                self.end_program(process, "is killed");
             }
+            Runs::Guest { guest, .. } => drop(guest.kill()),
         }
+    }
+
+    fn end_program(&self, process: &Mutex<Process>, how: &str) {
+        let process = process.lock();
+        if !process.is_killed() {
+            self.world.log().record(&self.name, ProgramEvent::Ended { how: how.into() });
+        }
+        process.kill();
     }
 
     /// Starts the process again after [`Machine::power_off`] or [`Machine::kill`]. A member finds its disk, a program begins
@@ -89,6 +101,12 @@ impl Machine {
                     *process = Process::start(start());
                 }
             }
+            Runs::Guest { guest, .. } => {
+                if was_stopped {
+                    guest.release();
+                }
+                guest.start();
+            }
         }
     }
 
@@ -104,6 +122,11 @@ impl Machine {
                 }
             }
             Runs::Program { process, .. } => process.lock().pause(),
+            Runs::Guest { guest, pause } => {
+                if let Some(before) = std::mem::replace(&mut *pause.lock(), guest.pause()) {
+                    guest.resume(before);
+                }
+            }
         }
     }
 
@@ -116,6 +139,11 @@ impl Machine {
                 }
             }
             Runs::Program { process, .. } => process.lock().resume(),
+            Runs::Guest { guest, pause } => {
+                if let Some(pause) = pause.lock().take() {
+                    guest.resume(pause);
+                }
+            }
         }
     }
 
@@ -144,11 +172,15 @@ impl Machine {
         self.end(&[PAUSE]);
         let is_stopped = [POWER_OFF, KILL].iter().any(|fault| self.faults.lock().contains(fault));
         self.begins(fault);
-        if let Runs::Member { number, pause } = &self.runs {
-            *pause.lock() = None;
-            if !is_stopped {
-                self.world.inside().cluster.block_start(*number);
+        match &self.runs {
+            Runs::Member { number, pause } => {
+                *pause.lock() = None;
+                if !is_stopped {
+                    self.world.inside().cluster.block_start(*number);
+                }
             }
+            Runs::Guest { guest, .. } if !is_stopped => guest.hold(),
+            _ => {}
         }
     }
 

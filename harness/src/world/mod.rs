@@ -5,31 +5,31 @@ use std::{
     fmt::Display,
     future::Future,
     net::IpAddr,
+    path::Path,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    task::Context,
     time::Duration,
 };
 
 use detcd_sim_core::{
-    engine::runner::{Inside, PROGRAMS_MAX},
-    history::{Event, ExitKind},
+    engine::runner::Inside,
+    history::{ExitKind, ProgramEvent},
+    programs::{Log, PROGRAMS_MAX, checks, wiretap::Calls},
     world::{
         addresses::{NodeNumber, client_ip, node_ip},
         executor::Process,
         seed::Seed,
     },
 };
-use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 pub use self::machine::Machine;
 use self::machine::{Faults, Runs};
 use crate::{
-    calls::Calls,
+    command::Command,
     network::Network,
     runtime::{in_order, on_tokio},
     tally::{Check, Kind, Tally},
@@ -48,16 +48,11 @@ struct Parts {
     inside: Inside,
     /// That of the test itself.
     process: Process,
-    /// The number of programs that were started.
-    programs: AtomicU64,
     /// Counts random choices.
     draws: AtomicU64,
     members: Vec<(Runs, Faults)>,
     network: Network,
     tally: Tally,
-    failure: Mutex<Option<String>>,
-    /// The test itself, which ends the run after a failure.
-    waits_for_failure: AtomicWaker,
     /// Where the test itself runs.
     runtime: OnceLock<Handle>,
 }
@@ -67,24 +62,24 @@ impl World {
         let member = |number| (Runs::Member { number, pause: Arc::default() }, Faults::default());
         let members = inside.cluster.numbers().map(member).collect();
         inside.cluster.numbers().for_each(|number| inside.cluster.allow_exit(number, REMOVED));
-        let (programs, draws) = (AtomicU64::new(0), AtomicU64::new(0));
-        let network = Network::of(&inside, client_ip(TEST), Calls::new(inside.recorder.clone(), "test"));
+        let network = Network::of(&inside, client_ip(TEST), Calls::new(inside.programs.log().clone(), "test"));
         World(Arc::new(Parts {
             network,
             inside,
             process: Process::current(),
-            programs,
-            draws,
+            draws: AtomicU64::new(0),
             members,
             tally,
-            failure: Mutex::default(),
-            waits_for_failure: AtomicWaker::new(),
             runtime: OnceLock::new(),
         }))
     }
 
     pub(crate) fn inside(&self) -> &Inside {
         &self.0.inside
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        self.0.inside.programs.log()
     }
 
     /// The network of the machine on which the test itself runs. No fault affects it.
@@ -118,22 +113,48 @@ impl World {
     where
         F: Future<Output = ()> + 'static,
     {
-        let number = self.0.programs.fetch_add(1, Relaxed);
-        assert!(
-            number < PROGRAMS_MAX,
-            "{name} is one program too many: a test has at most {PROGRAMS_MAX}. To start one of them anew, restart its machine"
-        );
-        let ip = client_ip(number);
-        let calls = Calls::new(self.inside().recorder.clone(), &name.to_string());
-        let (world, program) = (self.clone(), Arc::new(program));
+        let name = name.to_string();
+        let ip = self.next_address(&name);
+        let calls = Calls::new(self.log().clone(), &name);
+        let world = self.clone();
+        let program = Arc::new(program);
+        let own = name.clone();
         let start = Arc::new(move || {
+            world.log().record(&own, ProgramEvent::Started);
             let (network, program) = (Network::of(world.inside(), ip, calls.clone()), program.clone());
             // Also what the program does before its first `async` belongs to its runtime.
             Box::pin(on_tokio(async move { program(network).await })) as _
         });
         let process = Arc::new(Mutex::new(Process::start(start())));
         let runs = Runs::Program { start, process };
-        Machine { world: self.clone(), name: name.to_string().into(), ip, runs, faults: Arc::default() }
+        Machine { world: self.clone(), name: name.into(), ip, runs, faults: Arc::default() }
+    }
+
+    /// Starts an unchanged binary, in any language, on a machine of its own. Its threads, clocks, random numbers and sockets are
+    /// simulated, so it connects and listens as in production. Others reach it by this name. It needs Linux on x86-64.
+    ///
+    /// ```ignore
+    /// let report = world.fenced("report");
+    /// let worker = world.start_command("a", &Command::new(env!("CARGO_BIN_EXE_worker")).arg("--etcd={endpoints}"));
+    /// ```
+    ///
+    /// A line `@detcd write report 7` that it prints is then a call of `report.write("a", 7)`. `docs/programs.md` has all forms.
+    ///
+    /// # Panics
+    /// If there are 200 programs already.
+    pub fn start_command(&self, name: impl Display, command: &Command) -> Machine {
+        let name = name.to_string();
+        let ip = self.next_address(&name);
+        let guest = self.inside().programs.add(&command.options(&name), 1, ip, Path::new("."));
+        guest.start();
+        let runs = Runs::Guest { guest, pause: Arc::default() };
+        Machine { world: self.clone(), name: name.into(), ip, runs, faults: Arc::default() }
+    }
+
+    fn next_address(&self, name: &str) -> IpAddr {
+        self.inside().programs.next_address().unwrap_or_else(|| {
+            panic!("{name} is one program too many: a test has at most {PROGRAMS_MAX}. To start one of them anew, restart its machine")
+        })
     }
 
     /// The simulated time since the start of the run.
@@ -143,17 +164,32 @@ impl World {
 
     /// Shows an event of yours in the report and on the page of the run.
     pub fn note(&self, who: impl Display, text: impl Display) {
-        let (who, text, recorder) = (who.to_string(), text.to_string(), self.0.inside.recorder.clone());
-        in_order(format!("{who} {text}"), move || {
-            recorder.record(Event::Note { program: who.into(), text: text.into() });
-        });
+        let who = who.to_string();
+        let text = text.to_string();
+        let log = self.log().clone();
+        in_order(format!("{who} {text}"), move || log.note(&who, &text));
     }
 
     /// Ends the run as a failure, whatever task calls it.
     pub fn fail(&self, why: impl Display) {
-        self.note("check", &why);
-        self.0.failure.lock().get_or_insert_with(|| why.to_string());
-        self.0.waits_for_failure.wake();
+        self.log().fail("check", why.to_string());
+    }
+
+    /// The test has ended. Counts the checks that printed lines have fed, or should have.
+    pub(crate) fn finish(&self) {
+        let programs = &self.inside().programs;
+        programs.finish();
+        for (kind, name, runs) in programs.checks().runs() {
+            let kind = match kind {
+                checks::Kind::Exclusive => Kind::Exclusive,
+                checks::Kind::Fenced => Kind::Fenced,
+                checks::Kind::Applied => Kind::Applied,
+            };
+            let check = self.check(kind, name);
+            if runs > 0 {
+                check.mark_run();
+            }
+        }
     }
 
     /// Announces a check. The test does not pass unless the check runs.
@@ -184,12 +220,6 @@ impl World {
             world.inside().cluster.time.sleep_until(limit).await;
             world.fail(format!("the test has not ended after {limit:?} of simulated time"));
         });
-    }
-
-    /// The failure, if there is one. Otherwise the task is woken when there is.
-    pub(crate) fn poll_failure(&self, cx: &Context<'_>) -> Option<String> {
-        self.0.waits_for_failure.register(cx.waker());
-        self.0.failure.lock().clone()
     }
 
     pub(crate) fn next_seed(&self, what: &str) -> Seed {

@@ -52,9 +52,15 @@ pub fn bytes_len(field: u32, bytes: &[u8]) -> usize {
 #[inline]
 pub fn put_number(field: u32, number: u64, out: &mut Vec<u8>) {
     if number != 0 {
-        encode_key(field, WireType::Varint, out);
-        encode_varint(number, out);
+        put_any_number(field, number, out);
     }
+}
+
+/// Also appends 0.
+#[inline]
+pub fn put_any_number(field: u32, number: u64, out: &mut Vec<u8>) {
+    encode_key(field, WireType::Varint, out);
+    encode_varint(number, out);
 }
 
 #[inline]

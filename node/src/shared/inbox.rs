@@ -133,7 +133,8 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// For an answer with the keys of another state, in which the lease had this time to live. In between, its id may have been granted anew.
+    /// The id may have been granted anew since the keys were read. So this takes the time to live that belongs to the keys, and
+    /// reports no more time left than that.
     pub fn of_grant(self, granted_ttl: i64) -> LeaseState {
         LeaseState { granted_ttl, ttl_left: self.ttl_left.min(granted_ttl) }
     }
@@ -278,7 +279,7 @@ impl Handle {
         self.read_for(Action::Administer).await
     }
 
-    /// The same, but it may be wrong in what the action does not read. So it seldom waits for a long command.
+    /// Like [`Handle::read`], but only the parts that the action reads are current. So it seldom waits for a long command.
     pub async fn read_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         if self.is_full() {
             return Err(RequestError::TooManyRequests);

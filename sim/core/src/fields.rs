@@ -5,6 +5,7 @@
 //! reading goes on with another value within the bounds, so that all mistakes of a file are reported together.
 use std::{
     cell::RefCell,
+    collections::BTreeMap,
     fmt,
     ops::{Range, RangeInclusive},
     time::Duration,
@@ -136,8 +137,11 @@ enum Form {
     Flag,
     Text,
     Choice(Vec<&'static str>),
+    /// One of these, or a name that the file defines.
+    ChoiceOrName(Vec<String>),
     Numbers,
     Texts,
+    NamedTexts,
     Table,
     Tables,
 }
@@ -154,6 +158,8 @@ impl Form {
             Form::Flag => "true or false".into(),
             Form::Text => "a string".into(),
             Form::Choice(names) => format!("one of {}", names.join(", ")),
+            Form::ChoiceOrName(names) => format!("one of {}", names.join(", ")),
+            Form::NamedTexts => "a table of strings".into(),
             Form::Numbers => "a list of whole numbers".into(),
             Form::Texts => "a list of strings".into(),
             Form::Table => "a table".into(),
@@ -163,7 +169,7 @@ impl Form {
 
     /// The error message for a value of another form.
     fn problem(&self) -> String {
-        let problem = if matches!(self, Form::Choice(_)) { "unknown;" } else { "expected" };
+        let problem = if matches!(self, Form::Choice(_) | Form::ChoiceOrName(_)) { "unknown;" } else { "expected" };
         format!("{problem} {}", self.expected())
     }
 
@@ -182,6 +188,8 @@ impl Form {
             Form::Flag => json!({ "type": "boolean" }),
             Form::Text => json!({ "type": "string" }),
             Form::Choice(names) => json!({ "enum": names }),
+            Form::ChoiceOrName(names) => json!({ "type": "string", "examples": names }),
+            Form::NamedTexts => json!({ "type": "object", "additionalProperties": { "type": "string" } }),
             Form::Numbers => json!({ "type": "array", "items": { "type": "integer" } }),
             Form::Texts => json!({ "type": "array", "items": { "type": "string" } }),
             Form::Table => json!({}),
@@ -331,6 +339,25 @@ impl<'a> Fields<'a> {
         self.read(name, doc, &form, default_name, false, chosen).unwrap_or(default)
     }
 
+    /// As [`Fields::choice`]. The error is one of `names`, which the file may have in place of a choice.
+    pub fn choice_or_name<T: Copy + PartialEq>(
+        &mut self,
+        name: &'static str,
+        doc: &str,
+        choices: &[(&'static str, T)],
+        default: T,
+        names: &[String],
+    ) -> Result<T, String> {
+        let all = choices.iter().map(|(name, _)| name.to_string()).chain(names.iter().cloned());
+        let chosen = |value: &DeValue| {
+            let value = value.as_str()?;
+            let choice = choices.iter().find(|(name, _)| *name == value).map(|(_, choice)| Ok(*choice));
+            choice.or_else(|| names.iter().find(|name| *name == value).cloned().map(Err))
+        };
+        let default_name = choices.iter().find(|(_, choice)| *choice == default).map(|(name, _)| Json::from(*name));
+        self.read(name, doc, &Form::ChoiceOrName(all.collect()), default_name, false, chosen).unwrap_or(Ok(default))
+    }
+
     /// The variant of this table, as its place among `variants`. Each of these has a name and a description. If the
     /// variant is unknown, the other fields of the table are not checked.
     pub fn variant(&mut self, name: &'static str, doc: &str, variants: &[(&'static str, &str)]) -> Option<usize> {
@@ -361,6 +388,15 @@ impl<'a> Fields<'a> {
         self.read(name, doc, &Form::Texts, None, false, |value| {
             value.as_array()?.iter().map(|item| item.get_ref().as_str().map(str::to_owned)).collect()
         })
+    }
+
+    /// A table with any names.
+    pub fn named_texts(&mut self, name: &'static str, doc: &str) -> BTreeMap<String, String> {
+        let texts = self.read(name, doc, &Form::NamedTexts, None, false, |value| {
+            let pairs = value.as_table()?.iter();
+            pairs.map(|(name, text)| Some((name.get_ref().to_string(), text.get_ref().as_str()?.to_owned()))).collect()
+        });
+        texts.unwrap_or_default()
     }
 
     /// A table. One that is missing is read as an empty one.

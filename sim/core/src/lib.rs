@@ -7,7 +7,7 @@
 //! 3. `checkers`: one guarantee each, checked against the history as it grows.
 //! 4. `monitor`: observes a run, keeps its history and hash, and feeds the checkers.
 //! 5. `fields` reads TOML tables. `injected_bugs` proves the checkers. `workload` has the clients and the operator.
-//! 6. `faults`: what can go wrong.
+//! 6. `programs`: a user's own programs, and their checks. `faults`: what can go wrong.
 //! 7. `scenario`: reads what is to happen, and plans it from the seed.
 //! 8. `engine`: executes a plan.
 //! 9. `report`: shows the result.
@@ -20,6 +20,7 @@ pub mod history;
 pub mod injected_bugs;
 pub mod model;
 pub mod monitor;
+pub mod programs;
 pub mod report;
 pub mod scenario;
 pub mod workload;

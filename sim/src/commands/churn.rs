@@ -159,6 +159,7 @@ async fn simulate(days: u64, seed: Seed, samples: Arc<Mutex<Vec<Sample>>>) {
             seed: seed.child("nemesis of day", day),
             operator: Operator::new(cluster.net.host(client_ip(0)), &recorder, election),
             clients: Vec::new(),
+            guests: Vec::new(),
             end: begin + DAY - Duration::from_secs(600),
             expected_outcome: scenario.expect.outcome,
         };

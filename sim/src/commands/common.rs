@@ -111,6 +111,7 @@ pub fn usage_error(error: impl fmt::Display) -> u8 {
 /// Reads a scenario. If that fails, prints the errors and returns the exit code.
 pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
     let scenario = Scenario::load(path).map_err(usage_error)?;
+    scenario.programs.check_launch().map_err(|why| usage_error(format!("{}: {why}", path.display())))?;
     match scenario.found.as_ref().and_then(|found| found.command.as_ref()) {
         Some(command) => {
             Err(usage_error(format!("{}: the run was part of a test, which repeats it: {command}", path.display())))

@@ -212,17 +212,22 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
     let calm = rows.iter().filter(|row| row.found_by_calm).count();
     let all = rows.len();
     let count = found.len();
+    let is_found_at_once = |row: &&Row| row.swarm.as_ref().is_some_and(|found| found.runs == 1);
+    let (at_once, later): (Vec<_>, Vec<_>) = rows.iter().partition(is_found_at_once);
+    let at_once: Vec<_> = at_once.iter().map(|row| format!("`{}`", row.bug)).collect();
+    let at_once = if at_once.is_empty() { "none".into() } else { at_once.join(", ") };
     let mut out = format!(
         "# What the simulator finds\n\n\
          Of {all} bugs, the swarm finds {count} within {seeds} runs, {soon} of them within 20. `mixed/calm` finds {calm}.\n\n\
-         Each row is a bug that `cargo sim power --seeds {seeds} --jobs {jobs}` injects. The swarm \
+         `cargo sim power --seeds {seeds} --jobs {jobs}` injects each bug. The swarm \
          runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
          those until then, with {at_a_time}.\n\n\
          Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of these bugs. \
          [planted.md](planted.md) says how many are found of those that a tool plants.\n\n\
+         The first run finds {at_once}. The others take longer:\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );
-    rows.iter().for_each(|row| out += &(row.show(seeds) + "\n"));
+    later.iter().for_each(|row| out += &(row.show(seeds) + "\n"));
     let has_reported = |name: &&str| found.iter().any(|found| found.by.iter().any(|by| by == name));
     let idle: Vec<_> = CHECKERS.iter().map(|(name, _)| *name).filter(|name| !has_reported(name)).collect();
     if !idle.is_empty() {
@@ -244,6 +249,7 @@ mod tests {
         let found = |scenario, runs| Some(Found { scenario, runs, seconds: 1.5, by: vec!["watch".into()] });
         let row = |bug, swarm, elsewhere| Row { bug, swarm, elsewhere, found_by_calm: false };
         let rows = [
+            row(InjectedBug::StaleRead, found(SWARM, 1), None),
             row(InjectedBug::LostRead, found(SWARM, 3), None),
             row(InjectedBug::BlockingCommand, None, found("scenarios/mixed/long-commands.toml", 1)),
         ];
@@ -251,7 +257,8 @@ mod tests {
         for line in [
             "| `lost-read` | 3 | 1.5 |  | watch |",
             "| `blocking-command` | more than 120 | |  | watch, in one run of `mixed/long-commands` |",
-            "Of 2 bugs, the swarm finds 1 within 120 runs, 1 of them within 20. `mixed/calm` finds 0.",
+            "The first run finds `stale-read`. The others take longer:",
+            "Of 3 bugs, the swarm finds 2 within 120 runs, 2 of them within 20. `mixed/calm` finds 0.",
         ] {
             assert!(report.lines().any(|other| other == line), "{line}\n{report}");
         }

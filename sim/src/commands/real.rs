@@ -23,6 +23,8 @@ use crate::real;
 /// The members run in network namespaces of their own, which need no privileges, but ip, unshare, nsenter and prlimit. Their data and logs
 /// are in $TMPDIR, and stay there unless the run holds. The faults may be kill, stop, pause, partition, disk_full, io_error of writes, and
 /// power_loss, which only kills the process.
+///
+/// With --guests the same binary runs on the simulated network and clocks, and a seed repeats its run.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  the run holds\n  \
@@ -34,7 +36,10 @@ pub struct Args {
     /// The program that each member runs. It must have etcd's flags
     #[arg(long, value_name = "PATH")]
     binary: PathBuf,
-    /// Decides the faults and the calls. The members' own timing differs in each run
+    /// Run the members inside of the simulation. That needs no namespaces, but Linux on x86-64, and no disk can fail
+    #[arg(long)]
+    guests: bool,
+    /// Decides the faults and the calls. Without --guests, the members' own timing differs in each run
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -56,7 +61,7 @@ pub fn main(args: &Args) -> u8 {
 
 fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     let file = args.scenario.display().to_string();
-    let lacking = real::lacking(&plan.scenario);
+    let lacking = real::lacking(&plan.scenario, args.guests);
     if !lacking.is_empty() {
         return Err(format!(
             "{file}: only simulated members have {}; remove that from a copy of the scenario",
@@ -65,14 +70,25 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     }
     let binary = fs::canonicalize(&args.binary).ok().filter(|path| is_program(path));
     let binary = binary.ok_or_else(|| format!("--binary {}: expected an executable file", args.binary.display()))?;
+    let command = format!("{} real {file} --binary {} --seed {}", program::name(), args.binary.display(), args.seed);
+    if args.guests {
+        let began = Instant::now();
+        let run = real::run_guests(plan, &binary);
+        let mut summary = Summary {
+            command: Some(command + " --guests"),
+            options: " --real --guests".into(),
+            ..Summary::new(&file, plan, &run, began.elapsed())
+        };
+        args.results.print_and_save(plan, &run, &mut summary);
+        return Ok(summary.result.exit_code());
+    }
     if !args.inside {
         return Err(enter_namespaces());
     }
     let dir = env::temp_dir().join(format!("detcd-real-{}", process::id()));
     fs::create_dir(&dir).map_err(|error| format!("cannot create {}: {error}; set TMPDIR", dir.display()))?;
     let began = Instant::now();
-    let run = real::run(plan, &binary, &dir).map_err(|error| format!("cannot run the members: {error}"))?;
-    let command = format!("{} real {file} --binary {} --seed {}", program::name(), args.binary.display(), args.seed);
+    let run = real::run_processes(plan, &binary, &dir).map_err(|error| format!("cannot run the members: {error}"))?;
     let mut summary = Summary {
         command: Some(command),
         options: " --real".into(),

@@ -10,7 +10,7 @@ use std::{
 
 use detcd_sim_core::{
     engine::{
-        runner,
+        repetition, runner,
         runner::{Plan, Run},
     },
     history::Stamped,
@@ -51,7 +51,7 @@ pub struct Args {
     dry_run: bool,
     /// Print log lines with simulated time on standard error, such as --log node=debug
     ///
-    /// Targets are node (every event of the nodes), peers, snapshots, api, and the names of libraries. Levels are
+    /// Targets are node (every event of the nodes), programs (what they print), peers, snapshots, api, and the names of libraries. Levels are
     /// error, warn, info, debug and trace. The option can be repeated. It does not change the run.
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
@@ -118,7 +118,9 @@ pub fn main(args: &Args) -> u8 {
     let started = Instant::now();
     let total = plan.scenario.run_ms + plan.scenario.recovery_phase_ms;
     let bar = if args.results.json { ProgressBar::hidden() } else { progress_bar(total) };
-    let run = runner::run(&plan, &|now| {
+    // A run that is not saved is one of many trials, as for `shrink`.
+    let execute = if args.results.no_save { runner::run } else { repetition::run };
+    let run = execute(&plan, &|now| {
         bar.set_position(now.as_millis() as u64);
         bar.set_message(format!("{:.1} s of {:.1} s simulated", now.as_secs_f64(), total as f64 / 1e3));
     });

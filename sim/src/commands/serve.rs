@@ -79,6 +79,9 @@ impl Args {
                 Scenario::parse("serve", &text).map_err(usage_error)?
             }
         };
+        if !scenario.programs.is_empty() {
+            return Err(usage_error(format!("{}: it has programs, which `run` starts; expected none", self.name())));
+        }
         let seed = self.seed.unwrap_or(scenario.seed());
         let plan = Plan::new(scenario, seed);
         let bug = self.inject_bug.map_or(plan.bug, |choice| choice.0);

@@ -39,8 +39,8 @@ const NUMBERS: [(&str, &str, i64); 6] = [
     ("workload", "keys", 1),
     ("workload", "ops_per_second", 1),
 ];
-/// Settings that are not left out, because the defaults would make a run longer.
-const TIMES: [&str; 2] = ["run_ms", "recovery_phase_ms"];
+/// Settings that are not left out, because the defaults would make a run longer, or because they say what is tested.
+const KEPT: [&str; 5] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder"];
 /// The least time for faults that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
 /// With how many other interleavings the result is tried, and how long that may take.
@@ -206,7 +206,7 @@ impl Shrinking<'_> {
     fn drop_calls(&mut self) {
         let Found { seed, ref failure, .. } = self.best.found;
         // After such an end, the run would go on in this process.
-        if matches!(&*failure.checker, "hang" | "memory") {
+        if matches!(&*failure.checker, "hang" | "memory") || self.best.has_programs() {
             return;
         }
         let Some(scenario) = self.best.scenario().ok().filter(|_| Instant::now() < self.ends) else { return };
@@ -413,7 +413,7 @@ type SettingPath = Vec<String>;
 
 /// The settings that may be left out.
 fn droppable(settings: &Table) -> Vec<SettingPath> {
-    paths(settings).into_iter().filter(|path| !TIMES.contains(&&*path[0])).collect()
+    paths(settings).into_iter().filter(|path| !KEPT.contains(&&*path[0])).collect()
 }
 
 fn paths(table: &Table) -> Vec<SettingPath> {

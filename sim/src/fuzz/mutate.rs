@@ -1,6 +1,6 @@
 //! Random changes of bytes.
+use detcd_core::proto::wire;
 use detcd_sim_core::world::seed::Draw;
-use prost::encoding::{decode_varint, encode_varint};
 
 const NUMBERS: [u64; 12] = [0, 1, 2, 3, 0x7f, 0xff, 0xffff, 1 << 31, 1 << 32, (1 << 63) - 1, 1 << 63, u64::MAX];
 const WORDS: [&str; 20] = [
@@ -77,7 +77,7 @@ pub fn message(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let at = draw.below(fields.len() as u64) as usize;
     match (draw.below(12), &mut fields[at]) {
         (0, _) => drop(fields.remove(at)),
-        (1, (tag, _)) => *tag = draw.between(1, 15),
+        (1, (tag, _)) => *tag = draw.between(1, 15) as u32,
         (2, (_, Value::Bytes(inner))) => inner.clear(),
         (3..=7, (_, Value::Number(number))) => *number = number.wrapping_add_signed(draw.one_of(&[-2, -1, 1, 2, 9])),
         (_, (_, Value::Number(number))) => *number = draw.one_of(&NUMBERS),
@@ -86,8 +86,8 @@ pub fn message(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let mut out = Vec::new();
     for (tag, value) in fields {
         match value {
-            Value::Number(number) => [tag << 3, number].into_iter().for_each(|number| encode_varint(number, &mut out)),
-            Value::Bytes(inner) => out.extend(field(tag, &inner)),
+            Value::Number(number) => wire::put_any_number(tag, number, &mut out),
+            Value::Bytes(inner) => wire::put_delimited(tag, &inner, &mut out),
         }
     }
     out
@@ -102,24 +102,21 @@ pub fn bytes_or_fields(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
 }
 
 /// A field of protobuf with these bytes.
-pub fn field(tag: u64, inner: &[u8]) -> Vec<u8> {
+pub fn field(tag: u32, inner: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
-    [tag << 3 | 2, inner.len() as u64].into_iter().for_each(|number| encode_varint(number, &mut out));
-    out.extend(inner);
+    wire::put_delimited(tag, inner, &mut out);
     out
 }
 
 /// `None` unless it is a message of numbers and bytes.
-fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, Value)>> {
+fn fields(mut bytes: &[u8]) -> Option<Vec<(u32, Value)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
-        let (key, number) = (decode_varint(&mut bytes).ok()?, decode_varint(&mut bytes).ok()?);
-        let value = match key & 7 {
-            0 => Value::Number(number),
-            2 => Value::Bytes(bytes.split_off(..usize::try_from(number).ok()?)?.to_vec()),
-            _ => return None,
-        };
-        fields.push((key >> 3, value));
+        fields.push(match wire::take(&mut bytes)? {
+            (tag, wire::Value::Number(number)) => (tag, Value::Number(number)),
+            (tag, wire::Value::Delimited(inner)) => (tag, Value::Bytes(inner.to_vec())),
+            (_, wire::Value::Other) => return None,
+        });
     }
     Some(fields)
 }

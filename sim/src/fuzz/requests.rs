@@ -14,7 +14,7 @@ use detcd_node::api::json::{self, ObjectEnd};
 use super::{Reader, mutate, nested};
 
 /// The method, its field in an entry of the log, and a request.
-const REQUESTS: [(&str, u64, &str); 14] = [
+const REQUESTS: [(&str, u32, &str); 14] = [
     ("Lease/LeaseGrant", 8, r#"{"TTL":"60","ID":7}"#),
     ("KV/Put", 4, r#"{"key":"YQ==","value":"Yg==","lease":"7","prev_kv":true}"#),
     ("KV/Put", 4, r#"{"key":"Yg==","value":"Yw=="}"#),
@@ -66,7 +66,7 @@ pub fn new_log() -> Recovered {
 
 /// All requests, as the entries of term 2 that follow [`new_log`].
 pub fn entries() -> Vec<Entry> {
-    let entry = |(number, (_, tag, text)): (usize, &(&str, u64, &str))| {
+    let entry = |(number, (_, tag, text)): (usize, &(&str, u32, &str))| {
         let request = to_protobuf(number, text.as_bytes()).expect("the samples are valid");
         let header = mutate::field(100, &[8, number as u8 + 1]);
         let data = Bytes::from([mutate::field(*tag, &request), header].concat());

@@ -18,10 +18,10 @@ use detcd_sim_core::{
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 
-use super::machines::Machines;
+use super::members::Members;
 
 pub struct Injector {
-    pub machines: Arc<Mutex<Machines>>,
+    pub machines: Arc<Mutex<dyn Members>>,
     pub recorder: Recorder,
     pub stats: FaultStatsMap,
     /// What each fault does that is on, by its name.
@@ -59,10 +59,10 @@ impl Injector {
         self.on.lock().insert(name.clone(), harm.clone());
         self.recorder.record(Event::Fault { fault: name.clone(), on: true, is_harmless: false });
         self.machines.lock().cut(&harm.cuts, true)?;
-        targets.iter().try_for_each(|target| begin(effect, *target, &mut self.machines.lock()))?;
+        targets.iter().try_for_each(|target| begin(effect, *target, &mut *self.machines.lock()))?;
         time.sleep_until(end).await;
         self.machines.lock().cut(&harm.cuts, false)?;
-        targets.iter().try_for_each(|target| finish(effect, *target, &mut self.machines.lock()))?;
+        targets.iter().try_for_each(|target| finish(effect, *target, &mut *self.machines.lock()))?;
         self.on.lock().remove(&name);
         self.recorder.record(Event::Fault { fault: name, on: false, is_harmless: false });
         self.count(planned, |stats| {
@@ -100,24 +100,24 @@ impl Injector {
     }
 }
 
-fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
+fn begin(effect: Option<Effect>, node: NodeNumber, machines: &mut dyn Members) -> io::Result<()> {
     match effect {
-        Some(Effect::Crash { .. }) => machines.kill(node),
+        Some(Effect::Crash { power_loss, .. }) => machines.kill(node, power_loss),
         Some(Effect::FailedWrites) => return machines.fail_writes(node),
-        Some(Effect::Stop) => machines.signal(node, libc::SIGTERM),
-        Some(Effect::Pause) => machines.signal(node, libc::SIGSTOP),
+        Some(Effect::Stop) => machines.ask_to_stop(node),
+        Some(Effect::Pause) => machines.set_paused(node, true),
         _ => {}
     }
     Ok(())
 }
 
-fn finish(effect: Option<Effect>, node: NodeNumber, machines: &mut Machines) -> io::Result<()> {
+fn finish(effect: Option<Effect>, node: NodeNumber, machines: &mut dyn Members) -> io::Result<()> {
     match effect {
         Some(Effect::Crash { .. } | Effect::FailedWrites | Effect::Stop) => {
-            machines.kill(node);
+            machines.kill(node, false);
             return machines.start_member(node);
         }
-        Some(Effect::Pause) => machines.signal(node, libc::SIGCONT),
+        Some(Effect::Pause) => machines.set_paused(node, false),
         _ => {}
     }
     Ok(())

@@ -1,24 +1,20 @@
-//! Runs a scenario against real processes of any program that has etcd's flags, in real time.
+//! Runs a scenario against any program that has etcd's flags.
 //!
-//! The clients, the schedule of faults, the history and the page are those of simulated runs. A seed gives the same plan, but not the
-//! same run. Only the checkers that need nothing but the clients' calls can judge.
+//! The clients, the schedule of faults, the history and the page are those of simulated runs. Only the checkers that need nothing but
+//! the clients' calls can judge. The members are of one of two kinds (`members.rs`):
 //!
-//! - `machines.rs` has the processes and their network namespaces.
-//! - `sockets.rs` connects the clients to them.
-//! - `faults.rs` injects the faults.
+//! - `processes.rs`: they run in network namespaces and in real time, and `sockets.rs` connects the clients to them. A seed gives the
+//!   same plan, but not the same run.
+//! - `guests.rs`: they run on the simulated network and clocks. A seed gives the same run.
 //!
-//! Uses no other part of this crate.
+//! `faults.rs` injects the faults. Uses no other part of this crate.
 mod faults;
-mod machines;
+mod guests;
+mod members;
+mod processes;
 mod sockets;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::BTreeMap, io, path::Path, sync::Arc, time::Duration};
 
 use detcd_core::{
     event::{NodeEvent, Role},
@@ -29,39 +25,46 @@ use detcd_sim_core::{
     checkers,
     checkers::Checkers,
     engine::{
-        runner,
+        repetition, runner,
         runner::{Plan, Run, Shared},
     },
     faults::Effect,
     history::{Answer, Body, Event, Maintenance, NodeNumber, OpId, Outcome, Phase, RaftStatus, Request},
     monitor::{recorder::Recorder, target::numbers},
+    programs::{PROGRAMS, PROGRAMS_MAX},
     scenario::{Recovers, Scenario, Timing, schedule::Schedule},
     workload::{Channel, Client, Common, End, Mix, SharedKnown, WatchClient, Wire, WorkloadOptions},
     world::{
+        addresses::client_ip,
         executor,
         executor::{Pace, SimTime},
+        net::SimNet,
         seed::Seed,
     },
 };
 use parking_lot::Mutex;
 
-use self::{faults::Injector, machines::Machines, sockets::Sockets};
+use self::{faults::Injector, guests::Guests, members::Members, processes::Processes, sockets::Sockets};
 
 /// The time between two questions to a member about its role, and how long it has for the answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the scenario needs and real processes do not have.
-pub fn lacking(scenario: &Scenario) -> Vec<String> {
+/// What the scenario needs and these members lack.
+pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
     let settings = [
         (scenario.swarm, "a swarm"),
-        (scenario.calls.is_some(), "calls"),
+        (!scenario.programs.is_empty(), "programs beside them"),
+        (scenario.calls.is_some(), "fixed `calls`"),
         (scenario.workload.users > 0, "workload.users"),
         (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
     ];
     let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());
     let faults = scenario.faults.iter().filter_map(|entry| match entry.timing {
         Timing::When { .. } => Some(format!("`when` in the fault {}", entry.name)),
+        _ if are_guests && entry.fault.effect() == Some(Effect::FailedWrites) => {
+            Some(format!("the fault {} (which also works without --guests)", entry.fault.kind()))
+        }
         _ if entry.fault.effect().is_some_and(Effect::is_for_real_processes) => None,
         _ => Some(format!("the fault {}", entry.fault.kind())),
     });
@@ -72,33 +75,80 @@ pub fn lacking(scenario: &Scenario) -> Vec<String> {
 ///
 /// # Errors
 /// The machines could not be set up.
-pub fn run(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> {
-    let (sockets, failure) = (Arc::new(Sockets::start()?), Arc::new(Mutex::new(None)));
-    let (paths, own) = ((binary.to_owned(), dir.to_owned()), failure.clone());
+pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> {
+    let sockets = Arc::new(Sockets::start()?);
+    let failure = Arc::new(Mutex::new(None));
+    let own = failure.clone();
+    let binary = binary.to_owned();
+    let dir = dir.to_owned();
     let run = runner::execute(plan, &|_| {}, move |plan, shared| async move {
-        let result = drive(plan, shared, paths, sockets).await;
-        *own.lock() = result.err();
+        let recorder = begin(&shared);
+        let result = async {
+            let members = Processes::start(&plan.scenario.cluster, binary, dir, recorder.clone())?;
+            let _pace = Pace::keep();
+            drive(&plan, &shared, &recorder, Arc::new(Mutex::new(members)), sockets).await
+        };
+        *own.lock() = result.await.err();
     });
     failure.lock().take().map_or(Ok(run), Err)
 }
 
-async fn drive(plan: Plan, shared: Arc<Mutex<Shared>>, paths: (PathBuf, PathBuf), net: Arc<dyn Net>) -> io::Result<()> {
-    let (time, scenario, seed) = (SimTime::current(), plan.scenario, Seed(plan.seed));
-    let recorder = Recorder::new(time.clone(), Checkers::new(checkers::of_clients()), None);
+/// A run that fails is made twice, as with any guests.
+pub fn run_guests(plan: &Plan, binary: &Path) -> Run {
+    let execute = |plan: &Plan| {
+        let binary = binary.to_owned();
+        runner::execute(plan, &|_| {}, move |plan, shared| async move { drive_guests(&plan, &shared, &binary).await })
+    };
+    let mut run = execute(plan);
+    repetition::confirm(&mut run, plan, execute);
+    run
+}
+
+async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Path) {
+    let Plan { scenario, seed, .. } = plan;
+    let recorder = begin(shared);
+    let params = runner::net_params(&scenario.network);
+    let net = SimNet::new(SimTime::current(), params, Seed(*seed).child("net", 0), Arc::new(recorder.clone()));
+    let (programs, _cleanup) = runner::programs(scenario, &net, &recorder, Seed(*seed));
+    let clients = net.host(client_ip(PROGRAMS_MAX));
+    let members = Arc::new(Mutex::new(Guests::start(&scenario.cluster, binary, &programs, net)));
+    let run =
+        async { drive(plan, shared, &recorder, members, clients).await.expect("nothing fails that is done to guests") };
+    runner::judge_programs(&programs, run, shared).await;
+    // Members print nothing for checks.
+    shared.lock().checks.retain(|(name, _)| *name == PROGRAMS);
+}
+
+fn begin(shared: &Mutex<Shared>) -> Recorder {
+    let recorder = Recorder::new(SimTime::current(), Checkers::new(checkers::of_clients()), None);
     shared.lock().recorder = Some(recorder.clone());
     recorder.record(Event::Phase(Phase::Safety));
-    let machines = Arc::new(Mutex::new(Machines::start(&scenario.cluster, paths.0, paths.1, recorder.clone())?));
-    let _pace = Pace::keep();
+    recorder
+}
+
+async fn drive(
+    plan: &Plan,
+    shared: &Mutex<Shared>,
+    recorder: &Recorder,
+    machines: Arc<Mutex<dyn Members>>,
+    net: Arc<dyn Net>,
+) -> io::Result<()> {
+    let time = SimTime::current();
+    let scenario = &plan.scenario;
+    let seed = Seed(plan.seed);
     for node in numbers(scenario.cluster.nodes) {
         executor::spawn(follow_role(node, net.clone(), machines.clone(), recorder.clone()));
     }
-    let (end, options) = (End::default(), visible_calls(&scenario.workload));
-    let (nodes, known) = (scenario.cluster.nodes, SharedKnown::default());
-    let common = Common { options, nodes, recorder: recorder.clone(), known, bug: None, seed };
-    (0..common.options.watchers)
-        .for_each(|number| drop(executor::spawn(WatchClient::new(number, net.clone(), &common).run())));
-    (0..common.options.clients)
-        .for_each(|number| drop(executor::spawn(Client::new(number, net.clone(), &common).run(end.clone()))));
+    let end = End::default();
+    let options = visible_calls(&scenario.workload);
+    let nodes = scenario.cluster.nodes;
+    let common = Common { options, nodes, recorder: recorder.clone(), known: SharedKnown::default(), bug: None, seed };
+    for number in 0..common.options.watchers {
+        executor::spawn(WatchClient::new(number, net.clone(), &common).run());
+    }
+    for number in 0..common.options.clients {
+        executor::spawn(Client::new(number, net.clone(), &common).run(end.clone()));
+    }
     let stats = shared.lock().faults.clone();
     let injector = Injector {
         machines: machines.clone(),
@@ -108,7 +158,7 @@ async fn drive(plan: Plan, shared: Arc<Mutex<Shared>>, paths: (PathBuf, PathBuf)
         nodes,
     };
     let faults_end = Duration::from_millis(scenario.run_ms);
-    injector.inject_all(&Schedule::new(&scenario, seed), faults_end).await?;
+    injector.inject_all(&Schedule::new(scenario, seed), faults_end).await?;
     time.sleep_until(faults_end).await;
     recorder.record(Event::Phase(Phase::Recovery));
     let recovery_ends = time.now() + Duration::from_millis(scenario.recovery_phase_ms);
@@ -127,7 +177,7 @@ fn visible_calls(options: &WorkloadOptions) -> WorkloadOptions {
 }
 
 /// Records the role of a member whenever it has changed, for the page and for the choice of targets.
-async fn follow_role(node: NodeNumber, net: Arc<dyn Net>, machines: Arc<Mutex<Machines>>, recorder: Recorder) {
+async fn follow_role(node: NodeNumber, net: Arc<dyn Net>, machines: Arc<Mutex<dyn Members>>, recorder: Recorder) {
     let mut known = None;
     loop {
         executor::sleep(ASK_INTERVAL).await;

@@ -86,6 +86,7 @@ fn check(history: Vec<Stamped>, members: &[Member]) -> Run {
         ops: Ops::default(),
         coverage: Coverage::default(),
         abort,
+        guest_calls: Vec::new(),
         history,
     }
 }

@@ -47,7 +47,7 @@ fn parse(text: &str, cluster: &Cluster) -> Result<FaultEntry, String> {
     let source = Source::new(text);
     let document = DeTable::parse(text).map_err(|error| error.message().to_owned())?;
     let mut fields = Fields::root(&source, document.get_ref());
-    let entry = FaultEntry::read(&mut fields, World::Full, cluster, DAY_MS, &[]);
+    let entry = FaultEntry::read(&mut fields, World::Full, cluster, DAY_MS, &[], &[]);
     fields.finish();
     let mistakes = source.into_mistakes();
     let text = mistakes.iter().map(Mistake::to_string).collect::<Vec<_>>().join("\n");

@@ -155,6 +155,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
         seed,
         operator,
         clients: vec![client_ip(OUTSIDE_NUMBER)],
+        guests: Vec::new(),
         election: election(&scenario),
         end: NEVER_ENDS,
         expected_outcome: scenario.expect.outcome,

@@ -45,7 +45,8 @@ fn count_messages(mut bytes: &[u8]) -> usize {
     count
 }
 
-/// Clients in Rust end each request with a frame of its own, after those of the other calls.
+/// Clients in Rust end each request with a frame of its own, after those of the other calls. A member may refuse some of
+/// so many puts, but it must answer each and keep the connection.
 #[test]
 fn a_client_may_make_many_calls_at_once() {
     let cluster = Cluster::start(1);

@@ -1,4 +1,5 @@
 //! An HTTP/2 client that sends exactly the frames that a test chooses.
+use detcd_node::net::http2::frames::{HEAD_BYTES, Head};
 use std::{
     io::{self, BufReader, Read, Write},
     net::{SocketAddr, TcpStream},
@@ -80,16 +81,16 @@ impl Connection {
 
     /// The next frame. Fails if the server ends the connection.
     pub fn receive(&mut self) -> io::Result<Frame> {
-        let mut head = [0; 9];
+        let mut head = [0; HEAD_BYTES];
         self.received.read_exact(&mut head)?;
-        let [a, b, c, kind, flags, stream @ ..] = head;
-        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        let Head { payload_bytes, kind, flags, stream } = Head::read(&head).expect("it is whole");
+        let mut payload = vec![0; payload_bytes];
         self.received.read_exact(&mut payload)?;
         if kind == GOAWAY {
             let reason = String::from_utf8_lossy(payload.get(8..).unwrap_or_default()).into_owned();
             return Err(io::Error::other(format!("the server ends the connection: {reason:?}")));
         }
-        Ok(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload })
+        Ok(Frame { kind, flags, stream, payload })
     }
 
     /// Receives until so many calls have ended.

@@ -263,6 +263,7 @@ fn errors_name_the_wrong_flag() {
     check(&["--listen-peer-urls=http://x:1/y"], "has a path");
     check(&["--listen-peer-urls=http://:1"], "has no host");
     check(&["--listen-peer-urls=http://::1:2380"], "without brackets");
+    check(&["--listen-peer-urls=http://[::1:2380"], "only one bracket");
     check(&["--initial-cluster="], "--initial-cluster is empty");
     check(&["--initial-cluster=a"], "name=http://host:port");
     check(&["--initial-cluster=a=http://x:1,b=http://x:1"], "one URL twice");

@@ -83,6 +83,9 @@ fn url_error(url: &str) -> String {
     if rest.contains('/') {
         return format!("has a path; expected {example}");
     }
+    if rest.contains('[') != rest.contains(']') {
+        return "has an IPv6 address with only one bracket; expected http://[::1]:2379".into();
+    }
     match rest.rsplit_once(':') {
         Some((host, _)) if host.contains(':') && !host.contains('[') => {
             "has an IPv6 address without brackets; expected http://[::1]:2379".into()

@@ -160,10 +160,11 @@ pub fn all(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
 }
 
 /// Those that need not know what clients call.
+pub const OF_MEMBERS: [&str; 7] =
+    ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
+
 pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
-    const NAMES: [&str; 7] =
-        ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
-    all(config).into_iter().filter(|(name, _)| NAMES.contains(name)).collect()
+    all(config).into_iter().filter(|(name, _)| OF_MEMBERS.contains(name)).collect()
 }
 
 /// Those that need only what clients see.

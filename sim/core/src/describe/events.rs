@@ -11,8 +11,12 @@ use detcd_core::{
 
 use super::calls;
 use crate::history::{
-    CHANGE_TRACE, Damage, Event, Host, NodeNumber, OpId, OperatorRequest, Outcome, Phase, Text, Watched, WatcherId,
+    CHANGE_TRACE, Damage, Event, Host, NodeNumber, OpId, OperatorRequest, Outcome, Phase, ProgramEvent, Text, Watched,
+    WatcherId,
 };
+
+/// So much is shown of what a program prints or sends.
+const PRINTED_CHARS_MAX: usize = 1_000;
 
 /// Who does what an event tells.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -108,13 +112,44 @@ pub fn event(event: &Event) -> (Subject, String) {
             (Subject::Operator, format!("starts a copy of {node} with entries up to {last}: {}", calls::body(backup)))
         }
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
+        Event::Program { program, what } => (Subject::Program(program.clone()), program_event(what)),
+    }
+}
+
+fn program_event(event: &ProgramEvent) -> String {
+    match event {
+        ProgramEvent::Started => "starts".into(),
+        ProgramEvent::Ended { how } => how.to_string(),
+        ProgramEvent::Printed { line } => format!("prints: {}", printable(line, PRINTED_CHARS_MAX)),
+        ProgramEvent::Call { number, node, request } => {
+            format!("call {number} to {node}: {}", printable(request, PRINTED_CHARS_MAX))
+        }
+        ProgramEvent::Answer { number, answer } => {
+            format!("call {number} is told: {}", printable(answer, PRINTED_CHARS_MAX))
+        }
+        ProgramEvent::CallFailed { number, why } => format!("call {number} {}", printable(why, PRINTED_CHARS_MAX)),
+        ProgramEvent::NotConnected { peer, why } => format!("cannot connect to {peer}: {why}"),
+        ProgramEvent::Disconnected { peer, why } => format!("loses its connection to {peer}, which {why}"),
+        ProgramEvent::Entered { check } => format!("enters {check}"),
+        ProgramEvent::Left { check } => format!("leaves {check}"),
+        ProgramEvent::Wrote { check, token } => format!("writes to {check} with token {token}"),
+        ProgramEvent::Applied { check, what } => format!("applies {check} {what}"),
+        ProgramEvent::Failed { why } => format!("fails the run: {why}"),
     }
 }
 
 /// The beginning of a text that may be a whole page.
 fn first_line(text: &str) -> String {
-    let line = text.chars().take_while(|character| *character != '\n').take(200);
-    line.map(|character| if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }).collect()
+    printable(text.split('\n').next().unwrap_or_default(), 200)
+}
+
+fn printable(text: &str, chars_max: usize) -> String {
+    let replace = |character: char| match character {
+        '\t' => ' ',
+        _ if character.is_control() => char::REPLACEMENT_CHARACTER,
+        _ => character,
+    };
+    text.chars().take(chars_max).map(replace).collect()
 }
 
 /// What a member does: `applies entry 7, revision 5`.
@@ -238,10 +273,14 @@ pub fn id_of_fault(fault: &str) -> &str {
     fault.split(' ').next().unwrap_or(fault)
 }
 
-/// The nodes in the description of a fault, such as `f1/1 kill on n2 n3 (torn = true)`.
+/// The nodes or programs in the description of a fault, such as `f1/1 kill on n2 n3 (torn = true)`.
+pub fn targets_of_fault(fault: &str) -> impl Iterator<Item = &str> {
+    let targets = fault.split_once(" on ").map_or("", |(_, targets)| targets);
+    targets.split_whitespace().take_while(|word| !word.starts_with('('))
+}
+
 pub fn nodes_of_fault(fault: &str) -> impl Iterator<Item = NodeNumber> {
-    let nodes = fault.split_once(" on ").map_or("", |(_, nodes)| nodes);
-    nodes.split(' ').map_while(|word| word.strip_prefix('n')?.parse().ok().map(NodeNumber))
+    targets_of_fault(fault).map_while(|word| word.strip_prefix('n')?.parse().ok().map(NodeNumber))
 }
 
 /// What a message says. Numbers that it does not have are 0.

@@ -24,6 +24,7 @@ use crate::{
         recorder::Recorder,
         target::{Candidates, Order, Target},
     },
+    programs::Guest,
     scenario::schedule::{PlannedFault, Schedule, Start},
     workload::Operator,
     world::{cluster::Cluster, executor, executor::SimTime, seed::Seed},
@@ -77,6 +78,8 @@ pub struct InjectorOptions {
     pub operator: Operator,
     /// Addresses of clients.
     pub clients: Vec<IpAddr>,
+    /// The machines that faults may name.
+    pub guests: Vec<Guest>,
     /// The cluster's election timeout.
     pub election: Duration,
     /// When all faults end.
@@ -84,9 +87,16 @@ pub struct InjectorOptions {
     pub expected_outcome: ExpectedOutcome,
 }
 
+/// What a fault is injected into: nodes, or the machine of a program.
+struct Chosen {
+    nodes: Vec<NodeNumber>,
+    guest: Option<Guest>,
+}
+
 impl Injector {
     pub fn start(cluster: &Cluster, recorder: &Recorder, schedule: &Schedule, options: InjectorOptions) -> Injector {
-        let InjectorOptions { initial_members, seed, operator, clients, election, end, expected_outcome } = options;
+        let InjectorOptions { initial_members, seed, operator, clients, guests, election, end, expected_outcome } =
+            options;
         let context = Context {
             cluster: cluster.clone(),
             recorder: recorder.clone(),
@@ -95,6 +105,7 @@ impl Injector {
             seed: seed.child("faults", 0),
             initial_members,
             clients,
+            guests,
             election,
             end,
             state: Mutex::default(),
@@ -242,7 +253,7 @@ impl Injector {
     pub fn inject_lasting(&self, end: Duration) {
         let now = self.context.time.now();
         for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
-            let targets = planned.target.choose(&self.candidates(planned), planned.order);
+            let targets = self.choose(planned);
             if self.obstacle(planned, &targets).is_none() {
                 let (injector, planned, name) = (self.clone(), planned.clone(), self.begin(planned, &targets));
                 executor::spawn(async move { injector.inject_until(&planned, &targets, &name, end).await });
@@ -273,13 +284,13 @@ impl Injector {
     }
 
     /// Tries again until the fault can be injected. Returns none if it cannot be until then.
-    async fn wait_for_target(&self, planned: &PlannedFault, until: Duration) -> Option<Vec<NodeNumber>> {
+    async fn wait_for_target(&self, planned: &PlannedFault, until: Duration) -> Option<Chosen> {
         let time = &self.context.time;
         loop {
             if time.now() >= planned.dropped_at {
                 return None;
             }
-            let targets = planned.target.choose(&self.candidates(planned), planned.order);
+            let targets = self.choose(planned);
             let Some(obstacle) = self.obstacle(planned, &targets) else { return Some(targets) };
             let next = time.now() + RETRY;
             if next >= until {
@@ -307,10 +318,12 @@ impl Injector {
                 return;
             }
             let targets = match by {
-                None if planned.target != Target::All => vec![node],
-                _ => planned.target.choose(&self.candidates(planned), planned.order),
+                None if planned.target != Target::All && planned.program.is_none() => {
+                    Chosen { nodes: vec![node], guest: None }
+                }
+                _ => self.choose(planned),
             };
-            let is_down = targets.iter().any(|target| !self.context.works(*target));
+            let is_down = targets.nodes.iter().any(|target| !self.context.works(*target));
             let down = is_down.then(|| "its target was down".to_owned());
             match down.or_else(|| self.obstacle(planned, &targets)) {
                 Some(found) => obstacle = found,
@@ -322,18 +335,31 @@ impl Injector {
         }
     }
 
-    async fn inject(&self, planned: &PlannedFault, targets: &[NodeNumber], end: Duration) {
+    async fn inject(&self, planned: &PlannedFault, targets: &Chosen, end: Duration) {
         let name = self.begin(planned, targets);
         self.inject_until(planned, targets, &name, end).await;
     }
 
     /// Injects a fault that has begun.
-    async fn inject_until(&self, planned: &PlannedFault, targets: &[NodeNumber], name: &Text, end: Duration) {
+    async fn inject_until(&self, planned: &PlannedFault, chosen: &Chosen, name: &Text, end: Duration) {
+        let targets = &chosen.nodes;
+        let guest = chosen.guest.as_ref();
         let (order, seed, dropped_at) = (planned.order, planned.seed, planned.dropped_at);
         let id = &planned.id.to_string();
-        let injection = Injection { context: &self.context, id, targets, end, dropped_at, order, seed };
+        let injection = Injection { context: &self.context, id, targets, guest, end, dropped_at, order, seed };
         let effects = planned.fault.inject(&injection).await;
         self.finish(planned, targets, name, effects);
+    }
+
+    /// Nothing if there is no target now.
+    fn choose(&self, planned: &PlannedFault) -> Chosen {
+        let Some(program) = &planned.program else {
+            return Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), guest: None };
+        };
+        let running: Vec<_> =
+            self.context.guests.iter().filter(|guest| guest.is_called(program) && guest.works()).collect();
+        let guest = (!running.is_empty()).then(|| planned.seed.child("guest", 0).draws().one_of(&running).clone());
+        Chosen { nodes: Vec::new(), guest }
     }
 
     /// The nodes among which this fault may choose its target.
@@ -352,14 +378,14 @@ impl Injector {
     }
 
     /// Why the fault cannot be injected now, if it cannot.
-    fn obstacle(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> Option<String> {
+    fn obstacle(&self, planned: &PlannedFault, Chosen { nodes: targets, guest }: &Chosen) -> Option<String> {
         let moves_members = planned.fault.properties().moves_members;
         let is_moving = |target: &NodeNumber| self.context.state.lock().moving.contains(target);
         if self.context.state.lock().is_told_to_end(&planned.id.to_string()) {
             return Some("it was told to end".into());
         }
         if targets.is_empty() {
-            return Some(format!("there was no target (on = {})", planned.target));
+            return guest.is_none().then(|| format!("there was no target (on = {})", planned.on()));
         }
         if moves_members && targets.iter().any(is_moving) {
             return Some("another fault moved its target".into());
@@ -374,8 +400,9 @@ impl Injector {
     }
 
     /// Counts and records the fault. Returns its name in the history.
-    fn begin(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> Text {
-        let name: Text = Arc::from(name(planned, targets));
+    fn begin(&self, planned: &PlannedFault, Chosen { nodes: targets, guest }: &Chosen) -> Text {
+        let name: Text =
+            Arc::from(guest.as_ref().map_or_else(|| name(planned, targets), |guest| name(planned, &[guest.name()])));
         let properties = planned.fault.properties();
         let mut state = self.context.state.lock();
         state.active.insert(name.clone());
@@ -466,8 +493,8 @@ pub fn count_planned(schedule: &Schedule) -> BTreeMap<String, FaultStats> {
 }
 
 /// `power_loss/3 on n2 (torn = true)`, or `f2/3 power_loss on n2 (torn = true)` if its entry has another name than its kind.
-pub fn name(planned: &PlannedFault, targets: &[NodeNumber]) -> String {
-    let targets: Vec<_> = targets.iter().map(NodeNumber::to_string).collect();
+pub fn name(planned: &PlannedFault, targets: &[impl ToString]) -> String {
+    let targets: Vec<_> = targets.iter().map(ToString::to_string).collect();
     let details = planned.fault.details();
     let details = if details.is_empty() { details } else { format!(" ({details})") };
     let kind = planned.fault.kind();

@@ -5,4 +5,6 @@ pub mod batch_disk;
 pub mod earlier_release;
 mod fast;
 pub mod injector;
+mod options;
+pub mod repetition;
 pub mod runner;

@@ -1,38 +1,38 @@
 //! One run: starts the cluster and its clients, injects the faults, ends them, lets the cluster recover, and collects
 //! what the checkers found.
-use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
-use detcd_core::limits::Limits;
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, select};
 use parking_lot::Mutex;
 
+pub use super::options::{checker_config, cluster_options, link, net_params};
 use super::{
     earlier_release, fast, injector,
     injector::{FaultStats, FaultStatsMap, Injector, InjectorOptions},
+    options::has_users,
 };
 use crate::{
     checkers,
-    checkers::{CheckerConfig, Checkers, Verdict},
-    history::{Event, NodeNumber, Outcome, Phase, Request, Stamped, WATCH_CLIENTS_FROM},
+    checkers::{Checkers, Verdict},
+    history::{Event, NodeNumber, Outcome, Phase, ProgramEvent, Stamped, WATCH_CLIENTS_FROM},
     injected_bugs::InjectedBug,
     model::is_refusal,
     monitor::{
         coverage::Coverage,
-        recorder::Recorder,
+        recorder::{GuestCall, Recorder},
         replay_check::ProvenRecorder,
         store_observer, watchdog,
         watchdog::{Abort, Ended},
     },
-    scenario::{Link, Network, Recovers, Scenario, World, schedule::Schedule},
+    programs::{Cleanup, PROGRAMS_MAX, Programs, Settings, Stop},
+    scenario::{Recovers, Scenario, World, schedule::Schedule},
     workload::{Client, Common, End, Operator, PlannedCall, SharedKnown, WatchClient},
     world::{
         addresses::client_ip,
-        clock::Delay,
-        cluster::{Cluster, ClusterOptions, Wrap},
-        disk::DiskTiming,
+        cluster::{Cluster, Wrap},
         executor,
         executor::SimTime,
-        net::{LinkParams, NetParams},
+        net::{LinkParams, SimNet},
         preview_check::PreviewCheck,
         seed::Seed,
     },
@@ -41,9 +41,7 @@ use crate::{
 /// How long to wait for the lock on the history. A simulation that hangs may hold it.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The operator's client number, which gives it an address.
-const OPERATOR_NUMBER: u64 = 200;
-/// How many machines the programs of a test may have. Their client numbers are below this.
-pub const PROGRAMS_MAX: u64 = OPERATOR_NUMBER;
+const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
 
 /// What to run.
 #[derive(Clone)]
@@ -71,6 +69,7 @@ pub struct Inside {
     pub cluster: Cluster,
     pub recorder: Recorder,
     pub injector: Injector,
+    pub programs: Programs,
     pub scenario: Arc<Scenario>,
     pub seed: Seed,
 }
@@ -113,6 +112,11 @@ impl Plan {
         }
     }
 
+    /// Whether programs of a user run in place of the simulator's clients.
+    pub fn has_programs(&self) -> bool {
+        self.program.is_some() || !self.scenario.programs.is_empty()
+    }
+
     /// What is around each node's replica: the flight recorder, the check of previews, and the bug.
     pub fn wrap(&self) -> Wrap {
         let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
@@ -152,16 +156,25 @@ pub struct Run {
     pub coverage: Coverage,
     /// Why the run failed apart from the checkers.
     pub abort: Option<Abort>,
+    pub guest_calls: Vec<GuestCall>,
 }
 
 impl Run {
+    /// Why this checker could not decide, if so.
+    pub fn undecided(&self, checker: &str) -> Option<String> {
+        self.checkers.iter().find_map(|(name, verdict)| match verdict {
+            Verdict::Undecided { why } if *name == checker => Some(why.clone()),
+            _ => None,
+        })
+    }
+
     /// Whether the simulation's thread still runs. Then only the end of the process can stop it.
     pub fn is_thread_lost(&self) -> bool {
         self.abort.as_ref().is_some_and(Abort::is_thread_lost)
     }
 }
 
-/// The clients' calls by outcome.
+/// The clients' calls by outcome. Of the calls of programs only those count that a member has answered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Ops {
     pub acknowledged: u64,
@@ -176,13 +189,19 @@ pub struct Ops {
 
 impl Ops {
     fn count(history: &[Stamped]) -> Ops {
-        let (mut ops, mut active_faults) = (Ops::default(), 0u64);
+        let mut ops = Ops::default();
+        let mut active_faults = 0u64;
+        // A stream of a program is one call with many answers.
+        let mut answered = BTreeSet::new();
         for stamped in history {
             match &stamped.event {
                 Event::Fault { is_harmless: true, .. } => {}
                 Event::Fault { on: true, .. } => active_faults += 1,
                 Event::Fault { on: false, .. } => active_faults = active_faults.saturating_sub(1),
-                Event::Return { outcome: Outcome::Ok(_), .. } => {
+                Event::Program { program, what: ProgramEvent::Answer { number, .. } }
+                    if !answered.insert((program, number)) => {}
+                Event::Return { outcome: Outcome::Ok(_), .. }
+                | Event::Program { what: ProgramEvent::Answer { .. }, .. } => {
                     ops.acknowledged += 1;
                     ops.under_fault += u64::from(active_faults > 0);
                 }
@@ -206,6 +225,9 @@ pub struct Shared {
     pub incomplete: Vec<NodeNumber>,
     /// How a replica of the fast world has broken its contract.
     pub breach: Option<String>,
+    /// How a program has failed the run, and what the checks of programs have found.
+    pub failure: Option<Abort>,
+    pub checks: Vec<(&'static str, Verdict)>,
 }
 
 /// Executes a run. `progress` gets the simulated time now and then.
@@ -230,6 +252,7 @@ pub fn execute<F: Future<Output = ()>>(
 
 fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
     let recorder = shared.recorder.as_ref();
+    abort = abort.or(shared.failure.clone());
     if abort.is_none()
         && let Some((node, reason)) = shared.exits.first()
     {
@@ -245,10 +268,10 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
     let results = recorder.and_then(|recorder| {
         recorder.try_with(LOCK_TIMEOUT, |record| {
             let history = std::mem::take(&mut record.history);
-            (record.hash(), history, record.checkers.finish())
+            (record.hash(), history, record.checkers.finish(), std::mem::take(&mut record.guest_calls))
         })
     });
-    let ((hash, events), history, checkers) = results.unwrap_or_default();
+    let ((hash, events), history, checkers, guest_calls) = results.unwrap_or_default();
     Run {
         hash,
         events,
@@ -257,8 +280,9 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
         coverage: Coverage::of(&history),
         history,
         faults: injector::fault_stats(&shared.faults),
-        checkers,
+        checkers: [shared.checks.clone(), checkers].concat(),
         abort,
+        guest_calls,
     }
 }
 
@@ -288,9 +312,11 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
         bug: plan.bug,
         seed,
     };
-    if plan.program.is_none() {
+    if !plan.has_programs() {
         start_clients(&cluster, &common, scenario.calls.as_deref(), &end);
     }
+    let (programs, _cleanup) = programs(&scenario, &cluster.net, &recorder, seed);
+    programs.start_all(&scenario.programs.all, scenario.programs.folder());
     let schedule = plan.schedule();
     let election = Duration::from_millis(scenario.cluster.election_ms);
     let operator = Operator::new(cluster.net.host(operator), &recorder, election);
@@ -298,16 +324,69 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let expected_outcome = scenario.expect.outcome;
     // A program may inject faults as long as it runs.
     let end_of_faults = if plan.program.is_some() { Duration::MAX } else { faults_end };
-    let options =
-        InjectorOptions { initial_members, seed, operator, clients, election, end: end_of_faults, expected_outcome };
+    let guests = programs.guests();
+    let options = InjectorOptions {
+        initial_members,
+        seed,
+        operator,
+        clients,
+        guests,
+        election,
+        end: end_of_faults,
+        expected_outcome,
+    };
     let injector = Injector::start(&cluster, &recorder, &schedule, options);
     shared.lock().faults = injector.fault_stats.clone();
     if let Some(program) = &plan.program {
-        program(Inside { cluster: cluster.clone(), recorder: recorder.clone(), injector, scenario, seed }).await;
+        program(Inside { cluster: cluster.clone(), recorder: recorder.clone(), injector, programs, scenario, seed })
+            .await;
         return end_run(&cluster, &recorder, &shared, seed).await;
     }
+    let phases = pass_phases(&plan, &cluster, &recorder, &injector, &end, &shared);
+    if scenario.programs.is_empty() {
+        phases.await;
+    } else {
+        judge_programs(&programs, phases, &shared).await;
+    }
+    end_run(&cluster, &recorder, &shared, seed).await;
+}
+
+/// The programs of a run, before any of them has a machine.
+pub fn programs(scenario: &Scenario, net: &SimNet, recorder: &Recorder, seed: Seed) -> (Programs, Cleanup) {
+    let settings = Settings {
+        members: scenario.cluster.nodes,
+        wall: Duration::from_secs(scenario.clock.epoch_s),
+        drift_ppm_max: scenario.clock.drift_ppm_max,
+        patterns: scenario.programs.patterns.clone(),
+    };
+    Programs::new(net.clone(), recorder.clone(), seed, settings)
+}
+
+/// Waits until the phases are over, or until a program ends the run before.
+pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()>, shared: &Mutex<Shared>) {
+    select(pin!(programs.log().stopped()), pin!(phases)).await;
+    programs.finish();
+    let mut shared = shared.lock();
+    shared.checks = programs.verdicts();
+    if let Some(Stop::Failed(failure)) = programs.log().stop() {
+        shared.failure = Some(failure);
+    }
+}
+
+/// The time with faults, and the time to recover.
+async fn pass_phases(
+    plan: &Plan,
+    cluster: &Cluster,
+    recorder: &Recorder,
+    injector: &Injector,
+    end: &End,
+    shared: &Mutex<Shared>,
+) {
+    let scenario = &plan.scenario;
+    let time = &cluster.time;
+    let faults_end = Duration::from_millis(scenario.run_ms);
     let fork = plan.fork.as_ref().filter(|fork| fork.latencies > 0);
-    sleep_until(&cluster, faults_end, fork).await;
+    sleep_until(cluster, faults_end, fork).await;
     let incomplete = injector.heal().await;
     shared.lock().incomplete = incomplete;
     let recovery_ends = time.now() + Duration::from_millis(scenario.recovery_phase_ms);
@@ -320,8 +399,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     if scenario.recovers == Recovers::Quorum {
         end.spread_clients();
     }
-    sleep_until(&cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
-    end_run(&cluster, &recorder, &shared, seed).await;
+    sleep_until(cluster, over, fork.filter(|fork| fork.at >= faults_end)).await;
 }
 
 async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
@@ -350,7 +428,7 @@ async fn simulate_fast(plan: Plan, shared: Arc<Mutex<Shared>>) {
 }
 
 fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
-    let witnesses = store_observer::witnesses(recorder, plan.program.is_none(), has_users(&plan.scenario));
+    let witnesses = store_observer::witnesses(recorder, !plan.has_programs(), has_users(&plan.scenario));
     let wrap = store_observer::wrap(witnesses.clone(), plan.wrap());
     let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
     if let Some(run) = earlier_release::LINKED.get() {
@@ -362,9 +440,9 @@ fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
 fn recorder(plan: &Plan, time: &SimTime) -> Recorder {
     let trace = plan.trace.as_ref().map(|path| File::create(path).expect("the trace file was created before"));
     let config = checker_config(&plan.scenario);
-    let checkers = match (plan.recording, &plan.program) {
-        (Recording::Checked, None) => checkers::all(&config),
-        (Recording::Checked, Some(_)) => checkers::of_members(&config),
+    let checkers = match (plan.recording, plan.has_programs()) {
+        (Recording::Checked, false) => checkers::all(&config),
+        (Recording::Checked, true) => checkers::of_members(&config),
         _ => Vec::new(),
     };
     match plan.recording {
@@ -412,80 +490,12 @@ pub fn start_clients(cluster: &Cluster, common: &Common, calls: Option<&[Planned
     }
 }
 
-pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
-    CheckerConfig {
-        nodes: scenario.cluster.nodes,
-        recovery_bound_ms: scenario.bounds.recovery_ms,
-        latency_bound_ms: scenario.bounds.latency_ms,
-        failed_calls_max: scenario.bounds.failed_calls,
-        request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
-        peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
-        peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
-        election_ms: scenario.cluster.election_ms,
-        heartbeat_ms: scenario.cluster.heartbeat_ms,
-        retention: scenario.cluster.upkeep.retention,
-        has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
-        has_short_queues: has_short_queues(&scenario.cluster.limits),
-        has_contests: match &scenario.calls {
-            Some(calls) => calls.iter().any(|call| call.request.waits()),
-            None => scenario.workload.mix.contest > 0,
-        },
-        has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
-        has_users: has_users(scenario),
-        signs_tokens: scenario.cluster.signs_tokens,
-        expected_outcome: scenario.expect.outcome,
-    }
-}
-
-fn has_users(scenario: &Scenario) -> bool {
-    let is_auth = |call: &PlannedCall| matches!(call.request, Request::Auth(_));
-    scenario.calls.as_ref().map_or(scenario.workload.users > 0, |calls| calls.iter().any(is_auth))
-}
-
-fn has_short_queues(limits: &Limits) -> bool {
-    let queues = |limits: &Limits| [limits.inbox_max, limits.pending_proposals_max, limits.pending_reads_max];
-    queues(limits) != queues(&Limits::DEFAULT)
-}
-
-pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {
-    let default = DiskTiming::default();
-    ClusterOptions {
-        nodes: scenario.cluster.nodes,
-        spares: scenario.cluster.spares,
-        net: net_params(&scenario.network),
-        disk: DiskTiming { sync: Delay::new(scenario.disk.sync_us_min, scenario.disk.sync_us_mean), ..default },
-        heartbeat_ms: scenario.cluster.heartbeat_ms,
-        election_ms: scenario.cluster.election_ms,
-        segment_bytes: scenario.cluster.segment_bytes,
-        checkpoint_bytes: scenario.cluster.checkpoint_bytes,
-        limits: scenario.cluster.limits,
-        request_bytes_max: scenario.cluster.request_bytes_max,
-        files_kept: scenario.cluster.files_kept,
-        long_reads: scenario.cluster.long_reads,
-        watch_progress_ms: scenario.cluster.watch_progress_ms,
-        drift_ppm_max: scenario.clock.drift_ppm_max,
-        turn: Delay::new(0, scenario.cluster.turn_us_mean),
-        computation: Duration::from_micros(scenario.cluster.computation_us),
-        upkeep: scenario.cluster.upkeep,
-        is_monitored: scenario.cluster.is_monitored,
-        signs_tokens: scenario.cluster.signs_tokens,
-        advertised: Vec::new(),
-    }
-}
-
-fn net_params(network: &Network) -> NetParams {
-    let Network { retransmission, connect, probe, nodes, .. } = *network;
-    NetParams { link: link(nodes), retransmission, connect, probe, ..NetParams::default() }
-}
-
-pub fn link(link: Link) -> LinkParams {
-    let latency = Delay::new(link.latency_us_min, link.latency_us_mean);
-    LinkParams { latency, loss_ppm: link.loss_ppm, bytes_per_us: 0 }
-}
-
 fn client_addresses(Plan { scenario, program, .. }: &Plan) -> Vec<IpAddr> {
     if program.is_some() {
         return (0..PROGRAMS_MAX).map(client_ip).collect();
+    }
+    if !scenario.programs.is_empty() {
+        return (0..scenario.programs.all.iter().map(|program| program.count).sum()).map(client_ip).collect();
     }
     let watchers = (0..scenario.workload.watchers).map(|number| WATCH_CLIENTS_FROM + number);
     let planned = scenario.calls.iter().flatten().map(|call| call.client + 1).max();

@@ -2,10 +2,10 @@
 use tonic::async_trait;
 
 use super::{
-    Effect, Fault, FaultFields, Injection,
+    Effect, Fault, FaultFields, Injection, Properties,
     fields::{HOUR_MS, REQUIRED},
 };
-use crate::{fields::Span, world::clock::SimClock};
+use crate::{fields::Span, programs::Guest, world::clock::SimClock};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(ClockDrift { ppm: REQUIRED }), Box::new(ClockJump { ms: REQUIRED })]
@@ -29,6 +29,10 @@ impl Fault for ClockDrift {
     fn fields(&mut self, fields: &mut FaultFields) {
         let doc = "how many microseconds the clock gains a second";
         fields.span("ppm", doc, -500_000..=500_000, &mut self.ppm);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
     }
 
     fn effect(&self) -> Option<Effect> {
@@ -62,6 +66,10 @@ impl Fault for ClockJump {
         fields.span("ms", doc, -10_000 * HOUR_MS..=10_000 * HOUR_MS, &mut self.ms);
     }
 
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
+    }
+
     /// Returns how many of the clocks were asked for wall time meanwhile.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let ms = self.ms.number();
@@ -77,8 +85,8 @@ impl Injection<'_> {
         restore: impl Fn(&SimClock),
         reads: impl Fn(&SimClock) -> u64,
     ) -> u64 {
-        let clocks: Vec<_> =
-            self.targets.iter().map(|target| &self.context.cluster.node(*target).machine.clock).collect();
+        let of_nodes = self.targets.iter().map(|target| &self.context.cluster.node(*target).machine.clock);
+        let clocks: Vec<_> = of_nodes.chain(self.guest.map(Guest::clock)).collect();
         let before: Vec<_> = clocks.iter().map(|clock| reads(clock)).collect();
         clocks.iter().for_each(|clock| distort(clock));
         self.wait_for_end().await;

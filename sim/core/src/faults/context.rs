@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use crate::{
     history::{NodeNumber, Text},
     monitor::{recorder::Recorder, target::Order},
+    programs::Guest,
     workload::Operator,
     world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed},
 };
@@ -27,6 +28,8 @@ pub struct Context {
     pub initial_members: usize,
     /// Addresses of clients, for faults on their links.
     pub clients: Vec<IpAddr>,
+    /// The machines of the scenario's programs.
+    pub guests: Vec<Guest>,
     /// The cluster's election timeout. All waiting times are multiples of it.
     pub election: Duration,
     /// When all faults end.
@@ -94,7 +97,9 @@ pub struct Injection<'a> {
     pub context: &'a Context,
     /// See [`PlannedId`](crate::scenario::schedule::PlannedId).
     pub id: &'a str,
+    /// Empty if the target is a guest.
     pub targets: &'a [NodeNumber],
+    pub guest: Option<&'a Guest>,
     /// When the fault ends.
     pub end: Duration,
     /// If this is earlier, the fault stops then, as far as it can. What happens before does not depend on it.

@@ -32,7 +32,7 @@ pub const DESTRUCTIVE: Properties = Properties {
     moves_members: true,
     changes_membership: true,
     reconfigures: true,
-    is_harmless: false,
+    ..Properties::NONE
 };
 
 /// How a member may end after its disk was damaged.

@@ -15,7 +15,7 @@
 //!
 //! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
 //!
-//! May use `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
+//! May use `describe`, `fields`, `history`, `monitor`, `programs`, `workload` and `world`.
 mod clock;
 pub mod context;
 mod corruption;
@@ -115,6 +115,8 @@ pub struct Properties {
     pub reconfigures: bool,
     /// The target must work as well as without the fault, so it counts as healthy.
     pub is_harmless: bool,
+    /// The target may be the machine of a program.
+    pub hits_programs: bool,
 }
 
 /// What a fault can be injected into at a time.
@@ -135,7 +137,9 @@ impl Properties {
         changes_membership: false,
         reconfigures: false,
         is_harmless: false,
+        hits_programs: false,
     };
+    pub const OF_ANY_MACHINE: Properties = Properties { hits_programs: true, ..Properties::NONE };
 }
 
 impl dyn Fault {

@@ -4,7 +4,7 @@ use std::{net::IpAddr, time::Duration};
 use tonic::async_trait;
 
 use super::{
-    Effect, Fault, FaultFields, Injection,
+    Effect, Fault, FaultFields, Injection, Properties,
     context::{Context, change_count},
     effect::millis,
     fields::{HOUR_MS, REQUIRED},
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     fields::Span,
+    programs::Guest,
     world::{addresses::node_ip, net::LinkStats},
 };
 
@@ -52,6 +53,10 @@ impl Fault for Partition {
 
     fn fields(&mut self, fields: &mut FaultFields) {
         self.cut.fields(fields);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
     }
 
     fn cut(&self) -> Option<Cut> {
@@ -98,6 +103,10 @@ impl Fault for Flapping {
         fields.span("up_ms", doc, 1..=HOUR_MS, &mut self.up_ms);
     }
 
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
+    }
+
     fn cut(&self) -> Option<Cut> {
         Some(self.cut)
     }
@@ -142,6 +151,10 @@ impl Fault for ResetConnections {
         fields.span("period_ms", PERIOD_DOC, 1..=HOUR_MS, &mut self.period_ms);
     }
 
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
+    }
+
     /// Returns how many connections were reset.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let net = &injection.context.cluster.net;
@@ -172,6 +185,10 @@ impl Fault for HalfOpen {
         fields.span("period_ms", PERIOD_DOC, 1..=HOUR_MS, &mut self.period_ms);
     }
 
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
+    }
+
     /// Returns how many connections failed.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let net = &injection.context.cluster.net;
@@ -199,6 +216,10 @@ impl Fault for Latency {
         self.links.fields(fields);
         let doc = "the additional latency of each link, in milliseconds";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
     }
 
     fn effect(&self) -> Option<Effect> {
@@ -235,6 +256,10 @@ impl Fault for Loss {
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.percent("percent", "the segments that are lost", 90, &mut self.ppm);
         self.links.fields(fields);
+    }
+
+    fn properties(&self) -> Properties {
+        Properties::OF_ANY_MACHINE
     }
 
     fn effect(&self) -> Option<Effect> {
@@ -310,7 +335,17 @@ impl Injection<'_> {
                 links.extend(cut.shape.cuts(node_ip(target.0), &self.context.clients));
             }
         }
+        if let Some(guest) = self.guest {
+            links.extend(cut.shape.cuts(guest.address(), &self.others_than(guest.address(), cut.links)));
+        }
         links
+    }
+
+    /// The machines at the other ends of these links of a machine.
+    fn others_than(&self, own: IpAddr, links: Links) -> Vec<IpAddr> {
+        let nodes = self.context.cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
+        let clients = self.context.clients.iter().copied().filter(|_| links.clients());
+        nodes.chain(clients).filter(|other| *other != own).collect()
     }
 
     /// Applies `inject` to each pair of machines at once and then every `period`. Returns the effects.
@@ -325,18 +360,8 @@ impl Injection<'_> {
 
     /// Each target with each machine at the other end of its links.
     fn pairs(&self, links: Links) -> Vec<(IpAddr, IpAddr)> {
-        let mut pairs = Vec::new();
-        for target in self.targets {
-            let own = node_ip(target.0);
-            if links.nodes() {
-                let others = self.context.cluster.numbers().filter(|other| other != target);
-                pairs.extend(others.map(|other| (own, node_ip(other.0))));
-            }
-            if links.clients() {
-                pairs.extend(self.context.clients.iter().map(|client| (own, *client)));
-            }
-        }
-        pairs
+        let targets = self.targets.iter().map(|target| node_ip(target.0)).chain(self.guest.map(Guest::address));
+        targets.flat_map(|own| self.others_than(own, links).into_iter().map(move |other| (own, other))).collect()
     }
 
     fn sum(&self, links: &[Link], of: impl Fn(LinkStats) -> u64) -> u64 {

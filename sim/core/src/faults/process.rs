@@ -6,6 +6,7 @@ use tonic::async_trait;
 use super::{Effect, Fault, FaultFields, Injection, Properties};
 use crate::{
     history::{ExitKind, NodeNumber},
+    programs::Guest,
     world::seed::TryRng,
 };
 
@@ -17,7 +18,7 @@ pub fn lasting() -> Vec<Box<dyn Fault>> {
     vec![Box::new(Kill), Box::new(Pause)]
 }
 
-const DISABLING: Properties = Properties { disables_target: true, ..Properties::NONE };
+const DISABLING: Properties = Properties { disables_target: true, ..Properties::OF_ANY_MACHINE };
 
 #[derive(Debug, Clone)]
 struct PowerLoss {
@@ -48,6 +49,9 @@ impl Fault for PowerLoss {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(guest) = injection.guest {
+            return injection.stop_guest_until_end(guest, Guest::power_off).await;
+        }
         let cluster = &injection.context.cluster;
         let power_off = |target: NodeNumber| match self.torn {
             true => cluster.power_off(target, &mut injection.seed.child("torn", target.0 as u64).rng()),
@@ -99,6 +103,9 @@ impl Fault for Kill {
     }
 
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(guest) = injection.guest {
+            return injection.stop_guest_until_end(guest, Guest::kill).await;
+        }
         injection.stop_until_end(|target| injection.context.cluster.kill(target, injection.seed)).await
     }
 }
@@ -128,6 +135,14 @@ impl Fault for Stop {
 
     /// Returns how many processes ended in time.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(guest) = injection.guest {
+            guest.hold();
+            guest.ask_to_stop();
+            injection.wait_for_end().await;
+            let is_late = guest.kill();
+            guest.release();
+            return u64::from(!is_late);
+        }
         let cluster = &injection.context.cluster;
         for target in injection.targets {
             cluster.allow_exit(*target, STOPPED);
@@ -169,6 +184,11 @@ impl Fault for Pause {
 
     /// Returns the number of processes that stood still until the end.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
+        if let Some(guest) = injection.guest {
+            let pause = guest.pause();
+            injection.wait_for_end().await;
+            return u64::from(pause.is_some_and(|pause| guest.resume(pause)));
+        }
         let cluster = &injection.context.cluster;
         let pause = |target: &NodeNumber| Some((*target, cluster.pause(*target)?));
         let pauses: Vec<_> = injection.targets.iter().filter_map(pause).collect();
@@ -193,5 +213,13 @@ impl Injection<'_> {
             cluster.restart(*target);
         }
         stopped as u64
+    }
+
+    async fn stop_guest_until_end(&self, guest: &Guest, stop: fn(&Guest) -> bool) -> u64 {
+        guest.hold();
+        let was_running = stop(guest);
+        self.wait_for_end().await;
+        guest.release();
+        was_running.into()
     }
 }

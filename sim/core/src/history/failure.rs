@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 /// In place of a checker: kinds of aborts. Their cause tells what happened.
-const ABORTS: [&str; 7] = ["panic", "check", "hang", "memory", "exit", "incomplete", "contract"];
+const ABORTS: [&str; 8] = ["panic", "check", "program", "hang", "memory", "exit", "incomplete", "contract"];
 /// In place of a checker: the cause tells what was not checked or not tried.
 pub const UNDECIDED: &str = "undecided";
 

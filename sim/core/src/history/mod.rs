@@ -10,8 +10,10 @@ mod auth;
 mod contest;
 pub mod failure;
 pub mod from_command;
+mod keys;
 mod maintenance;
 pub(crate) mod outcome;
+mod program;
 mod request;
 pub(crate) mod store_digest;
 
@@ -22,10 +24,12 @@ use detcd_core::event::NodeEvent;
 pub use self::{
     auth::{Auth, Identity, Permission, ROOT, Token},
     contest::{Contender, Contest},
+    keys::{Keys, NO_END},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
+    program::ProgramEvent,
     request::{
-        Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
-        SortOrder, TimeToLive, Txn,
+        Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
+        TimeToLive, Txn,
     },
 };
 pub use crate::world::{
@@ -490,6 +494,10 @@ pub enum Event {
         program: Text,
         text: Text,
     },
+    Program {
+        program: Text,
+        what: ProgramEvent,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -528,6 +536,7 @@ impl Event {
             Event::Trial { .. } => "trial",
             Event::Copied { .. } => "copied",
             Event::Note { .. } => "note",
+            Event::Program { what, .. } => what.name(),
         }
     }
 

@@ -1,67 +1,10 @@
 //! Requests to the store, as clients make them and repro files have them.
 use serde::{Deserialize, Serialize};
 
-use super::{Auth, Contender, Contest, Maintenance, Text};
-
-/// The keys from `start` up to, but without, `end`. Without an `end`, only the key `start`. The end [`NO_END`] stands for
-/// all keys from `start` on.
-///
-/// In files it is `"start"` or `["start", "end"]`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "KeysText", into = "KeysText")]
-pub struct Keys {
-    pub start: Text,
-    pub end: Option<Text>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum KeysText {
-    One(Text),
-    Range([Text; 2]),
-}
-
-impl From<KeysText> for Keys {
-    fn from(text: KeysText) -> Keys {
-        match text {
-            KeysText::One(start) => Keys { start, end: None },
-            KeysText::Range([start, end]) => Keys { start, end: Some(end) },
-        }
-    }
-}
-
-impl From<Keys> for KeysText {
-    fn from(Keys { start, end }: Keys) -> KeysText {
-        match end {
-            None => KeysText::One(start),
-            Some(end) => KeysText::Range([start, end]),
-        }
-    }
-}
+use super::{Auth, Contender, Contest, Keys, Maintenance, Text};
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-/// etcd's way to say that a range has no end.
-pub const NO_END: &str = "\0";
-
-impl Keys {
-    pub fn one(key: Text) -> Keys {
-        Keys { start: key, end: None }
-    }
-
-    pub fn all() -> Keys {
-        Keys { start: NO_END.into(), end: Some(NO_END.into()) }
-    }
-
-    pub fn contains(&self, key: &str) -> bool {
-        match self.end.as_deref() {
-            None => key == &*self.start,
-            Some(NO_END) => key >= &*self.start,
-            Some(end) => key >= &*self.start && key < end,
-        }
-    }
 }
 
 /// A request to the store, or an operation of a transaction.

@@ -15,7 +15,7 @@ use detcd_node::driver::Step;
 use super::InjectedBug;
 use crate::{history::NodeNumber, world::seed::Seed};
 
-/// Shared by all runs of the process, so that no simulated node may depend on it.
+/// Shared by all runs of the process, so a run with the bug `GlobalCounter` does not repeat.
 static GLOBAL: AtomicU64 = AtomicU64::new(0);
 
 pub struct Broken<R> {

@@ -3,6 +3,7 @@
 use std::{
     backtrace::Backtrace,
     cell::RefCell,
+    collections::BTreeMap,
     env, fs,
     panic::{self, PanicHookInfo},
     path::{Path, PathBuf},
@@ -18,10 +19,14 @@ use std::{
     time::Duration,
 };
 
+use detcd_guest::Control;
 use parking_lot::Mutex;
 
 use super::{memory, memory::MEMORY_BYTES_MAX};
-use crate::{history::NodeNumber, world::executor::Executor};
+use crate::{
+    history::{NodeNumber, Text},
+    world::executor::Executor,
+};
 
 /// If simulated time stands still for this long in real time, the run hangs.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,6 +50,7 @@ pub struct Ended {
 pub struct Abort {
     /// - "panic": the code panicked.
     /// - "check": a check of a program's test failed.
+    /// - "program": a guest panicked, or ended as it may not.
     /// - "hang": simulated time stood still.
     /// - "memory": the run needed too much memory.
     /// - "exit": a node's process ended by itself, and the scenario does not expect this.
@@ -72,6 +78,10 @@ struct Shown {
     simulated_ns: AtomicU64,
     /// The number of the node whose replica is taking a step right now, or 0.
     stepping: AtomicUsize,
+    /// The guest that runs right now.
+    stepping_guest: Mutex<Option<Text>>,
+    /// The latest process of each guest.
+    guests: Mutex<BTreeMap<Text, Control>>,
     /// The kind of the abort, and the message and the backtrace of the first panic.
     panic: Mutex<Option<(&'static str, String)>>,
     /// See [`ignore_panics`].
@@ -105,14 +115,30 @@ pub fn simulated_ns() -> u64 {
 /// Runs one step of a node's replica. After a panic or during a hang, this tells which node caused it.
 pub fn step<T>(node: NodeNumber, step: impl FnOnce() -> T) -> T {
     show(|shown| {
-        // The process may have other runs to do, and this one must not take its memory.
-        while shown.is_abandoned.load(Relaxed) {
-            thread::park();
-        }
+        shown.stop_if_abandoned();
         shown.stepping.store(node.0, Relaxed);
     });
     let result = step();
     show(|shown| shown.stepping.store(0, Relaxed));
+    result
+}
+
+/// This process is killed if the simulation is given up.
+pub fn add_guest(name: &Text, control: Control) {
+    show(|shown| drop(shown.guests.lock().insert(name.clone(), control)));
+}
+
+/// Runs one step of a guest. During a hang, this tells which one causes it.
+pub fn step_guest<T>(name: &Text, step: impl FnOnce() -> T) -> T {
+    show(|shown| {
+        shown.stop_if_abandoned();
+        *shown.stepping_guest.lock() = Some(name.clone());
+    });
+    let result = step();
+    show(|shown| {
+        shown.stop_if_abandoned();
+        *shown.stepping_guest.lock() = None;
+    });
     result
 }
 
@@ -159,6 +185,7 @@ pub fn simulate<F: Future<Output = ()>>(
     let abort = watch(&ended, &shown, progress);
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
         shown.is_abandoned.store(true, SeqCst); // a thread cannot be stopped, but the process will end soon
+        shown.guests.lock().values().for_each(Control::abandon);
     } else {
         let _ = thread.join(); // its result has been received
     }
@@ -181,6 +208,13 @@ fn save_panics() {
 }
 
 impl Shown {
+    /// The process may have other runs to do, and this one must not take its memory.
+    fn stop_if_abandoned(&self) {
+        while self.is_abandoned.load(SeqCst) {
+            thread::park();
+        }
+    }
+
     fn save(&self, info: &PanicHookInfo<'_>) {
         if self.ignores_panics.load(Relaxed) {
             return;
@@ -263,7 +297,14 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
         seen = now;
         let node = shown.current_node();
         if still >= HANG_TIMEOUT {
-            let text = format!("{node}simulated time stood still for {} seconds", HANG_TIMEOUT.as_secs());
+            let seconds = HANG_TIMEOUT.as_secs();
+            let text = match &*shown.stepping_guest.lock() {
+                Some(guest) => format!(
+                    "{guest} has finished no system call for {seconds} seconds. It loops for ever, waits for a real file, or spins \
+                     for another thread, which runs only after a call; let such a loop sleep or yield"
+                ),
+                None => format!("{node}simulated time stood still for {seconds} seconds"),
+            };
             return Some(Abort { kind: "hang", text });
         }
         let runs = SIMULATIONS.load(Relaxed).max(1);

@@ -16,7 +16,7 @@ use crate::{
     describe,
     describe::{Subject, names::Names},
     engine::runner::Run,
-    history::{Event, NodeNumber, Outcome, Stamped},
+    history::{Event, Nanos, NodeNumber, Outcome, ProgramEvent, Stamped, Text},
 };
 
 /// How many of the latest events of each node are shown.
@@ -25,8 +25,9 @@ const EVENTS_SHOWN: usize = 8;
 const STORY_SHOWN: usize = 40;
 /// How many of the latest calls are shown.
 const CALLS_SHOWN: usize = 6;
-/// How many of the latest notes of programs beside the members are shown.
-const NOTES_SHOWN: usize = 30;
+/// How many of the latest events of programs beside the members are shown.
+const NOTES_SHOWN: usize = 20;
+const LINES_SHOWN: usize = 8;
 
 pub fn render(run: &Run) -> String {
     let names = Names::new(&run.history);
@@ -39,10 +40,25 @@ pub fn render(run: &Run) -> String {
         }
         describe_symptom(&mut out, symptom);
         if at == 0 || Some(at) == convinces_most {
-            lead_up(&mut out, symptom, &run.history);
+            lead_up(&mut out, symptom, run);
         }
     }
-    format!("\nmembers   {}\n{}", names.legend(), names.apply(&out))
+    match symptoms.iter().all(|symptom| symptom.is_of_program(run)) {
+        true => names.apply(&out),
+        false => format!("\nmembers   {}\n{}", names.legend(), names.apply(&out)),
+    }
+}
+
+/// What the programs did last, for a run that proves nothing.
+pub fn last_of_programs(run: &Run) -> String {
+    let mut out = String::new();
+    let is_line =
+        |stamped: &&Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Printed { .. }, .. });
+    let mut lines: Vec<_> = run.history.iter().rev().filter(is_line).take(LINES_SHOWN).map(describe_event).collect();
+    lines.reverse();
+    list(&mut out, "the last lines that programs printed", &lines);
+    list(&mut out, "the last events of programs", &latest_notes(&run.history));
+    out
 }
 
 fn describe_symptom(out: &mut String, symptom: &Symptom) {
@@ -57,14 +73,26 @@ fn describe_symptom(out: &mut String, symptom: &Symptom) {
 }
 
 /// What led to the symptom, and what was going on then.
-fn lead_up(out: &mut String, symptom: &Symptom, history: &[Stamped]) {
+fn lead_up(out: &mut String, symptom: &Symptom, run: &Run) {
+    let history = &run.history;
+    let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
+    if symptom.is_of_program(run) {
+        let story: Vec<_> = story::of_programs(history).into_iter().map(describe_event).collect();
+        if !story.is_empty() {
+            list(out, "what led to this", &shorten(story));
+        }
+        // Then the story has the calls of none.
+        if story::failed_program(history).is_none() {
+            list(out, "the last events of programs", &latest_notes(&history[..end]));
+        }
+        return;
+    }
     if let What::Violation(_, violation) = symptom.what {
         let story = story::of_violation(history, violation);
         if !story.is_empty() {
             list(out, "what led to this", &shorten(story.into_iter().map(describe_event).collect()));
         }
     }
-    let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
     context(out, &history[..end]);
 }
 
@@ -87,7 +115,8 @@ fn context(out: &mut String, history: &[Stamped]) {
         return;
     }
     let _ = writeln!(out, "  leader    {}", leader(history));
-    let faults = active_faults(history);
+    let faults: Vec<_> =
+        active_faults(history).iter().map(|(fault, since)| format!("{fault}, active since {since}")).collect();
     let _ = writeln!(out, "  faults    {}", if faults.is_empty() { "none active".into() } else { faults.join("; ") });
     match latest_notes(history) {
         notes if notes.is_empty() => list(out, "the last calls that returned", &latest_calls(history)),
@@ -129,7 +158,8 @@ fn leader(history: &[Stamped]) -> String {
     elected.unwrap_or_else(|| "none yet".into())
 }
 
-fn active_faults(history: &[Stamped]) -> Vec<String> {
+/// The faults that are on at the end of `history`, each with its beginning.
+pub fn active_faults(history: &[Stamped]) -> BTreeMap<Text, Nanos> {
     let mut active = BTreeMap::new();
     for stamped in history {
         if let Event::Fault { fault, on, .. } = &stamped.event {
@@ -140,11 +170,11 @@ fn active_faults(history: &[Stamped]) -> Vec<String> {
             };
         }
     }
-    active.into_iter().map(|(fault, since)| format!("{fault}, active since {since}")).collect()
+    active
 }
 
 fn latest_notes(history: &[Stamped]) -> Vec<String> {
-    let notes = history.iter().rev().filter(|stamped| matches!(stamped.event, Event::Note { .. }));
+    let notes = history.iter().rev().filter(|stamped| story::is_of_program(&stamped.event));
     let mut lines: Vec<_> = notes.take(NOTES_SHOWN).map(describe_event).collect();
     lines.reverse();
     lines

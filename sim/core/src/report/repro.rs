@@ -32,6 +32,8 @@ pub struct Repro {
     pub calls: Option<Vec<PlannedCall>>,
     /// The outcome that the scenario expects, if it is not the default.
     pub outcome: Option<Value>,
+    /// 1, or 0 if the scenario's programs need not call a member.
+    pub acknowledged_min: u64,
     /// All other fields that the scenario sets.
     pub settings: Table,
 }
@@ -42,8 +44,14 @@ impl Repro {
         let outcome = settings.get("expect").and_then(|expect| expect.get("outcome")).cloned();
         settings.retain(|name, _| !OWN_FIELDS.contains(&name));
         settings.insert("run_ms".into(), Value::Integer(scenario.run_ms as i64));
+        // The file lies elsewhere than the scenario.
+        if !scenario.programs.is_empty() {
+            settings.insert("folder".into(), scenario.programs.folder().display().to_string().into());
+        }
         let faults = Schedule::new(scenario, Seed(found.seed)).faults;
-        Repro { claim: scenario.claim.clone(), found, faults, calls: scenario.calls.clone(), outcome, settings }
+        let acknowledged_min = scenario.expect.acknowledged_min.min(1);
+        let calls = scenario.calls.clone();
+        Repro { claim: scenario.claim.clone(), found, faults, calls, outcome, acknowledged_min, settings }
     }
 
     /// The file that repeats this run. `None` if the run has not failed, or is the fork of another one.
@@ -57,6 +65,10 @@ impl Repro {
 
     pub fn scenario(&self) -> Result<Scenario, ScenarioError> {
         Scenario::parse("repro.toml", &self.to_string())
+    }
+
+    pub fn has_programs(&self) -> bool {
+        self.settings.get("programs").and_then(Value::as_array).is_some_and(|programs| !programs.is_empty())
     }
 
     pub fn with_interleaving(&self, interleaving: u64) -> Repro {
@@ -143,7 +155,8 @@ impl fmt::Display for Repro {
         }
         writeln!(f, " }}")?;
         let outcome = self.outcome.iter().map(|outcome| format!("outcome = {outcome}, ")).collect::<String>();
-        writeln!(f, "expect = {{ {outcome}acknowledged_min = 1, under_fault_min = 0, must_take_effect = [] }}")?;
+        let calls = format!("acknowledged_min = {}, under_fault_min = 0, ", self.acknowledged_min);
+        writeln!(f, "expect = {{ {outcome}{calls}must_take_effect = [] }}")?;
         writeln!(f, "faults = [")?;
         self.faults.iter().try_for_each(|planned| writeln!(f, "  {},", planned.to_toml()))?;
         if let Some(calls) = &self.calls {

@@ -13,6 +13,7 @@ use crate::{
     describe::names::Names,
     engine::{
         injector::FaultStats,
+        repetition::REPETITION,
         runner::{Fork, Ops, Plan, Run},
     },
     history::{
@@ -20,6 +21,7 @@ use crate::{
         failure::{Failed, Failure},
     },
     monitor::coverage::Coverage,
+    programs::PROGRAMS,
     scenario::Scenario,
 };
 
@@ -187,7 +189,12 @@ fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
     let symptoms = symptoms(run);
     if !symptoms.is_empty() {
         let names = Names::new(&run.history);
-        return (RunResult::Violated, symptoms.iter().map(|symptom| names.apply(&symptom.to_string())).collect());
+        let why = symptoms.iter().map(|symptom| names.apply(&symptom.to_string()));
+        return (RunResult::Violated, why.chain(run.undecided(REPETITION)).collect());
+    }
+    // All else that is missing follows from the early end.
+    if let Some(why) = run.undecided(PROGRAMS) {
+        return (RunResult::Undecided, vec![why]);
     }
     let missing = missing(scenario, run);
     if missing.is_empty() { (RunResult::Holds, missing) } else { (RunResult::Undecided, missing) }
@@ -209,7 +216,8 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
             missing.push(format!("{got} calls were {what}; expected at least {min} (expect.{field})"));
         }
     };
-    at_least("acknowledged", run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min);
+    let acknowledged = if scenario.programs.is_empty() { "acknowledged" } else { "answered by a member" };
+    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min);
     at_least("acknowledged while a fault was active", run.ops.under_fault, "under_fault_min", expect.under_fault_min);
     for name in &expect.must_take_effect {
         let mut stats = run.faults.iter().filter(|stats| stats.name == *name);
@@ -293,6 +301,7 @@ mod tests {
             ops: Ops { acknowledged: 1, ..Ops::default() },
             coverage: Coverage::default(),
             abort: None,
+            guest_calls: Vec::new(),
         };
         assert!(missing(&scenario, &run(vec![])).is_empty());
         assert!(missing(&scenario, &run(vec![stats(0), stats(1)])).is_empty());

@@ -5,7 +5,7 @@ use std::fmt;
 use crate::{
     checkers::{Verdict, Violation},
     engine::runner::Run,
-    history::{Event, Stamped, failure::Failure},
+    history::{Event, ProgramEvent, Stamped, failure::Failure},
     monitor::watchdog::Abort,
 };
 
@@ -53,6 +53,11 @@ fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
             Event::Exited { node, .. } => abort.text.contains(&format!(" {node} ")),
             _ => false,
         }),
+        "check" | "program" => {
+            let is_failure =
+                |stamped: &&Stamped| matches!(stamped.event, Event::Program { what: ProgramEvent::Failed { .. }, .. });
+            history.iter().find(is_failure).or(history.last())
+        }
         _ => history.last(),
     }
 }
@@ -65,6 +70,19 @@ impl Symptom<'_> {
             What::Abort(Abort { kind: "exit" | "incomplete" | "contract", .. }) => usize::MAX,
             What::Abort(_) => 0,
             What::Violation(name, _) => 1 + run.checkers.iter().position(|(other, _)| *other == name).unwrap_or(0),
+        }
+    }
+
+    /// Whether a user's program is to blame, and no member.
+    pub fn is_of_program(&self, run: &Run) -> bool {
+        match self.what {
+            What::Abort(Abort { kind: "check" | "program", .. }) => true,
+            // The text begins with the node if one was taking a step.
+            What::Abort(Abort { kind: "panic" | "hang", text }) => {
+                !text.starts_with("in n")
+                    && run.history.iter().any(|stamped| matches!(stamped.event, Event::Program { .. }))
+            }
+            _ => false,
         }
     }
 
@@ -130,6 +148,7 @@ mod tests {
             ops: Ops::default(),
             coverage: Coverage::default(),
             abort: Some(Abort { kind: "exit", text: "the process of n2 ended by itself: no log".into() }),
+            guest_calls: Vec::new(),
         };
         let symptoms = symptoms(&run);
         let names: Vec<_> = symptoms.iter().map(Symptom::name).collect();

@@ -17,6 +17,8 @@ pub struct FaultEntry {
     pub name: String,
     pub fault: Box<dyn Fault>,
     pub target: Target,
+    /// The target is this machine of a program, or a random one of this program. Then `target` is any node.
+    pub program: Option<String>,
     pub timing: Timing,
     /// How long each injection lasts, in milliseconds. It ends before the next one of this entry begins, unless a
     /// member was removed and is still to be replaced.
@@ -41,12 +43,29 @@ pub enum Timing {
 const HOUR_MS: i64 = 3_600_000;
 
 impl FaultEntry {
+    /// `programs` are the names that a target may have beside those of nodes.
+    pub fn read_all(
+        fields: &mut Fields,
+        world: World,
+        cluster: &Cluster,
+        run_ms: u64,
+        programs: &[String],
+    ) -> Vec<FaultEntry> {
+        let mut names = Vec::new();
+        fields.tables("faults", "the faults that are injected", faults::kinds().len(), |fields| {
+            let fault = FaultEntry::read(fields, world, cluster, run_ms, programs, &names)?;
+            names.push(fault.name.clone());
+            Some(fault)
+        })
+    }
+
     /// `taken` are the names of the entries before it.
     pub fn read(
         fields: &mut Fields,
         world: World,
         cluster: &Cluster,
         run_ms: u64,
+        programs: &[String],
         taken: &[String],
     ) -> Option<FaultEntry> {
         let mut kinds = faults::kinds();
@@ -55,10 +74,12 @@ impl FaultEntry {
         let mut fault = kinds.swap_remove(kind);
         let name_doc = "its name in reports and in must_take_effect, unique in the scenario; by default the kind";
         let name = fields.text("name", name_doc, false);
-        let target_doc = "the target: a role, a node, or rolling for one node after another; only a fault that \
+        let target_doc = "the target: a role, a node, a program, or rolling for one node after another; only a fault that \
                           adds a member targets a spare machine, on which no member runs";
         let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
-        let target = fields.choice("on", target_doc, &TARGETS, target_default);
+        let on = fields.choice_or_name("on", target_doc, &TARGETS, target_default, programs);
+        let target = on.clone().unwrap_or(target_default);
+        let program = on.err();
         check_target(fields, &*fault, target, cluster);
         let duration_ms = fields.span("duration_ms", "how long it lasts each time, in milliseconds", 1..=HOUR_MS, None);
         fault.fields(&mut FaultFields::Read(fields));
@@ -67,8 +88,11 @@ impl FaultEntry {
         }
         let quorum_doc = "whether the fault is injected only while a quorum remains without its target";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
-        check_cut(fields, &*fault, target, cluster.nodes);
-        if keep_quorum && !leaves_quorum(&*fault, target, cluster.nodes) {
+        match program {
+            Some(_) => check_hits_programs(fields, &*fault),
+            None => check_cut(fields, &*fault, target, cluster.nodes),
+        }
+        if keep_quorum && program.is_none() && !leaves_quorum(&*fault, target, cluster.nodes) {
             let expected = format!("this fault always costs a cluster of {} its quorum; expected false", cluster.nodes);
             fields.wrong("keep_quorum", expected);
         }
@@ -79,7 +103,7 @@ impl FaultEntry {
             fields
                 .wrong(field, format!("another fault has the name {name:?} already; give this one a name of its own"));
         }
-        Some(FaultEntry { name, fault, target, timing, duration_ms, keep_quorum })
+        Some(FaultEntry { name, fault, target, program, timing, duration_ms, keep_quorum })
     }
 }
 
@@ -194,6 +218,17 @@ fn check_target(fields: &Fields, fault: &dyn Fault, target: Target, cluster: &Cl
         }
         Target::All if targets == Targets::OneNode => fields.wrong("on", "expected one node"),
         _ => {}
+    }
+}
+
+fn check_hits_programs(fields: &Fields, fault: &dyn Fault) {
+    if !fault.properties().hits_programs {
+        let kinds: Vec<_> =
+            faults::kinds().iter().filter(|it| it.properties().hits_programs).map(|it| it.kind()).collect();
+        fields.wrong("on", format!("this fault hits only members; a program may get {}", kinds.join(", ")));
+    }
+    if fault.cut().is_some_and(|cut| !cut.shape.is_symmetric()) {
+        fields.wrong("shape", "this shape divides nodes only; expected isolate, one_way_in or one_way_out");
     }
 }
 

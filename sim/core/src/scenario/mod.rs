@@ -6,12 +6,15 @@
 //! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
 //! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm` draws a scenario from a seed.
 //!
-//! May use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `workload` and `world`.
+//! May use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `programs`, `workload` and `world`.
 pub mod built_in;
+mod expect;
 mod fault_entry;
 mod file;
+mod lacking;
 mod limits;
 mod network;
+mod programs;
 pub mod schedule;
 mod swarm;
 #[cfg(test)]
@@ -29,19 +32,20 @@ use toml::de::DeTable;
 
 use self::file::{read_text, too_large};
 pub use self::{
+    expect::{Bounds, Expect},
     fault_entry::{FaultEntry, Timing},
     file::FILE_BYTES_MAX,
     network::{Link, Network},
+    programs::ProgramList,
     world::World,
 };
 use crate::{
-    faults,
     fields::{Fields, Mistake, Source},
-    history::{failure::Failure, outcome::ExpectedOutcome},
+    history::failure::Failure,
     injected_bugs::InjectedBug,
-    monitor::{target::NODES_MAX, trigger::NODE_EVENTS},
+    monitor::target::NODES_MAX,
     workload::{CLIENTS_MAX, PlannedCall, WorkloadOptions},
-    world::cluster::Upkeep,
+    world::{cluster::Upkeep, host::EPOCH},
 };
 
 #[derive(Debug, Clone)]
@@ -67,6 +71,8 @@ pub struct Scenario {
     pub workload: WorkloadOptions,
     /// Clients make these calls, and no random ones.
     pub calls: Option<Vec<PlannedCall>>,
+    /// Run in place of the clients.
+    pub programs: ProgramList,
     pub faults: Vec<FaultEntry>,
     pub expect: Expect,
     pub bounds: Bounds,
@@ -137,37 +143,8 @@ pub struct Disk {
 pub struct Clock {
     /// How many microseconds a second the clock of each node gains or loses at most.
     pub drift_ppm_max: u32,
-}
-
-const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
-    ("converges", ExpectedOutcome::Converges),
-    ("stops", ExpectedOutcome::Stops),
-    ("refuses", ExpectedOutcome::Refuses),
-];
-
-/// What must happen in a run. Otherwise the run has shown nothing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Expect {
-    pub outcome: ExpectedOutcome,
-    /// The least number of acknowledged operations.
-    pub acknowledged_min: u64,
-    /// The least number of operations that are acknowledged while a fault is on.
-    pub under_fault_min: u64,
-    /// Names of faults that must have had an effect at least once.
-    pub must_take_effect: Vec<String>,
-    /// Names of node events that must have happened.
-    pub must_observe: Vec<String>,
-}
-
-/// The bounds that the checkers of recovery, latency and failed calls use.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Bounds {
-    /// The cluster must recover in this time once all faults are over.
-    pub recovery_ms: u64,
-    /// A call must be answered in this time while no fault is on.
-    pub latency_ms: u64,
-    /// So many calls may fail. `None`: any number.
-    pub failed_calls: Option<u64>,
+    /// What the wall clocks of programs show at the start, in seconds since the Unix epoch.
+    pub epoch_s: u64,
 }
 
 /// Why a file cannot be used.
@@ -196,7 +173,13 @@ fn with_similar(file: &str, error: &io::Error) -> io::Error {
 /// The parser takes a missing value for a string without quotes.
 fn syntax_error(error: &toml::de::Error) -> String {
     let is_missing = error.span().is_some_and(|span| span.is_empty()) && error.message().starts_with("string values");
-    if is_missing { "missing value; expected one after `=`".to_owned() } else { error.message().to_owned() }
+    match error.message() {
+        _ if is_missing => "missing value; expected one after `=`".to_owned(),
+        text if text.starts_with("missing escaped value") => {
+            format!("{text}; in single quotes a backslash stays as it is")
+        }
+        text => text.to_owned(),
+    }
 }
 
 const MONITORED_DOC: &str = "whether members have a port for metrics and more of these, limit what browsers may do, and write a \
@@ -206,7 +189,9 @@ const RECORDED_DOC: &str =
     "the memory of each member's flight recorder, whose recordings must replay exactly; 0 for none";
 
 /// The fields that a swarm draws.
-const DRAWN: [&str; 11] = [
+const DRAWN: [&str; 13] = [
+    "programs",
+    "checks",
     "run_ms",
     "recovery_phase_ms",
     "recovers",
@@ -224,9 +209,6 @@ const DRAWN: [&str; 11] = [
 const SYNTAX_ERRORS_MAX: usize = 5;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
-/// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
-/// disks and links of the scenarios, and half of the time that clients wait.
-const LATENCY_MS: u64 = 500;
 /// A correct cluster recovers within so many election timeouts.
 pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
 /// The least time that a cluster has to recover.
@@ -244,13 +226,20 @@ impl Scenario {
             return Err(ScenarioError::Unreadable { file, error });
         }
         match read_text(path) {
-            Ok(text) => Scenario::parse(&file, &text),
+            Ok(text) => Scenario::parse(&file, &text).map(|scenario| scenario.beside(path)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => match built_in::read(&file) {
                 Some(text) => Scenario::parse(&file, &text),
                 None => Err(ScenarioError::Unreadable { error: with_similar(&file, &error), file }),
             },
             Err(error) => Err(ScenarioError::Unreadable { file, error }),
         }
+    }
+
+    /// The paths of its programs begin at this file, unless it says otherwise.
+    fn beside(mut self, file: &Path) -> Scenario {
+        let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        self.programs.own_folder = Some(folder.to_owned());
+        self
     }
 
     /// The scenario to run with this seed: that of the file, or one that is drawn from the seed.
@@ -347,13 +336,9 @@ impl Scenario {
         let clock = fields.table("clock", "the nodes' clocks", Clock::read);
         let workload = fields.table("workload", "what clients do", WorkloadOptions::read);
         let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
-        let mut names = Vec::new();
-        let faults = fields.tables("faults", "the faults that are injected", faults::kinds().len(), |fields| {
-            let fault = FaultEntry::read(fields, world, &cluster, run_ms, &names)?;
-            names.push(fault.name.clone());
-            Some(fault)
-        });
-        let random = run_ms * workload.ops_per_second / 1_000;
+        let programs = ProgramList::read(fields, run_ms);
+        let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &programs.names());
+        let random = if programs.is_empty() { run_ms * workload.ops_per_second / 1_000 } else { 0 };
         let operations = calls.as_ref().map_or(random, |calls| calls.len().max(1) as u64);
         let expect_doc = "what must happen in a run; otherwise the run has shown nothing";
         let expect = fields.table("expect", expect_doc, |fields| Expect::read(fields, &faults, operations));
@@ -377,11 +362,12 @@ impl Scenario {
             clock,
             workload,
             calls,
+            programs,
             faults,
             expect,
             bounds,
         };
-        world::check(&scenario, fields);
+        lacking::check(&scenario, fields);
         scenario
     }
 }
@@ -511,87 +497,8 @@ impl Disk {
 impl Clock {
     fn read(fields: &mut Fields) -> Clock {
         let doc = "how many microseconds a second the clock of each node gains or loses at most";
-        Clock { drift_ppm_max: fields.number("drift_ppm_max", doc, 0..=100_000, 100) }
-    }
-}
-
-impl Expect {
-    /// `operations` is the number of calls that clients can make.
-    fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64) -> Expect {
-        let outcome = Expect::read_outcome(fields, faults);
-        let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
-        let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
-        let doc = "operations that must be acknowledged; by default a third of all that clients call";
-        let default = (operations / 3).max(1);
-        let acknowledged_min = fields.optional_number("acknowledged_min", doc, 1..=COUNT_MAX, None).unwrap_or(default);
-        if acknowledged_min > operations {
-            let expected =
-                format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
-            fields.wrong("acknowledged_min", expected);
-        }
-        let under_default = if is_harmed { (operations / 60).max(1) } else { 0 };
-        let doc = "operations that must be acknowledged while a fault is on; by default a sixtieth of all that clients \
-                   call, or 0 if there is no fault";
-        let under_fault_min =
-            fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
-        if !is_harmed && under_fault_min > 0 {
-            fields.wrong("under_fault_min", "there is no fault; expected 0");
-        }
-        let must_take_effect =
-            fields.texts("must_take_effect", "names of faults that must have an effect; by default all");
-        for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
-            let some = if faults.is_empty() { "nothing".into() } else { format!("some of {}", faults.join(", ")) };
-            fields.wrong("must_take_effect", format!("there is no fault {name:?}; expected {some}"));
-        }
-        let must_observe = fields.texts("must_observe", "names of node events that must happen").unwrap_or_default();
-        for name in must_observe.iter().filter(|name| !NODE_EVENTS.contains(&name.as_str())) {
-            let expected = format!("there is no event {name:?}; expected some of {}", NODE_EVENTS.join(", "));
-            fields.wrong("must_observe", expected);
-        }
-        Expect {
-            outcome,
-            acknowledged_min,
-            under_fault_min,
-            must_take_effect: must_take_effect.unwrap_or(faults),
-            must_observe,
-        }
-    }
-
-    /// Only a scenario that expects the loss of the quorum may have faults that cause it.
-    fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
-        let doc = "how the run ends. converges: the cluster recovers. stops: it loses its quorum because disks fail, \
-                   and recovers once they work. refuses: it loses its quorum for good, because members refuse to start \
-                   from damaged disks";
-        let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
-        let mut costly = faults.iter().filter(|fault| !fault.keep_quorum);
-        if outcome != ExpectedOutcome::Converges && costly.clone().next().is_none() {
-            fields.wrong("outcome", "a quorum always remains; expected converges, or a fault with keep_quorum = false");
-        }
-        let may_destroy = |entry: &&FaultEntry| entry.fault.properties().may_destroy_data;
-        if let Some(fault) = costly.find(may_destroy).filter(|_| outcome != ExpectedOutcome::Refuses) {
-            let expected = format!("{} may destroy the data of a quorum; expected refuses", fault.name);
-            fields.wrong("outcome", expected);
-        }
-        outcome
-    }
-}
-
-impl Bounds {
-    fn read(fields: &mut Fields, recovery_phase_ms: u64) -> Bounds {
-        let doc = "how long the cluster may take to recover, in milliseconds; by default recovery_phase_ms";
-        let recovery_ms = fields.optional_number("recovery_ms", doc, 1..=DAY_MS, None).unwrap_or(recovery_phase_ms);
-        if recovery_ms > recovery_phase_ms {
-            fields.wrong("recovery_ms", format!("expected at most recovery_phase_ms = {recovery_phase_ms}"));
-        }
-        let doc = "how long a call may take while no fault is on, in milliseconds, without the time that lost segments \
-                   cost; by default 500";
-        Bounds {
-            recovery_ms,
-            latency_ms: fields.optional_number("latency_ms", doc, 1..=DAY_MS, None).unwrap_or(LATENCY_MS),
-            failed_calls: {
-                let doc = "how many calls may fail or get no answer; by default any number";
-                fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
-            },
-        }
+        let drift_ppm_max = fields.number("drift_ppm_max", doc, 0..=100_000, 100);
+        let doc = "what the wall clocks of programs show at the start, in seconds since 1970; certificates must be valid then";
+        Clock { drift_ppm_max, epoch_s: fields.number("epoch_s", doc, 0..=4_000_000_000, EPOCH.as_secs()) }
     }
 }

@@ -64,8 +64,8 @@ impl Network {
         let probe_ms = fields.number("probe_ms", doc, 1..=super::DAY_MS, ms(probe.first));
         let [first, longest, pause] = [first_ms, longest_ms, probe_ms].map(Duration::from_millis);
         (
-            Backoff { first, longest, retries },
-            Backoff { first: 5 * first, longest, retries: connect_retries },
+            Backoff { first: first.min(longest), longest, retries },
+            Backoff { first: (5 * first).min(longest), longest, retries: connect_retries },
             Backoff { first: pause, longest: pause, ..probe },
         )
     }

@@ -40,6 +40,8 @@ pub struct PlannedFault {
     /// Its numbers are drawn.
     pub fault: Box<dyn Fault>,
     pub target: Target,
+    /// See [`FaultEntry::program`].
+    pub program: Option<String>,
     /// Decides which of several possible targets is chosen, and the sides of a partition.
     pub order: Order,
     /// See [`FaultEntry::keep_quorum`].
@@ -158,6 +160,7 @@ fn plan(entry: &FaultEntry, nodes: usize, seed: Seed) -> Vec<PlannedFault> {
             lasts: Duration::from_millis(lasts_ms as u64),
             fault: entry.fault.draw(seed),
             target,
+            program: entry.program.clone(),
             order: Order(Span { min: 0, max: Order::COUNT as i64 - 1 }.draw(seed.child("order", 0)) as u16),
             keep_quorum: entry.keep_quorum,
             seed: seed.child("injection", 0),
@@ -182,6 +185,7 @@ fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
             lasts: Duration::from_millis(scenario.recovery_phase_ms),
             fault: draws.one_of(&faults::lasting()),
             target: Target::Any,
+            program: None,
             order: Order(draws.below(Order::COUNT) as u16),
             keep_quorum: true,
             seed: seed.child("injection", number),
@@ -215,10 +219,11 @@ impl fmt::Display for PlannedFault {
                 f.write_str(",")?;
             }
         }
-        let (kind, target, details) = (self.fault.kind(), self.target, self.fault.details());
-        write!(f, " for {:?}: {kind} on {target}", self.lasts)?;
+        let kind = self.fault.kind();
+        let details = self.fault.details();
+        write!(f, " for {:?}: {kind} on {}", self.lasts, self.on())?;
         let has_sides = self.fault.cut().is_some_and(|cut| !cut.shape.is_symmetric());
-        if has_sides || target.is_random() {
+        if self.program.is_none() && (has_sides || self.target.is_random()) {
             write!(f, "#{}", self.order.0)?;
         }
         if !details.is_empty() {
@@ -229,10 +234,15 @@ impl fmt::Display for PlannedFault {
 }
 
 impl PlannedFault {
+    /// The target, as the scenario names it.
+    pub fn on(&self) -> String {
+        self.program.clone().unwrap_or_else(|| self.target.to_string())
+    }
+
     /// The fault as an entry of a scenario's `faults`. With the same seed, the entry is this fault, with all its random
     /// choices.
     pub fn to_toml(&self) -> String {
-        let mut text = format!("{{ name = '{}', kind = '{}', on = '{}'", self.id, self.fault.kind(), self.target);
+        let mut text = format!("{{ name = '{}', kind = '{}', on = '{}'", self.id, self.fault.kind(), self.on());
         match self.start {
             Start::At(at) => text += &format!(", at_ms = [{}]", at.as_millis()),
             Start::When { trigger, by, from, until } => {

@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use super::*;
-use crate::fields::Span;
+use crate::{fields::Span, monitor::trigger::NODE_EVENTS};
 
 /// The error messages for this text in a file called `x.toml`.
 fn mistakes(text: &str) -> String {

@@ -1,6 +1,5 @@
-//! The world in which a scenario runs, and what each world lacks.
-use super::{Recovers, Scenario, Timing};
-use crate::{faults::Effect, fields::Fields, history::Request};
+//! The world in which a scenario runs.
+use crate::fields::Fields;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum World {
@@ -16,75 +15,5 @@ impl World {
     pub(super) fn read(fields: &mut Fields) -> World {
         let doc = "full: whole nodes with their files and connections. fast: the core alone, with fewer kinds of faults and calls";
         fields.choice("world", doc, &WORLDS, World::Full)
-    }
-}
-
-/// Reports what the scenario needs and its world does not have.
-pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
-    if scenario.world == World::Fast {
-        let lacking = lacking_in_fast_world(scenario).join("; ");
-        if !lacking.is_empty() {
-            fields
-                .wrong("world", format!("the fast world does not have {lacking}; remove that, or set world = 'full'"));
-        }
-    } else if scenario.network.doubled_ppm > 0 {
-        fields.wrong("world", "only the fast world has network.doubled_percent; remove that, or set world = 'fast'");
-    }
-}
-
-fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
-    let Scenario { cluster, network, workload, .. } = scenario;
-    let is_of_node =
-        |request: &Request| matches!(request, Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_));
-    let mix = workload.mix;
-    let has = |kind| scenario.faults.iter().any(|entry| entry.fault.kind() == kind);
-    let has_operator = has("replace_member") || has("transfer_leadership");
-    let settings = [
-        (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
-        (cluster.spares > 0 && !has("random_operators"), "cluster.spares without random_operators"),
-        (has_operator && has("random_operators"), "replace_member or transfer_leadership beside random_operators"),
-        (cluster.upkeep != Default::default(), "cluster.upkeep"),
-        (network.nodes.loss_ppm + network.clients.loss_ppm > 0, "network.loss_percent (it has the fault loss)"),
-        (cluster.signs_tokens, "cluster.jwt"),
-        (cluster.is_monitored, "cluster.monitored"),
-        (cluster.recorded_bytes > 0, "cluster.recorded_bytes"),
-        (workload.require_leader_percent > 0, "workload.require_leader_percent"),
-        (workload.fragment_percent > 0, "workload.fragment_percent"),
-        (workload.range_stream_percent > 0, "workload.range_stream_percent"),
-        (workload.late_rate_percent != 100, "workload.late_rate_percent"),
-        (workload.users > 0, "workload.users"),
-        (workload.gateway_percent > 0, "workload.gateway_percent"),
-        (
-            mix.contest + mix.maintenance + mix.alarm + mix.rare > 0,
-            "contest, maintenance, alarm and rare in workload.mix",
-        ),
-        (scenario.calls.iter().flatten().any(|call| is_of_node(&call.request)), "calls beyond keys and leases"),
-    ];
-    let settings = settings.into_iter().filter(|(is_set, _)| *is_set).map(|(_, what)| what.to_owned());
-    let faults = scenario.faults.iter().filter_map(|entry| match entry.timing {
-        Timing::When { .. } => Some(format!("`when`, as in the fault {}", entry.name)),
-        _ if !entry.fault.effect().is_some_and(Effect::is_in_fast_world) => {
-            Some(format!("the fault {} ({})", entry.fault.kind(), entry.fault.details()))
-        }
-        _ => None,
-    });
-    settings.chain(faults).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_that_a_world_lacks_is_named_at_once() {
-        let error =
-            |text: &str| Scenario::parse("x.toml", &format!("claim = 'Nothing.'\n{text}")).unwrap_err().to_string();
-        let text = error("world = 'fast'\ncluster.jwt = true\nworkload = { users = 1, fragment_percent = 5 }");
-        assert!(text.contains("cluster.jwt; workload.fragment_percent; workload.users; remove that"), "{text}");
-        assert!(error("network.doubled_percent = 1").contains("only the fast world has network.doubled_percent"));
-        let faults = "faults = [{ kind = 'random_operators', period_ms = 5, at_ms = [1], duration_ms = 9 }, \
-                      { kind = 'replace_member', at_ms = [1], duration_ms = 9 }]";
-        assert!(error(faults).contains("only the fast world has this fault"));
-        assert!(error(&format!("world = 'fast'\n{faults}")).contains("beside random_operators"));
     }
 }

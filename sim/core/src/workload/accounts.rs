@@ -39,8 +39,8 @@ pub fn role(number: u64) -> Text {
     if number == 0 { ROOT.into() } else { format!("r{number}").into() }
 }
 
-/// The calls that turn access control on. Each user may read the first keys and write the last ones, and some may take
-/// locks. Each call may be repeated.
+/// The calls that turn access control on. User n may read and write the keys from number n - 1 on. Even users may read all
+/// keys, and odd users may take locks. Each call may be repeated.
 pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     let mut calls = Vec::new();
     for number in 0..=options.users {

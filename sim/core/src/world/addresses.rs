@@ -6,7 +6,7 @@ use std::{
 
 /// The number of a machine of the cluster, from 1. A machine keeps it through restarts, and when another member runs on
 /// it.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeNumber(pub usize);
 
 impl fmt::Display for NodeNumber {
@@ -28,6 +28,9 @@ pub enum Host {
     Client(u64),
 }
 
+/// The port at which members serve clients.
+pub const CLIENT_PORT: u16 = 2379;
+
 pub fn node_ip(number: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, number as u8))
 }
@@ -46,7 +49,7 @@ pub fn host_of(ip: IpAddr) -> Host {
 }
 
 pub fn client_url(number: NodeNumber) -> String {
-    format!("http://{}:2379", node_ip(number.0))
+    format!("http://{}:{CLIENT_PORT}", node_ip(number.0))
 }
 
 pub fn metrics_url(number: NodeNumber) -> String {

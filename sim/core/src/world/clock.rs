@@ -6,12 +6,15 @@
 //! Invariants:
 //! - A machine's monotonic time is continuous. A change of drift changes its rate, and never makes it jump.
 //! - The executor cannot cancel timers. A timer that is no longer needed wakes its task, which finds nothing to do.
-use std::{sync::Arc, time::Duration};
+use std::{sync::Arc, task::Waker, time::Duration};
 
 use detcd_node::runtime::host::{Clock, Sleep};
 use parking_lot::Mutex;
 
-use super::{executor::SimTime, seed::Rng};
+use super::{
+    executor::SimTime,
+    seed::{Rng, Seed},
+};
 
 /// The shortest sleep of a node, which is also the granularity of tokio's timers. Without it a loop of empty sleeps
 /// would never let time pass.
@@ -57,6 +60,13 @@ fn exponential(mean: u64, draw: u64) -> u64 {
 /// Returns true with this probability, in parts per million. Takes exactly one draw, for all probabilities.
 pub fn happens(ppm: u32, rng: &mut impl Rng) -> bool {
     (u128::from(rng.next_u64()) * MILLION as u128) >> 64 < u128::from(ppm)
+}
+
+/// The drift of a machine's own clock, in microseconds a second.
+pub fn drift(seed: Seed, max: u32) -> i32 {
+    let draw = seed.child("drift", 0).rng().next_u64();
+    let max = i64::from(max);
+    (draw as i64).rem_euclid(2 * max + 1).saturating_sub(max) as i32
 }
 
 /// The clocks of one machine. Processes that run on it one after the other share them.
@@ -130,6 +140,12 @@ impl SimClock {
         state.jumps += 1;
     }
 
+    /// Wakes a task when this clock has counted so much, however little that is.
+    pub fn wake_after(&self, time: Duration, task: &Waker) {
+        let span = self.state.lock().true_time(time);
+        self.time.wake_at(self.time.now().saturating_add(span), task);
+    }
+
     pub fn drift_ppm(&self) -> i32 {
         self.state.lock().drift_ppm() as i32
     }
@@ -194,7 +210,7 @@ mod tests {
     use std::{future::poll_fn, pin::Pin, task::Poll};
 
     use super::*;
-    use crate::world::{executor, executor::Executor, seed::Seed};
+    use crate::world::{executor, executor::Executor};
 
     fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)

@@ -10,9 +10,10 @@ pub mod cluster_view;
 mod run_hash;
 mod triggers;
 
-use std::{fmt::Debug, fs::File, hash::Hash, sync::Arc, time::Duration};
+use std::{fmt, fmt::Debug, fs::File, hash::Hash, sync::Arc, time::Duration};
 
 use detcd_core::event::NodeEvent;
+use detcd_guest::SystemCall;
 use futures::channel::oneshot;
 use parking_lot::Mutex;
 
@@ -30,7 +31,7 @@ use crate::{
     checkers::Checkers,
     describe,
     describe::{Subject, names::Names},
-    history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped},
+    history::{Event, ExitKind, Host, Nanos, NodeNumber, Stamped, Text},
     world::{
         addresses::host_of,
         disk::{DiskEvent, DiskObserver, Unsynced},
@@ -60,6 +61,22 @@ pub struct Record {
     without_history: bool,
     pub history: Vec<Stamped>,
     pub checkers: Checkers,
+    /// Too many for the history. They show where a second run begins to differ.
+    pub guest_calls: Vec<GuestCall>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GuestCall {
+    pub at: Nanos,
+    pub guest: Text,
+    pub call: SystemCall,
+}
+
+impl fmt::Display for GuestCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let GuestCall { at, guest, call: SystemCall { thread, name, result, digest } } = self;
+        write!(f, "at {at} thread {thread} of {guest} calls {name}, with the result {result} and data {digest:016x}")
+    }
 }
 
 impl Recorder {
@@ -84,12 +101,23 @@ impl Recorder {
             without_history: history.is_none(),
             history: history.unwrap_or_default(),
             checkers,
+            guest_calls: Vec::new(),
         })))
     }
 
     /// Adds an event to the history.
     pub fn record(&self, event: Event) {
         self.0.lock().record(event);
+    }
+
+    /// A system call of the guest with this number and name has returned.
+    pub fn system_call(&self, number: u64, guest: &Text, call: SystemCall) {
+        let mut record = self.0.lock();
+        record.add("system_call", number, &call);
+        if !record.closed {
+            let at = record.now();
+            record.guest_calls.push(GuestCall { at, guest: guest.clone(), call });
+        }
     }
 
     /// See [`ClusterView::leader`].
@@ -206,6 +234,7 @@ impl Record {
             Event::Trial { got, .. } => self.add("trial", 0, &**got),
             Event::Copied { node, last, .. } => self.add("copied", node.0 as u64, last),
             Event::Note { program, text } => self.add("note", 0, &(&**program, &**text)),
+            Event::Program { program, what } => self.add("program", 0, &(&**program, what)),
         }
     }
 

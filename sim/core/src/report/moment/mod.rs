@@ -1,5 +1,6 @@
 //! The whole cluster at one moment of a run, as far as the run's events tell.
 mod in_flight;
+mod programs;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -11,7 +12,10 @@ use detcd_core::{
     types::MemberId,
 };
 
-use self::in_flight::{InFlight, Message};
+use self::{
+    in_flight::{InFlight, Message},
+    programs::Programs,
+};
 use crate::{
     describe,
     history::{Event, Nanos, NodeNumber, OpId, Request, Stamped, Text, Watched, WatcherId},
@@ -32,6 +36,7 @@ pub struct Moment {
     calls: BTreeMap<OpId, (Nanos, NodeNumber, Request)>,
     watches: BTreeMap<WatcherId, (Nanos, String)>,
     faults: BTreeMap<Text, Nanos>,
+    programs: Programs,
 }
 
 /// A machine and the member on it.
@@ -103,6 +108,7 @@ impl Moment {
     pub fn observe(&mut self, event: &Stamped) -> Option<Message> {
         (self.at, self.events) = (event.at, event.sequence + 1);
         match &event.event {
+            Event::Program { program, what } => self.programs.observe(event.at, program, what),
             Event::Node { node, event: what } => {
                 self.node_event(*node, what);
                 let member = self.nodes[node].member;
@@ -193,6 +199,7 @@ impl Moment {
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}, after {} events", self.at, self.events)?;
+        self.programs.fmt(f)?;
         for (number, node) in &self.nodes {
             let rows = node.rows();
             writeln!(f, "\n{number}: {}", rows[0].1)?;

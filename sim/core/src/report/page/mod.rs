@@ -2,6 +2,7 @@
 //!
 //! The page's program is `sim/page`. It is built into `sim/page/dist/page.html`, which has a place for the data of a run.
 //! This module writes the data: columns of numbers, compressed. `sim/page/src/run.ts` reads them.
+mod lanes;
 mod texts;
 
 use std::{
@@ -13,7 +14,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use flate2::{Compression, write::GzEncoder};
 use serde::Serialize;
 
-use self::texts::Texts;
+use self::{lanes::Lane, texts::Texts};
 use super::{
     moment::Moment,
     story,
@@ -49,6 +50,9 @@ struct Data<'a> {
     /// Whether heartbeats are left out.
     is_cut: bool,
     timeline: Timeline,
+    programs: Vec<Lane>,
+    /// The run is about its programs, and no member has broken a guarantee.
+    folds_members: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -147,7 +151,10 @@ pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Re
     let names = Names::new(&run.history);
     let is_cut = run.history.len() > EVENTS_MAX;
     let events: Vec<_> = run.history.iter().filter(|event| !is_cut || !event.event.is_heartbeat()).collect();
+    let programs = lanes::of_programs(&events);
     let data = Data {
+        folds_members: !programs.is_empty() && symptoms(run).iter().all(|symptom| symptom.is_of_program(run)),
+        programs,
         claim,
         summary,
         replay: summary.replay(),
@@ -177,7 +184,9 @@ fn violations(run: &Run, events: &[&Stamped], names: &Names) -> Vec<Violation> {
             What::Abort(abort) => {
                 let (subject, backtrace) = abort.text.split_once('\n').unwrap_or((&abort.text, ""));
                 let (subject, backtrace) = (names.apply(subject), backtrace.to_owned());
-                Violation { checker, event, subject, backtrace, ..Violation::default() }
+                let story = if symptom.is_of_program(run) { story::of_programs(&run.history) } else { Vec::new() };
+                let story = story.iter().map(|event| place_of(events, event.sequence)).collect();
+                Violation { checker, event, subject, backtrace, story, ..Violation::default() }
             }
             What::Violation(_, violation) => {
                 let story = story::of_violation(&run.history, violation);
@@ -247,7 +256,7 @@ impl Timeline {
         }
         let name = describe::id_of_fault(text).rsplit_once('/').map_or(text, |(name, _)| name);
         let kind = stats.iter().find(|stats| stats.name == name).map_or(name, |stats| &stats.kind).to_owned();
-        let nodes = describe::nodes_of_fault(text).map(|node| node.to_string()).collect();
+        let nodes = describe::targets_of_fault(text).map(str::to_owned).collect();
         self.faults.push(Fault { begin: at, end: 0, text: text.to_owned(), kind, nodes });
     }
 

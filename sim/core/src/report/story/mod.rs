@@ -4,7 +4,8 @@
 //! - If it is about a member: what the member wrote of its term and vote.
 //! - If it is about calls that contradict each other, or about a lease: these calls, and the last leaders.
 //!
-//! `touched.rs` adds the faults that struck meanwhile, and the leases that were granted and revoked.
+//! `programs.rs` tells what led to the failure of a user's program. `touched.rs` adds the faults that struck meanwhile, and the leases that were granted and revoked.
+mod programs;
 mod touched;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use detcd_core::{
     types::{Index, PersistId, RequestId},
 };
 
+pub use self::programs::{failed_program, is_of_program, of_programs};
 use crate::{
     checkers::Violation,
     describe::{self, Subject},

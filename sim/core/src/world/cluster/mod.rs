@@ -22,7 +22,7 @@ pub use self::flags::BCRYPT_COST;
 use self::flags::{config, initial_member};
 use super::{
     addresses::{NodeNumber, node_ip},
-    clock::{Delay, SimClock},
+    clock::{Delay, SimClock, drift},
     disk::{DiskTiming, SimDisk},
     executor::{Process, SimTime},
     host::{EPOCH, Machine, Unobserved},
@@ -447,12 +447,6 @@ impl Cluster {
 }
 
 /// A drift between -max and +max, chosen by the machine's seed.
-fn drift(seed: Seed, max: u32) -> i32 {
-    let draw = seed.child("drift", 0).rng().next_u64();
-    let max = i64::from(max);
-    (draw as i64).rem_euclid(2 * max + 1).saturating_sub(max) as i32
-}
-
 fn create_root(machine: &Machine) {
     machine.disk.prepare_dir(std::path::Path::new("/")).expect("an empty disk has space");
 }

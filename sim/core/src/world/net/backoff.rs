@@ -14,7 +14,7 @@ impl Backoff {
     /// The pause before each repetition, and the one after the last.
     pub fn pauses(self) -> impl Iterator<Item = Duration> {
         let next = move |pause: &Duration| Some((*pause * 2).min(self.longest));
-        iter::successors(Some(self.first.min(self.longest)), next).take(self.retries as usize + 1)
+        iter::successors(Some(self.first), next).take(self.retries as usize + 1)
     }
 
     /// The time after which the kernel gives up.

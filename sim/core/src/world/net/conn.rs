@@ -15,7 +15,7 @@ use tokio::io::ReadBuf;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    NetEvent,
+    Backoff, NetEvent,
     fabric::{Fabric, LinkId},
     pipe::{Pipe, Segment, Unanswered},
 };
@@ -56,6 +56,8 @@ struct Endpoint {
 
 pub struct Conn {
     pub number: u64,
+    /// The kernel closes the end of a process that dies. Otherwise the other end is not told.
+    pub closes_at_death: bool,
     ends: [Endpoint; 2],
     pipes: [Pipe; 2],
 }
@@ -76,11 +78,15 @@ impl Conn {
             writer: None,
         };
         let pipes = [Pipe::new(there, back, fabric.now), Pipe::new(back, there, fabric.now)];
-        Conn { number, ends: hosts.map(end), pipes }
+        Conn { number, closes_at_death: false, ends: hosts.map(end), pipes }
     }
 
     pub fn host(&self, side: Side) -> IpAddr {
         self.ends[side].host
+    }
+
+    pub fn set_probe(&mut self, side: Side, probe: Backoff) {
+        self.pipes[side].probe = Some(probe);
     }
 
     pub fn is_between(&self, a: IpAddr, b: IpAddr) -> bool {
@@ -243,8 +249,13 @@ impl Conn {
     /// The process drops its handle. As in TCP, that resets the connection if bytes are unread, and otherwise ends it
     /// in order.
     pub fn close(&mut self, side: Side, fabric: &mut Fabric) {
-        self.apply_due_failures(fabric);
         self.ends[side].has_handle = false;
+        self.close_end(side, fabric);
+    }
+
+    /// As [`Conn::close`], although a process still has the handle.
+    pub fn close_end(&mut self, side: Side, fabric: &mut Fabric) {
+        self.apply_due_failures(fabric);
         if self.ends[side].state != EndState::Open {
             return;
         }
@@ -340,7 +351,7 @@ impl Conn {
         if is_planned || fabric.is_cut(pipe.link) || (gone && !fabric.is_powered(self.ends[1 - side].host)) {
             return;
         }
-        let Some(again) = waiting.backoff(&fabric.params).next(waiting.since, fabric.now) else {
+        let Some(again) = pipe.backoff(waiting.is_probe, &fabric.params).next(waiting.since, fabric.now) else {
             return; // the connection times out before
         };
         let arrives = (again + fabric.latency(pipe.link)).max(pipe.last_arrival);
@@ -487,19 +498,20 @@ impl Conn {
             return;
         }
         let waiting = self.pipes[side].waiting(fabric.now).filter(|waiting| is_idle || !waiting.is_probe);
-        let since = if is_idle { self.last_probe(fabric) } else { fabric.now };
+        let since = if is_idle { self.last_probe(side, fabric) } else { fabric.now };
         let begins = Unanswered { since, until: NEVER, is_probe: is_idle };
         let unanswered = Unanswered { until: NEVER, ..waiting.unwrap_or(begins) };
         self.pipes[side].unanswered = Some(unanswered);
         self.ends[side].scheduled_failure.take_if(|failure| failure.kind == io::ErrorKind::TimedOut);
-        let timeout = unanswered.backoff(&fabric.params).total();
+        let timeout = self.pipes[side].backoff(unanswered.is_probe, &fabric.params).total();
         self.schedule_failure(side, unanswered.since + timeout, io::ErrorKind::TimedOut, fabric);
     }
 
     /// When something last arrived, or when an idle end last got an answer to a probe.
-    fn last_probe(&self, fabric: &Fabric) -> Duration {
+    fn last_probe(&self, side: Side, fabric: &Fabric) -> Duration {
         let heard_at = self.pipes.iter().map(|pipe| pipe.last_arrival.min(fabric.now)).max().unwrap_or_default();
-        let into_pause = (fabric.now - heard_at).as_nanos() % fabric.params.probe.first.as_nanos();
+        let into_pause =
+            (fabric.now - heard_at).as_nanos() % self.pipes[side].backoff(true, &fabric.params).first.as_nanos();
         fabric.now - Duration::from_nanos(into_pause as u64)
     }
 

@@ -3,7 +3,8 @@
 //!
 //! One [`SimNet`] is the whole network. Each process gets its own handle from [`SimNet::host`]. The handle returns
 //! errors after `kill`, `power_off` or the next call of `host`. A process that dies closes nothing: its streams stay
-//! half-open at the other end, until that end writes and gets a reset, or no response at all and times out.
+//! half-open at the other end, until that end writes and gets a reset, or no response at all and times out. That is the harder
+//! case for members. The connections of a user's programs [are closed](SimStream::close_at_death), as in production.
 //!
 //! To a program the streams behave as TCP does:
 //! - A lost segment is retransmitted, and the segments behind it wait for it (head-of-line blocking).
@@ -45,8 +46,10 @@ use parking_lot::Mutex;
 pub use self::{
     backoff::Backoff,
     link::{LinkParams, LinkStats},
+    process::{ProcessNet, SimListener},
+    stream::SimStream,
 };
-use self::{fabric::Fabric, link::Link, process::ProcessNet, state::State};
+use self::{fabric::Fabric, link::Link, state::State};
 use super::{clock::Delay, executor::SimTime, seed::Seed};
 
 /// The parameters of all connections.
@@ -211,8 +214,13 @@ impl SimNet {
 
     /// As [`SimNet::host`], for a process that gives up each connect after this time.
     pub fn host_with_timeout(&self, ip: IpAddr, connect_timeout: Duration) -> Arc<dyn Net> {
+        Arc::new(ProcessNet { connect_timeout, ..self.sockets(ip) })
+    }
+
+    /// As [`SimNet::host`], for a process that uses addresses and not URLs.
+    pub fn sockets(&self, ip: IpAddr) -> ProcessNet {
         let epoch = self.0.with(|state| state.start(ip));
-        Arc::new(ProcessNet { shared: self.0.clone(), ip, epoch, connect_timeout })
+        ProcessNet { shared: self.0.clone(), ip, epoch, connect_timeout: Duration::MAX }
     }
 
     /// Ends the process. Its machine keeps running: it refuses connects, and responds with a reset to bytes for the

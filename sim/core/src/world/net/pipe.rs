@@ -19,12 +19,6 @@ pub struct Unanswered {
     pub is_probe: bool,
 }
 
-impl Unanswered {
-    pub fn backoff(self, params: &NetParams) -> Backoff {
-        if self.is_probe { params.probe } else { params.retransmission }
-    }
-}
-
 pub struct Segment {
     /// [`NEVER`] while a cut link holds the segment back.
     pub arrives: Duration,
@@ -50,6 +44,8 @@ pub struct Pipe {
     pub is_shut_down: bool,
     /// `None` while everything gets its answer in time.
     pub unanswered: Option<Unanswered>,
+    /// How the writer probes an idle connection, if it has not the network's default.
+    pub probe: Option<Backoff>,
 }
 
 impl Pipe {
@@ -66,7 +62,13 @@ impl Pipe {
             detector,
             is_shut_down: false,
             unanswered: None,
+            probe: None,
         }
+    }
+
+    /// When the writer repeats a probe, or bytes.
+    pub fn backoff(&self, is_probe: bool, params: &NetParams) -> Backoff {
+        if is_probe { self.probe.unwrap_or(params.probe) } else { params.retransmission }
     }
 
     pub fn next_arrival(&mut self, len: usize, fabric: &mut Fabric) -> Duration {

@@ -4,6 +4,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     sync::Arc,
+    task::{Context, Poll},
     time::Duration,
 };
 
@@ -21,12 +22,13 @@ use super::{
 };
 
 /// One process's handle to the network.
+#[derive(Clone)]
 pub struct ProcessNet {
-    pub shared: Arc<Shared>,
-    pub ip: IpAddr,
-    pub epoch: u64,
+    pub(super) shared: Arc<Shared>,
+    pub(super) ip: IpAddr,
+    pub(super) epoch: u64,
     /// The process gives up a connect after this time, if the kernel has not done so before.
-    pub connect_timeout: Duration,
+    pub(super) connect_timeout: Duration,
 }
 
 impl ProcessNet {
@@ -59,7 +61,17 @@ impl ProcessNet {
             .with(|state| if state.fabric.is_alive(self.ip, self.epoch) { Ok(f(state)) } else { Err(process_dead()) })
     }
 
-    async fn connect_to(&self, address: (IpAddr, u16)) -> io::Result<Io> {
+    pub fn ip(&self) -> IpAddr {
+        self.ip
+    }
+
+    pub fn listen_on(&self, port: u16) -> io::Result<SimListener> {
+        let address = (self.ip, port);
+        let listener = self.shared.with(|state| state.listen(address, self.epoch))?;
+        Ok(SimListener { shared: self.shared.clone(), address, listener })
+    }
+
+    pub async fn connect_to(&self, address: (IpAddr, u16)) -> io::Result<SimStream> {
         let time = &self.shared.time;
         let backoff = self.if_alive(|state| state.fabric.params.connect)?;
         let mut attempt = time.now();
@@ -101,7 +113,7 @@ impl ProcessNet {
     }
 
     /// One attempt: a segment there and one back. Returns none if either is lost or late.
-    async fn try_connect(&self, address: (IpAddr, u16), deadline: Duration) -> io::Result<Option<Io>> {
+    async fn try_connect(&self, address: (IpAddr, u16), deadline: Duration) -> io::Result<Option<SimStream>> {
         let (there, back) =
             self.if_alive(|state| (state.fabric.link(self.ip, address.0), state.fabric.link(address.0, self.ip)))?;
         if !self.send_empty_segment(there, deadline).await? {
@@ -119,7 +131,7 @@ impl ProcessNet {
             self.if_alive(|state| state.fabric.stats.connects_refused += 1)?;
             return Err(io::ErrorKind::ConnectionRefused.into());
         };
-        Ok(Some(Box::new(SimStream { shared: self.shared.clone(), conn, side: 0 })))
+        Ok(Some(SimStream { shared: self.shared.clone(), conn, side: 0 }))
     }
 
     /// Sends a segment without bytes. Returns whether it arrived in time.
@@ -148,28 +160,31 @@ impl Net for ProcessNet {
             if address.0 != self.ip {
                 return Err(io::ErrorKind::AddrNotAvailable.into());
             }
-            let listener = self.shared.with(|state| state.listen(address, self.epoch))?;
-            Ok(Box::new(SimListener { shared: self.shared.clone(), address, listener }) as Box<dyn Listener>)
+            Ok(Box::new(self.listen_on(address.1)?) as Box<dyn Listener>)
         })
     }
 
     fn connect<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>> {
-        Box::pin(async move { self.connect_to(self.address(url)?).await })
+        Box::pin(async move { Ok(Box::new(self.connect_to(self.address(url)?).await?) as Io) })
     }
 }
 
-struct SimListener {
+pub struct SimListener {
     shared: Arc<Shared>,
     address: (IpAddr, u16),
     listener: u64,
 }
 
+impl SimListener {
+    pub fn poll_accept(&self, cx: &Context<'_>) -> Poll<io::Result<SimStream>> {
+        let accepted = self.shared.with(|state| state.accept(self.address, self.listener, cx.waker()));
+        accepted.map_ok(|conn| SimStream { shared: self.shared.clone(), conn, side: ACCEPTED })
+    }
+}
+
 impl Listener for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-        Box::pin(poll_fn(|cx| {
-            let accepted = self.shared.with(|state| state.accept(self.address, self.listener, cx.waker()));
-            accepted.map_ok(|conn| Box::new(SimStream { shared: self.shared.clone(), conn, side: ACCEPTED }) as Io)
-        }))
+        Box::pin(poll_fn(|cx| self.poll_accept(cx).map_ok(|stream| Box::new(stream) as Io)))
     }
 }
 

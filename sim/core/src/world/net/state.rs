@@ -87,6 +87,9 @@ impl State {
         }
         self.each(|conn, fabric| {
             for side in [0, 1] {
+                if powered && conn.closes_at_death && conn.is_of(side, ip, ended) {
+                    conn.close_end(side, fabric);
+                }
                 // If the machine stays on, it still delivers what the process wrote before it closed this stream.
                 if conn.is_of(side, ip, ended) && !(powered && conn.is_closed(side)) {
                     fabric.stats.ends_killed += u64::from(conn.is_open(side));

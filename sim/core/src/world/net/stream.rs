@@ -1,6 +1,7 @@
 //! One end of a connection, as the process's handle.
 use std::{
     io,
+    net::IpAddr,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -8,12 +9,34 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Shared, conn::Side, state::ConnIndex};
+use super::{Backoff, Shared, conn::Side, state::ConnIndex};
 
 pub struct SimStream {
-    pub shared: Arc<Shared>,
-    pub conn: ConnIndex,
-    pub side: Side,
+    pub(super) shared: Arc<Shared>,
+    pub(super) conn: ConnIndex,
+    pub(super) side: Side,
+}
+
+impl SimStream {
+    /// The machine at the other end.
+    pub fn peer(&self) -> IpAddr {
+        self.shared.with(|state| state.conn(self.conn).0.host(1 - self.side))
+    }
+
+    /// Counts the connections of the network from 1.
+    pub fn number(&self) -> u64 {
+        self.shared.with(|state| state.conn(self.conn).0.number)
+    }
+
+    /// If the process at either end dies and its machine stays on, the other end is told, as Linux does it.
+    pub fn close_at_death(&self) {
+        self.shared.with(|state| state.conn(self.conn).0.closes_at_death = true);
+    }
+
+    /// How this end probes while the connection is idle.
+    pub fn set_probe(&self, probe: Backoff) {
+        self.shared.with(|state| state.conn(self.conn).0.set_probe(self.side, probe));
+    }
 }
 
 impl AsyncRead for SimStream {

@@ -7,7 +7,7 @@
 //! | `[a, b]` | both, one after the other | the field is repeated |
 //! | `{ hex = "00ff" }` | these bytes | the same |
 //! | `{ key_1 = a, lease_3 = b }` | a message; each name ends with the number of its field | the same |
-use prost::encoding::{WireType, encode_key, encode_varint};
+use detcd_core::proto::wire;
 use toml::{Table, Value};
 
 use crate::faults::trials::exchange::unhex;
@@ -37,16 +37,8 @@ fn message(table: &Table) -> Vec<u8> {
 fn put_field(number: u32, value: &Value, out: &mut Vec<u8>) {
     match value {
         Value::Array(values) => values.iter().for_each(|value| put_field(number, value, out)),
-        Value::Integer(integer) => {
-            encode_key(number, WireType::Varint, out);
-            encode_varint(*integer as u64, out);
-        }
-        other => {
-            let bytes = bytes(other);
-            encode_key(number, WireType::LengthDelimited, out);
-            encode_varint(bytes.len() as u64, out);
-            out.extend(bytes);
-        }
+        Value::Integer(integer) => wire::put_any_number(number, *integer as u64, out),
+        other => wire::put_delimited(number, &bytes(other), out),
     }
 }
 

@@ -7,21 +7,19 @@ use std::{
     process::{Command, ExitStatus, Stdio},
 };
 
-use detcd_core::state_machine::membership::Member;
-use detcd_launcher::{Address, Addresses, Flags, Log, Process};
+use detcd_launcher::{Flags, Log, Process};
 use detcd_sim_core::{
     history::{Event, ExitKind, NodeNumber},
     monitor::{recorder::Recorder, target::numbers},
     scenario::Cluster,
-    world::addresses::{client_url, node_ip, peer_url},
+    world::addresses::node_ip,
 };
 
-const ROUTER: &str = "10.0.0.254";
-const TOKEN: &str = "real";
-/// About the size of an entry. etcd's flags count entries where scenarios count bytes.
-const ENTRY_BYTES: u64 = 128;
+use super::members::{Members, flags, started};
 
-pub struct Machines {
+const ROUTER: &str = "10.0.0.254";
+
+pub struct Processes {
     binary: PathBuf,
     all: Vec<Machine>,
     recorder: Recorder,
@@ -71,22 +69,6 @@ fn child(program: &str) -> Command {
     command
 }
 
-fn address(node: NodeNumber) -> Address {
-    let socket = |url: String| url.trim_start_matches("http://").parse().expect("it has an IP address and a port");
-    Address { name: node.to_string(), tls: false, client: socket(client_url(node)), peer: socket(peer_url(node)) }
-}
-
-fn flags(node: NodeNumber, cluster: &Cluster, dir: &Path) -> Flags {
-    let all = Addresses { members: numbers(cluster.nodes).into_iter().map(address).collect() };
-    let mut flags = Flags::initial(&address(node), &dir.join(node.to_string()), &all, TOKEN);
-    flags.set("heartbeat-interval", cluster.heartbeat_ms);
-    flags.set("election-timeout", cluster.election_ms);
-    flags.set("watch-progress-notify-interval", format!("{}ms", cluster.watch_progress_ms));
-    flags.set("snapshot-count", cluster.checkpoint_bytes.div_ceil(ENTRY_BYTES));
-    flags.set("snapshot-catchup-entries", cluster.limits.log_tail_bytes.div_ceil(ENTRY_BYTES));
-    flags
-}
-
 fn shell(script: &str) -> io::Result<()> {
     let output = Command::new("sh").args(["-ec", script]).output()?;
     let error = || io::Error::other(format!("`{script}` failed: {}", String::from_utf8_lossy(&output.stderr).trim()));
@@ -115,8 +97,8 @@ impl Machine {
     }
 }
 
-impl Machines {
-    pub fn start(cluster: &Cluster, binary: PathBuf, dir: PathBuf, recorder: Recorder) -> io::Result<Machines> {
+impl Processes {
+    pub fn start(cluster: &Cluster, binary: PathBuf, dir: PathBuf, recorder: Recorder) -> io::Result<Processes> {
         // Routes and rules must never be those of the machine. A new namespace has no address.
         shell(
             "found=$(ip -oneline address); test -z \"$found\" || { echo the network is not a new one >&2; exit 1; }",
@@ -124,13 +106,18 @@ impl Machines {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let nodes = numbers(cluster.nodes);
         let all = nodes.iter().map(|node| Machine::connect(*node, cluster, &dir)).collect::<io::Result<_>>()?;
-        let mut machines = Machines { binary, all, recorder, exits: Vec::new() };
+        let mut machines = Processes { binary, all, recorder, exits: Vec::new() };
         nodes.into_iter().try_for_each(|node| machines.start_member(node))?;
         Ok(machines)
     }
 
-    /// Does nothing if it runs.
-    pub fn start_member(&mut self, node: NodeNumber) -> io::Result<()> {
+    fn signal(&mut self, node: NodeNumber, signal: i32) {
+        self.all[node.0 - 1].process.iter_mut().for_each(|process| process.signal(signal));
+    }
+}
+
+impl Members for Processes {
+    fn start_member(&mut self, node: NodeNumber) -> io::Result<()> {
         self.notice_exit(node);
         self.all[node.0 - 1].excuse = Excuse::None;
         if self.runs(node) {
@@ -142,38 +129,40 @@ impl Machines {
         command.arg(&self.binary).args(machine.flags.args());
         machine.log.capture(&mut command)?;
         machine.process = Some(Process::spawn_group(command)?);
-        let member = Member::initial(&node.to_string(), vec![peer_url(node)], TOKEN).id.0;
-        self.recorder.record(Event::Started { node, member });
+        self.recorder.record(started(node));
         Ok(())
     }
 
-    pub fn runs(&self, node: NodeNumber) -> bool {
+    fn runs(&self, node: NodeNumber) -> bool {
         self.all[node.0 - 1].process.is_some()
     }
 
-    pub fn kill(&mut self, node: NodeNumber) {
+    /// The machine stays on.
+    fn kill(&mut self, node: NodeNumber, _: bool) {
         self.notice_exit(node);
         let Some(mut process) = self.all[node.0 - 1].process.take() else { return };
         self.recorder.record(Event::Killed { node, power_loss: false });
         process.kill9();
     }
 
-    pub fn signal(&mut self, node: NodeNumber, signal: i32) {
-        let machine = &mut self.all[node.0 - 1];
-        if let (libc::SIGTERM, Excuse::None) = (signal, machine.excuse) {
-            machine.excuse = Excuse::Sigterm;
+    fn ask_to_stop(&mut self, node: NodeNumber) {
+        if let excuse @ Excuse::None = &mut self.all[node.0 - 1].excuse {
+            *excuse = Excuse::Sigterm;
         }
-        machine.process.iter_mut().for_each(|process| process.signal(signal));
+        self.signal(node, libc::SIGTERM);
     }
 
-    /// From now on each write of the process to a file fails.
-    pub fn fail_writes(&mut self, node: NodeNumber) -> io::Result<()> {
+    fn set_paused(&mut self, node: NodeNumber, is_paused: bool) {
+        self.signal(node, if is_paused { libc::SIGSTOP } else { libc::SIGCONT });
+    }
+
+    fn fail_writes(&mut self, node: NodeNumber) -> io::Result<()> {
         let machine = &mut self.all[node.0 - 1];
         machine.excuse = Excuse::FailedWrites;
         machine.process.as_ref().map_or(Ok(()), |process| shell(&format!("prlimit --pid {} --fsize=0", process.id())))
     }
 
-    pub fn cut(&self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()> {
+    fn cut(&mut self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()> {
         let verb = if is_cut { "add" } else { "delete" };
         let rule = |(from, to): &(NodeNumber, NodeNumber)| {
             format!("ip rule {verb} from {} to {} blackhole;", node_ip(from.0), node_ip(to.0))
@@ -181,8 +170,7 @@ impl Machines {
         shell(&links.iter().map(rule).collect::<String>())
     }
 
-    /// Records it if the process has ended by itself.
-    pub fn notice_exit(&mut self, node: NodeNumber) {
+    fn notice_exit(&mut self, node: NodeNumber) {
         let machine = &mut self.all[node.0 - 1];
         let Some(status) = machine.process.as_mut().and_then(Process::ended) else { return };
         machine.process = None;
@@ -193,8 +181,7 @@ impl Machines {
         }
     }
 
-    /// Ends all processes. Returns those that had ended by themselves without a reason.
-    pub fn end(&mut self) -> Vec<(NodeNumber, String)> {
+    fn end(&mut self) -> Vec<(NodeNumber, String)> {
         for process in self.all.iter_mut().flat_map(|machine| machine.process.iter_mut().chain([&mut machine.holder])) {
             process.kill9();
         }

@@ -1,0 +1,88 @@
+//! What a scenario means for the cluster, its network and the checkers.
+use std::time::Duration;
+
+use detcd_core::limits::Limits;
+
+use crate::{
+    checkers::CheckerConfig,
+    history::Request,
+    scenario::{Link, Network, Scenario},
+    workload::PlannedCall,
+    world::{
+        clock::Delay,
+        cluster::ClusterOptions,
+        disk::DiskTiming,
+        net::{LinkParams, NetParams},
+    },
+};
+
+pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
+    CheckerConfig {
+        nodes: scenario.cluster.nodes,
+        recovery_bound_ms: scenario.bounds.recovery_ms,
+        latency_bound_ms: scenario.bounds.latency_ms,
+        failed_calls_max: scenario.bounds.failed_calls,
+        request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
+        peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
+        peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
+        election_ms: scenario.cluster.election_ms,
+        heartbeat_ms: scenario.cluster.heartbeat_ms,
+        retention: scenario.cluster.upkeep.retention,
+        has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
+        has_short_queues: has_short_queues(&scenario.cluster.limits),
+        has_contests: match &scenario.calls {
+            Some(calls) => calls.iter().any(|call| call.request.waits()),
+            None => scenario.workload.mix.contest > 0,
+        },
+        has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
+        has_users: has_users(scenario),
+        signs_tokens: scenario.cluster.signs_tokens,
+        expected_outcome: scenario.expect.outcome,
+    }
+}
+
+pub fn has_users(scenario: &Scenario) -> bool {
+    let is_auth = |call: &PlannedCall| matches!(call.request, Request::Auth(_));
+    scenario.calls.as_ref().map_or(scenario.workload.users > 0, |calls| calls.iter().any(is_auth))
+}
+
+fn has_short_queues(limits: &Limits) -> bool {
+    let queues = |limits: &Limits| [limits.inbox_max, limits.pending_proposals_max, limits.pending_reads_max];
+    queues(limits) != queues(&Limits::DEFAULT)
+}
+
+pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {
+    let default = DiskTiming::default();
+    ClusterOptions {
+        nodes: scenario.cluster.nodes,
+        spares: scenario.cluster.spares,
+        net: net_params(&scenario.network),
+        disk: DiskTiming { sync: Delay::new(scenario.disk.sync_us_min, scenario.disk.sync_us_mean), ..default },
+        heartbeat_ms: scenario.cluster.heartbeat_ms,
+        election_ms: scenario.cluster.election_ms,
+        segment_bytes: scenario.cluster.segment_bytes,
+        checkpoint_bytes: scenario.cluster.checkpoint_bytes,
+        limits: scenario.cluster.limits,
+        request_bytes_max: scenario.cluster.request_bytes_max,
+        files_kept: scenario.cluster.files_kept,
+        long_reads: scenario.cluster.long_reads,
+        watch_progress_ms: scenario.cluster.watch_progress_ms,
+        drift_ppm_max: scenario.clock.drift_ppm_max,
+        turn: Delay::new(0, scenario.cluster.turn_us_mean),
+        computation: Duration::from_micros(scenario.cluster.computation_us),
+        upkeep: scenario.cluster.upkeep,
+        is_monitored: scenario.cluster.is_monitored,
+        signs_tokens: scenario.cluster.signs_tokens,
+        advertised: Vec::new(),
+    }
+}
+
+pub fn net_params(network: &Network) -> NetParams {
+    let Network { retransmission, connect, probe, nodes, .. } = *network;
+    NetParams { link: link(nodes), retransmission, connect, probe, ..NetParams::default() }
+}
+
+pub fn link(link: Link) -> LinkParams {
+    let latency = Delay::new(link.latency_us_min, link.latency_us_mean);
+    LinkParams { latency, loss_ppm: link.loss_ppm, bytes_per_us: 0 }
+}

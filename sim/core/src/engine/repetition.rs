@@ -1,0 +1,47 @@
+//! Runs a plan with guests a second time, because a real process can learn things that no seed decides.
+use std::time::Duration;
+
+use super::runner::{self, Plan, Run};
+use crate::{checkers::Verdict, monitor::recorder::GuestCall, world::seed::Seed};
+
+/// The row of a report that has the result.
+pub const REPETITION: &str = "repetition";
+/// Of the runs that do not fail, one in so many is repeated.
+const SHARE: u64 = 10;
+
+const CAUSES: &str =
+    "The usual causes are files outside of /machine that change, the instruction rdrand, and numbers of inodes";
+
+/// As [`runner::run`]. A run with guests is made again if it fails, and now and then if not, and gets a row for that.
+pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
+    let mut run = runner::run(plan, progress);
+    confirm(&mut run, plan, |plan| runner::run(plan, progress));
+    run
+}
+
+/// `execute` has made this run from this plan.
+pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
+    let has_failed = run.abort.is_some() || run.checkers.iter().any(|(_, it)| matches!(it, Verdict::Violated(_)));
+    let is_drawn = Seed(plan.seed).child("repetition", 0).draws().below(SHARE) == 0;
+    if run.guest_calls.is_empty() || run.is_thread_lost() || !(has_failed || is_drawn) {
+        return;
+    }
+    let again = execute(&Plan { trace: None, ..plan.clone() });
+    let verdict = match difference(run, &again) {
+        None => Verdict::Holds { checked: run.guest_calls.len() as u64, undecided: 0 },
+        Some(difference) => Verdict::Undecided { why: format!("THIS RUN DOES NOT REPEAT. {difference}. {CAUSES}") },
+    };
+    run.checkers.push((REPETITION, verdict));
+}
+
+fn difference(first: &Run, second: &Run) -> Option<String> {
+    let same = first.guest_calls.iter().zip(&second.guest_calls).take_while(|(one, other)| one == other).count();
+    let say = |call: Option<&GuestCall>| call.map_or("no further call".into(), GuestCall::to_string);
+    match (first.guest_calls.get(same), second.guest_calls.get(same)) {
+        (None, None) if first.hash == second.hash => None,
+        (None, None) => Some("All system calls are the same, but the hashes are not".into()),
+        (one, other) => {
+            Some(format!("System call {} is the first that differs: {}; again: {}", same + 1, say(one), say(other)))
+        }
+    }
+}

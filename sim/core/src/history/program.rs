@@ -1,0 +1,78 @@
+//! What the programs beside the members do: guests, and the services of `detcd-test`.
+use super::Text;
+use crate::world::addresses::NodeNumber;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum ProgramEvent {
+    Started,
+    /// `how` continues the sentence "it ...": `is killed`.
+    Ended {
+        how: Text,
+    },
+    Printed {
+        line: Text,
+    },
+    /// It sends a request to a member. A program counts its calls from 1. A stream has one number for all its messages.
+    Call {
+        number: u64,
+        node: NodeNumber,
+        request: Text,
+    },
+    Answer {
+        number: u64,
+        answer: Text,
+    },
+    /// `why` continues the sentence "the call ...".
+    CallFailed {
+        number: u64,
+        why: Text,
+    },
+    NotConnected {
+        peer: Text,
+        why: Text,
+    },
+    /// A connection has ended, and not by the program's will.
+    Disconnected {
+        peer: Text,
+        why: Text,
+    },
+    /// These are for the checks `exclusive`, `fenced` and `applied`. Of many writes with one token only the first is recorded.
+    Entered {
+        check: Text,
+    },
+    Left {
+        check: Text,
+    },
+    Wrote {
+        check: Text,
+        token: i64,
+    },
+    Applied {
+        check: Text,
+        what: Text,
+    },
+    /// It has failed the run.
+    Failed {
+        why: Text,
+    },
+}
+
+impl ProgramEvent {
+    pub fn name(&self) -> &'static str {
+        match self {
+            ProgramEvent::Started => "program_started",
+            ProgramEvent::Ended { .. } => "program_ended",
+            ProgramEvent::Printed { .. } => "printed",
+            ProgramEvent::Call { .. } => "program_call",
+            ProgramEvent::Answer { .. } => "program_answer",
+            ProgramEvent::CallFailed { .. } => "program_call_failed",
+            ProgramEvent::NotConnected { .. } => "not_connected",
+            ProgramEvent::Disconnected { .. } => "disconnected",
+            ProgramEvent::Entered { .. } => "entered",
+            ProgramEvent::Left { .. } => "left",
+            ProgramEvent::Wrote { .. } => "wrote",
+            ProgramEvent::Applied { .. } => "program_applied",
+            ProgramEvent::Failed { .. } => "program_failed",
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The checks that programs feed: by the methods of `detcd-test`, or by printed lines. A broken one ends the run at once.
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+
+use super::log::Log;
+use crate::{
+    checkers::Verdict,
+    history::{ProgramEvent, Text},
+    world::executor::SimTime,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    /// One holder at a time.
+    Exclusive,
+    /// No write with an older token than one before.
+    Fenced,
+    /// Nothing is applied twice.
+    Applied,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Exclusive => "exclusive",
+            Kind::Fenced => "fenced",
+            Kind::Applied => "applied",
+        }
+    }
+}
+
+/// Finds a check by its kind and name. Clones are the same.
+#[derive(Clone)]
+pub struct Checks {
+    log: Log,
+    all: Arc<Mutex<BTreeMap<(Kind, Text), Check>>>,
+}
+
+/// One check. Its kind says which of the methods it is for. Clones share their state.
+#[derive(Clone)]
+pub struct Check {
+    name: Text,
+    log: Log,
+    time: SimTime,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// How many times it has judged.
+    runs: usize,
+    is_claimed: bool,
+    /// The programs that are inside, by the number of their entry.
+    inside: BTreeMap<usize, Deed>,
+    /// The newest token.
+    newest: Option<(i64, Deed)>,
+    applied: BTreeMap<String, Deed>,
+}
+
+/// Which program did something, and when.
+#[derive(Clone)]
+struct Deed {
+    program: Text,
+    at: Duration,
+}
+
+/// A program's stay in an exclusive check.
+#[derive(Debug, Clone, Copy)]
+pub struct Entry(usize);
+
+impl Checks {
+    pub fn new(log: Log) -> Checks {
+        Checks { log, all: Arc::default() }
+    }
+
+    /// For a test that makes a check. It gets the one that printed lines have fed so far, and each further time a new one, for which the
+    /// name then stands.
+    pub fn claim(&self, kind: Kind, name: &str) -> Check {
+        let known = self.find(kind, name);
+        let check = if known.state.lock().is_claimed { self.create(kind, name) } else { known };
+        check.state.lock().is_claimed = true;
+        check
+    }
+
+    fn create(&self, kind: Kind, name: &str) -> Check {
+        let check = Check { name: name.into(), log: self.log.clone(), time: SimTime::current(), state: Arc::default() };
+        self.all.lock().insert((kind, name.into()), check.clone());
+        check
+    }
+
+    /// Creates it if there is none.
+    pub fn find(&self, kind: Kind, name: &str) -> Check {
+        let known = self.all.lock().get(&(kind, name.into())).cloned();
+        known.unwrap_or_else(|| self.create(kind, name))
+    }
+
+    /// Each check, and how many times it has judged.
+    pub fn runs(&self) -> Vec<(Kind, Text, usize)> {
+        self.all.lock().iter().map(|((kind, name), check)| (*kind, name.clone(), check.runs())).collect()
+    }
+
+    /// The process of this program has ended.
+    pub fn leave_all(&self, program: &str) {
+        let all: Vec<_> = self.all.lock().values().cloned().collect();
+        all.iter().for_each(|check| check.leave_as(program));
+    }
+
+    /// A row for each kind. It is undecided if one of its checks never ran, and `why_idle` says what that waits for.
+    pub fn verdicts(&self, why_idle: impl Fn(Kind, &str) -> String) -> Vec<(&'static str, Verdict)> {
+        let mut rows = BTreeMap::new();
+        for (kind, name, runs) in self.runs() {
+            match rows.entry(kind).or_insert(Verdict::Holds { checked: 0, undecided: 0 }) {
+                Verdict::Holds { checked, .. } if runs > 0 => *checked += runs as u64,
+                row @ Verdict::Holds { .. } => {
+                    *row = Verdict::Undecided { why: format!("{name} never ran, because {}", why_idle(kind, &name)) };
+                }
+                _ => {}
+            }
+        }
+        rows.into_iter().map(|(kind, verdict)| (kind.name(), verdict)).collect()
+    }
+}
+
+impl Check {
+    pub fn runs(&self) -> usize {
+        self.state.lock().runs
+    }
+
+    fn deed(&self, program: &str) -> Deed {
+        Deed { program: program.into(), at: self.time.now() }
+    }
+
+    /// Fails the run if another program is inside.
+    pub fn enter(&self, program: &str) -> Entry {
+        self.log.record(program, ProgramEvent::Entered { check: self.name.clone() });
+        let mut state = self.state.lock();
+        if let Some(Deed { program: other, at }) = state.inside.values().next() {
+            let why = format!("{}: {program} enters while {other} is inside, which entered at {at:.3?}", self.name);
+            self.log.fail(program, why);
+        }
+        state.runs += 1;
+        let entry = state.runs;
+        state.inside.insert(entry, self.deed(program));
+        Entry(entry)
+    }
+
+    pub fn leave(&self, Entry(entry): Entry) {
+        if let Some(Deed { program, .. }) = self.state.lock().inside.remove(&entry) {
+            self.log.record(&program, ProgramEvent::Left { check: self.name.clone() });
+        }
+    }
+
+    fn entry_of(&self, program: &str) -> Option<Entry> {
+        self.state.lock().inside.iter().find(|(_, deed)| *deed.program == *program).map(|(entry, _)| Entry(*entry))
+    }
+
+    /// A log may say again and again that its program leads.
+    pub fn enter_once(&self, program: &str) {
+        if self.entry_of(program).is_none() {
+            self.enter(program);
+        }
+    }
+
+    /// Does nothing if the program is not inside.
+    pub fn leave_as(&self, program: &str) {
+        if let Some(entry) = self.entry_of(program) {
+            self.leave(entry);
+        }
+    }
+
+    /// Fails the run if a newer token has written before.
+    pub fn write(&self, program: &str, token: i64) {
+        if let Err((newest, other)) = self.take(program, token) {
+            self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });
+            let name = &self.name;
+            let why =
+                format!("{name}: {program} writes with token {token}, after {other} has written with token {newest}");
+            self.log.fail(program, why);
+        }
+    }
+
+    /// Refuses the write if a newer token has written before. Returns whether it took the write.
+    pub fn write_if_newest(&self, program: &str, token: i64) -> bool {
+        let result = self.take(program, token);
+        if let Err((newest, _)) = &result {
+            self.log.note(program, &format!("is refused by {}: token {token} is older than {newest}", self.name));
+        }
+        result.is_ok()
+    }
+
+    pub fn newest(&self) -> Option<i64> {
+        self.state.lock().newest.as_ref().map(|(token, _)| *token)
+    }
+
+    /// The error has the newer token and its program.
+    fn take(&self, program: &str, token: i64) -> Result<(), (i64, Text)> {
+        let mut state = self.state.lock();
+        state.runs += 1;
+        match &state.newest {
+            Some((newest, other)) if *newest > token => return Err((*newest, other.program.clone())),
+            Some((newest, _)) if *newest == token => return Ok(()),
+            _ => state.newest = Some((token, self.deed(program))),
+        }
+        self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });
+        Ok(())
+    }
+
+    /// Fails the run if the thing has taken effect before.
+    pub fn apply(&self, program: &str, what: &str) {
+        self.log.record(program, ProgramEvent::Applied { check: self.name.clone(), what: what.into() });
+        let mut state = self.state.lock();
+        state.runs += 1;
+        if let Some(Deed { program: other, at }) = state.applied.insert(what.to_owned(), self.deed(program)) {
+            let why = format!("{}: {program} applies {what} again, which {other} applied at {at:.3?}", self.name);
+            self.log.fail(program, why);
+        }
+    }
+
+    /// How many different things were applied.
+    pub fn applied(&self) -> usize {
+        self.state.lock().applied.len()
+    }
+}

@@ -1,0 +1,338 @@
+//! A machine that runs a guest: one process after another, as faults and the program's own ends have it.
+//!
+//! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
+use std::{
+    future::poll_fn,
+    net::{IpAddr, Ipv4Addr},
+    pin::pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+use detcd_guest::{Command, Control, Error, Exit, Mounts, Output};
+use parking_lot::Mutex;
+
+use super::{
+    host::{Host, loopback_address},
+    log::Log,
+    options::{OnExit, ProgramOptions},
+    output::{Reader, is_panic},
+    wiretap::Calls,
+};
+use crate::{
+    history::{ProgramEvent, Text},
+    monitor::watchdog,
+    world::{
+        clock::SimClock,
+        executor::{self, Process, SimTime},
+        net::SimNet,
+        seed::Seed,
+    },
+};
+
+/// After the first line of a panic, the program has this time for the others.
+const PANIC_TIME: Duration = Duration::from_millis(10);
+/// So many lines explain a panic or an exit.
+const LINES_SHOWN: usize = 12;
+
+/// Clones are the same machine.
+#[derive(Clone)]
+pub struct Guest(Arc<Shared>);
+
+pub struct Setup {
+    pub name: Text,
+    /// Counts the guests of a run from 0.
+    pub number: u64,
+    pub address: Ipv4Addr,
+    pub options: ProgramOptions,
+    /// Or why it cannot start.
+    pub launch: Result<(Command, Mounts), String>,
+    pub clock: SimClock,
+    pub seed: Seed,
+    pub net: SimNet,
+    pub log: Log,
+    pub reader: Arc<Reader>,
+}
+
+struct Shared {
+    setup: Setup,
+    calls: Calls,
+    /// Has the tasks that outlive a process.
+    machine: Process,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    running: Option<Running>,
+    /// Counts the processes.
+    starts: u64,
+    /// How many faults and timers keep it from starting.
+    holds: u32,
+    is_done: bool,
+    checked_exits: u64,
+}
+
+struct Running {
+    process: Process,
+    control: Control,
+    pauses: u32,
+    /// It was sent SIGTERM, so it may end by that, or with any code.
+    is_stopping: bool,
+    /// Its last lines, or the first of its panic.
+    lines: Vec<String>,
+    has_panicked: bool,
+}
+
+/// One pause of one process.
+#[derive(Debug, Clone, Copy)]
+pub struct Pause(u64);
+
+impl Guest {
+    /// The machine is on. Its process does not run yet.
+    pub(super) fn new(setup: Setup) -> Guest {
+        setup.net.kill(setup.address.into());
+        let calls = Calls::new(setup.log.clone(), &setup.name);
+        Guest(Arc::new(Shared { setup, calls, machine: Process::empty(), state: Mutex::default() }))
+    }
+
+    pub fn name(&self) -> &str {
+        &self.0.setup.name
+    }
+
+    /// Whether this is its name, or that of its program.
+    pub fn is_called(&self, name: &str) -> bool {
+        self.name() == name || self.0.setup.options.name == name
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.0.setup.number
+    }
+
+    pub fn address(&self) -> IpAddr {
+        self.0.setup.address.into()
+    }
+
+    pub fn clock(&self) -> &SimClock {
+        &self.0.setup.clock
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.0.state.lock().running.is_some()
+    }
+
+    /// It runs, and is not paused.
+    pub fn works(&self) -> bool {
+        self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
+    }
+
+    /// How many times it has ended well. An error that is tolerated shows nothing, because it may be all that the program ever does.
+    pub(super) fn checked_exits(&self) -> u64 {
+        self.0.state.lock().checked_exits
+    }
+
+    /// No process starts before [`Guest::release`].
+    pub fn hold(&self) {
+        self.0.state.lock().holds += 1;
+    }
+
+    /// Starts a process, unless something else still prevents that.
+    pub fn release(&self) {
+        self.0.state.lock().holds -= 1;
+        self.start_unless_done();
+    }
+
+    pub(super) fn start_at(&self, at: Duration) {
+        self.hold();
+        let guest = self.clone();
+        drop(self.0.machine.spawn(async move {
+            SimTime::current().sleep_until(at).await;
+            guest.release();
+        }));
+    }
+
+    /// Starts a process also if the program was done.
+    pub fn start(&self) {
+        self.0.state.lock().is_done = false;
+        self.start_unless_done();
+    }
+
+    fn start_unless_done(&self) {
+        let Setup { name, launch, log, .. } = &self.0.setup;
+        let mut state = self.0.state.lock();
+        if state.running.is_some() || state.holds > 0 || state.is_done {
+            return;
+        }
+        let (command, mounts) = match launch {
+            Ok(launch) => launch.clone(),
+            Err(why) => return log.give_up(format!("{name} does not start: {why}")),
+        };
+        state.starts += 1;
+        let control = Control::default();
+        let process = Process::start(self.clone().run(command, mounts, control.clone(), state.starts));
+        state.running =
+            Some(Running { process, control, pauses: 0, is_stopping: false, lines: Vec::new(), has_panicked: false });
+        log.record(name, ProgramEvent::Started);
+    }
+
+    async fn run(self, command: Command, mounts: Mounts, control: Control, start: u64) {
+        let Setup { name, number, address, clock, seed, net, log, .. } = &self.0.setup;
+        let guest = self.clone();
+        let host = Host {
+            name: name.clone(),
+            number: *number,
+            address: *address,
+            clock: clock.clone(),
+            net: net.sockets((*address).into()),
+            loopback: net.sockets(loopback_address(*number)),
+            calls: self.0.calls.clone(),
+            recorder: log.recorder().clone(),
+            print: Box::new(move |output, line| guest.printed(output, line)),
+        };
+        let ending = {
+            watchdog::add_guest(name, control.clone());
+            let mut running =
+                pin!(detcd_guest::run(&command, mounts, Rc::new(host), control, seed.child("start", start).0));
+            poll_fn(|cx| watchdog::step_guest(name, || running.as_mut().poll(cx))).await
+        };
+        self.ended(ending);
+    }
+
+    fn printed(&self, output: Output, line: &str) {
+        let Setup { name, options, log, reader, .. } = &self.0.setup;
+        tracing::info!(target: "programs", "{name} {line}");
+        log.record(name, ProgramEvent::Printed { line: line.into() });
+        reader.read(&options.name, name, line);
+        let mut state = self.0.state.lock();
+        let Some(running) = &mut state.running else { return };
+        if !running.has_panicked && !options.may_panic && output == Output::Stderr && is_panic(line) {
+            running.has_panicked = true;
+            running.lines.clear();
+            let guest = self.clone();
+            drop(self.0.machine.spawn(async move {
+                executor::sleep(PANIC_TIME).await;
+                guest.0.state.lock().running.iter().for_each(|running| guest.report_panic(running));
+            }));
+        }
+        if !line.trim().is_empty() && (!running.has_panicked || running.lines.len() < LINES_SHOWN) {
+            running.lines.push(line.to_owned());
+            running.lines.drain(..running.lines.len().saturating_sub(LINES_SHOWN));
+        }
+    }
+
+    fn report_panic(&self, running: &Running) {
+        if running.has_panicked {
+            self.fail(format!("{} panics", self.name()), running);
+        }
+    }
+
+    fn fail(&self, why: String, running: &Running) {
+        let lines: String = running.lines.iter().map(|line| format!("\n  | {line}")).collect();
+        self.0.setup.log.fail_as("program", self.name(), why + &lines);
+    }
+
+    fn ended(&self, ending: Result<Exit, Error>) {
+        let Setup { name, options, log, net, .. } = &self.0.setup;
+        let exit = match ending {
+            Ok(exit) => exit,
+            Err(error) => return log.give_up(format!("{name} {error}")),
+        };
+        net.kill(self.address());
+        let Some(running) = self.end_process(&format!("ends with {exit}")) else { return };
+        if running.is_stopping && matches!(exit, Exit::Code(_) | Exit::Signal(libc::SIGTERM)) {
+            return;
+        }
+        let is_listed = matches!(exit, Exit::Code(code) if options.exit_codes.contains(&(code as u64)));
+        match options.on_exit {
+            OnExit::Fail => self.fail(format!("{name} ends with {exit}, and must not end (on_exit)"), &running),
+            _ if !is_listed => self.fail(
+                format!("{name} ends with {exit}, and may end with {:?} (exit_codes)", options.exit_codes),
+                &running,
+            ),
+            on_exit => {
+                self.0.state.lock().checked_exits += u64::from(exit == Exit::Code(0) || on_exit == OnExit::Done);
+                match on_exit {
+                    OnExit::Restart => {
+                        self.start_at(SimTime::current().now() + Duration::from_millis(options.restart_ms))
+                    }
+                    _ => self.0.state.lock().is_done = true,
+                }
+            }
+        }
+    }
+
+    fn end_process(&self, how: &str) -> Option<Running> {
+        let Setup { name, log, reader, .. } = &self.0.setup;
+        let running = self.0.state.lock().running.take()?;
+        running.process.kill();
+        log.record(name, ProgramEvent::Ended { how: how.into() });
+        reader.ended(name);
+        self.report_panic(&running);
+        Some(running)
+    }
+
+    /// As by SIGKILL. Returns whether there was a process.
+    pub fn kill(&self) -> bool {
+        self.0.setup.net.kill(self.address());
+        self.end_process("is killed").is_some()
+    }
+
+    /// Its connections are not closed. Its files stay as they are. Returns whether there was a process.
+    pub fn power_off(&self) -> bool {
+        self.0.setup.net.power_off(self.address());
+        self.end_process("loses power").is_some()
+    }
+
+    /// Sends SIGTERM. If the process then ends, only [`Guest::release`] or [`Guest::start`] starts the next one.
+    pub fn ask_to_stop(&self) {
+        if let Some(running) = &mut self.0.state.lock().running {
+            running.is_stopping = true;
+            running.control.signal(libc::SIGTERM);
+        }
+    }
+
+    /// `None` if there is no process.
+    pub fn pause(&self) -> Option<Pause> {
+        let mut state = self.0.state.lock();
+        let running = state.running.as_mut()?;
+        running.pauses += 1;
+        running.process.pause();
+        Some(Pause(state.starts))
+    }
+
+    /// Returns whether the process that was paused still runs.
+    pub fn resume(&self, Pause(start): Pause) -> bool {
+        let mut state = self.0.state.lock();
+        let is_same = state.starts == start;
+        let Some(running) = state.running.as_mut().filter(|_| is_same) else { return false };
+        running.pauses -= 1;
+        if running.pauses == 0 {
+            running.process.resume();
+        }
+        true
+    }
+
+    /// The run is over. Fails it if the program should have ended by now.
+    pub(super) fn expect_done(&self) {
+        let state = self.0.state.lock();
+        state.running.iter().for_each(|running| self.report_panic(running));
+        if self.0.setup.options.on_exit == OnExit::Done && !state.is_done {
+            let why = format!("{} has not ended when the run does, and must (on_exit)", self.name());
+            match &state.running {
+                Some(running) => self.fail(why, running),
+                None => self.0.setup.log.fail_as("program", self.name(), why),
+            }
+        }
+    }
+
+    /// Ends the real process at once, and for good. Also works while the simulation unwinds.
+    pub(super) fn abandon(&self) {
+        let mut state = self.0.state.lock();
+        state.is_done = true;
+        if let Some(running) = state.running.take() {
+            running.process.kill();
+            running.control.abandon();
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Records what programs do, and keeps the first reason to end the run.
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+
+use crate::{
+    history::{Event, ProgramEvent},
+    monitor::{recorder::Recorder, watchdog::Abort},
+};
+
+/// Why a run ends before its time.
+#[derive(Debug, Clone)]
+pub enum Stop {
+    Failed(Abort),
+    /// The simulator cannot go on, which says nothing of the program.
+    Undecided(String),
+}
+
+/// Clones are the same.
+#[derive(Clone)]
+pub struct Log(Arc<Shared>);
+
+struct Shared {
+    recorder: Recorder,
+    stop: Mutex<Option<Stop>>,
+    /// The task that ends the run.
+    waits: AtomicWaker,
+}
+
+impl Log {
+    pub fn new(recorder: Recorder) -> Log {
+        Log(Arc::new(Shared { recorder, stop: Mutex::default(), waits: AtomicWaker::new() }))
+    }
+
+    pub fn recorder(&self) -> &Recorder {
+        &self.0.recorder
+    }
+
+    pub fn record(&self, program: &str, what: ProgramEvent) {
+        self.0.recorder.record(Event::Program { program: program.into(), what });
+    }
+
+    pub fn note(&self, program: &str, text: &str) {
+        self.0.recorder.record(Event::Note { program: program.into(), text: text.into() });
+    }
+
+    /// A check has failed.
+    pub fn fail(&self, program: &str, why: String) {
+        self.fail_as("check", program, why);
+    }
+
+    /// See [`Abort::kind`].
+    pub fn fail_as(&self, kind: &'static str, program: &str, why: String) {
+        if self.stop().is_none() {
+            self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into() });
+            self.end(Stop::Failed(Abort { kind, text: why }));
+        }
+    }
+
+    pub fn give_up(&self, why: String) {
+        self.end(Stop::Undecided(why));
+    }
+
+    fn end(&self, stop: Stop) {
+        self.0.stop.lock().get_or_insert(stop);
+        self.0.waits.wake();
+    }
+
+    pub fn stop(&self) -> Option<Stop> {
+        self.0.stop.lock().clone()
+    }
+
+    /// For one task at a time.
+    pub fn poll_stop(&self, cx: &Context<'_>) -> Poll<Stop> {
+        self.0.waits.register(cx.waker());
+        self.stop().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    pub async fn stopped(&self) -> Stop {
+        poll_fn(|cx| self.poll_stop(cx)).await
+    }
+}

@@ -1,0 +1,222 @@
+//! The programs of a user, beside the members: their machines, what they say to the cluster, and their checks.
+//!
+//! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
+//! [`wiretap`] and the [`checks`] with guests.
+//!
+//! - `options.rs` is what a scenario says of programs, and `patterns.rs` what it says of checks.
+//! - `guest.rs` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and sockets.
+//! - `output.rs` feeds printed lines to the checks.
+//! - `log.rs` records what programs do, and why they end the run.
+//!
+//! May use `checkers`, `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
+pub mod checks;
+mod guest;
+mod host;
+mod log;
+mod options;
+mod output;
+mod patterns;
+pub mod wiretap;
+mod words;
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
+
+use detcd_guest::Directories;
+use parking_lot::Mutex;
+
+use self::{checks::Checks, guest::Setup, output::Reader};
+pub use self::{
+    guest::{Guest, Pause},
+    log::{Log, Stop},
+    options::{OnExit, ProgramOptions},
+    output::MARK,
+    patterns::Pattern,
+};
+use crate::{
+    checkers::Verdict,
+    monitor::recorder::Recorder,
+    world::{
+        addresses::{NodeNumber, client_ip, client_url, node_ip},
+        clock::{SimClock, drift},
+        executor::SimTime,
+        net::SimNet,
+        seed::Seed,
+    },
+};
+
+/// How many machines the programs of a run may have. Their client numbers are below this.
+pub const PROGRAMS_MAX: u64 = 200;
+/// The row of a report that says whether the programs could be run, and ended as they may.
+pub const PROGRAMS: &str = "programs";
+
+/// The programs of one run. Clones are the same.
+#[derive(Clone)]
+pub struct Programs(Arc<Shared>);
+
+struct Shared {
+    net: SimNet,
+    seed: Seed,
+    settings: Settings,
+    log: Log,
+    checks: Checks,
+    reader: Arc<Reader>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Made for the first guest.
+    directories: Option<Directories>,
+    guests: Vec<Guest>,
+    /// How many addresses were given out.
+    machines: u64,
+}
+
+pub struct Settings {
+    /// The number of members at the start.
+    pub members: usize,
+    /// What the wall clocks of guests show at the start, since the Unix epoch.
+    pub wall: Duration,
+    pub drift_ppm_max: u32,
+    pub patterns: Vec<Pattern>,
+}
+
+/// Ends all guests and removes their directories when it is dropped, also by a panic.
+pub struct Cleanup(Programs);
+
+impl Programs {
+    pub fn new(net: SimNet, recorder: Recorder, seed: Seed, settings: Settings) -> (Programs, Cleanup) {
+        let log = Log::new(recorder);
+        let checks = Checks::new(log.clone());
+        let reader = Arc::new(Reader::new(settings.patterns.clone(), checks.clone(), log.clone()));
+        let programs = Programs(Arc::new(Shared { net, seed, settings, log, checks, reader, state: Mutex::default() }));
+        (programs.clone(), Cleanup(programs))
+    }
+
+    pub fn log(&self) -> &Log {
+        &self.0.log
+    }
+
+    pub fn checks(&self) -> &Checks {
+        &self.0.checks
+    }
+
+    pub fn guests(&self) -> Vec<Guest> {
+        self.0.state.lock().guests.clone()
+    }
+
+    /// The address of a further machine. `None` if there are too many.
+    pub fn next_address(&self) -> Option<IpAddr> {
+        let mut state = self.0.state.lock();
+        state.machines += 1;
+        (state.machines <= PROGRAMS_MAX).then(|| client_ip(state.machines - 1))
+    }
+
+    /// Gives each program its machines, and starts it at its time. Relative paths begin in `folder`.
+    pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
+        for options in programs {
+            for number in 1..=options.count {
+                let address = self.next_address().expect("a scenario has no more programs than there are addresses");
+                let guest = self.add(options, number, address, folder);
+                let start_ms = options.start_ms.draw(self.0.seed.child("start of guest", guest.number()));
+                guest.start_at(Duration::from_millis(start_ms as u64));
+            }
+        }
+    }
+
+    /// Makes the machine for this instance of a program. If that fails, the run ends.
+    pub fn add(&self, options: &ProgramOptions, instance: u64, address: IpAddr, folder: &Path) -> Guest {
+        let Shared { net, seed, settings, log, reader, state, .. } = &*self.0;
+        let name = options.instance(instance);
+        let urls: Vec<_> = (1..=settings.members).map(|number| client_url(NodeNumber(number))).collect();
+        let command = options.command(instance, address, &urls.join(","), folder);
+        let mounts = options
+            .files(folder)
+            .and_then(|files| self.add_directory(&name, version_4(address), &files).map_err(|error| error.to_string()));
+        let mut state = state.lock();
+        let number = state.guests.len() as u64;
+        let seed = seed.child(&format!("guest {name}"), 0);
+        let guest = Guest::new(Setup {
+            clock: SimClock::new(SimTime::current(), settings.wall, drift(seed, settings.drift_ppm_max)),
+            name: name.into(),
+            number,
+            address: version_4(address),
+            launch: command.and_then(|command| Ok((command, mounts?))),
+            options: options.clone(),
+            seed,
+            net: net.clone(),
+            log: log.clone(),
+            reader: reader.clone(),
+        });
+        state.guests.push(guest.clone());
+        guest
+    }
+
+    fn add_directory(
+        &self,
+        name: &str,
+        address: Ipv4Addr,
+        files: &[std::path::PathBuf],
+    ) -> io::Result<detcd_guest::Mounts> {
+        let mut state = self.0.state.lock();
+        let directories = match &mut state.directories {
+            Some(directories) => directories,
+            none => {
+                let directories = none.insert(Directories::new()?);
+                for number in 1..=self.0.settings.members {
+                    directories.add_host(&NodeNumber(number).to_string(), version_4(node_ip(number)))?;
+                }
+                directories
+            }
+        };
+        if options::is_host_name(name) {
+            directories.add_host(name, address)?;
+        }
+        directories.add_machine(address, files)
+    }
+
+    /// The run is over: fails it for what should have happened by now. The guests end first, so that none complains of the members' end.
+    pub fn finish(&self) {
+        self.guests().iter().for_each(Guest::expect_done);
+        self.0.reader.expect_printed();
+        self.guests().iter().for_each(Guest::abandon);
+    }
+
+    /// What was checked, as rows of a report. A run that has ended early has only the reason for that.
+    pub fn verdicts(&self) -> Vec<(&'static str, Verdict)> {
+        match self.0.log.stop() {
+            Some(Stop::Undecided(why)) => return vec![(PROGRAMS, Verdict::Undecided { why })],
+            Some(Stop::Failed(_)) => return Vec::new(),
+            None => {}
+        }
+        let mut rows = self.0.checks.verdicts(|kind, name| self.0.reader.why_idle(kind, name));
+        rows.extend(self.0.reader.verdict());
+        let exits = self.guests().iter().map(Guest::checked_exits).sum();
+        rows.extend((exits > 0).then_some(("exits", Verdict::Holds { checked: exits, undecided: 0 })));
+        if rows.is_empty() {
+            let why = "no check ran. Let a program print a line such as `@detcd enter NAME`, give the scenario `[[checks]]` for its \
+                       log, or let it end with on_exit = 'done'";
+            rows.push(("checks", Verdict::Undecided { why: why.into() }));
+        }
+        rows
+    }
+}
+
+impl Drop for Cleanup {
+    fn drop(&mut self) {
+        let State { directories, guests, .. } = std::mem::take(&mut *self.0.0.state.lock());
+        guests.iter().for_each(Guest::abandon);
+        drop(directories);
+    }
+}
+
+fn version_4(address: IpAddr) -> Ipv4Addr {
+    let IpAddr::V4(address) = address else { unreachable!("all addresses are of version 4") };
+    address
+}

@@ -1,0 +1,185 @@
+//! What a scenario, or a test, says of a program.
+use std::{
+    collections::BTreeMap,
+    env,
+    ffi::OsString,
+    net::IpAddr,
+    os::unix::fs::PermissionsExt,
+    path::{self, Path, PathBuf},
+};
+
+use detcd_guest::Command;
+
+use crate::fields::{Fields, Span};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProgramOptions {
+    pub name: String,
+    /// The program, and its arguments.
+    pub command: Vec<String>,
+    pub env: BTreeMap<String, String>,
+    /// Are copied into the directory of each machine.
+    pub files: Vec<String>,
+    pub count: u64,
+    pub start_ms: Span,
+    pub on_exit: OnExit,
+    pub exit_codes: Vec<u64>,
+    pub restart_ms: u64,
+    pub may_panic: bool,
+}
+
+/// What happens when a process ends by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OnExit {
+    /// The run fails.
+    Fail,
+    /// It starts again.
+    Restart,
+    /// It stays down.
+    Stay,
+    /// It stays down, and the run fails if it has not ended by the end of the run.
+    Done,
+}
+
+const ON_EXIT: [(&str, OnExit); 4] =
+    [("fail", OnExit::Fail), ("restart", OnExit::Restart), ("stay", OnExit::Stay), ("done", OnExit::Done)];
+const DAY_MS: i64 = 86_400_000;
+/// A cluster has a leader by then.
+const START_MS: i64 = 2_500;
+const COUNT_MAX: u64 = 50;
+const RESTART_MS: u64 = 1_000;
+
+impl ProgramOptions {
+    /// One instance that starts at once, and must not end.
+    pub fn new(program: String) -> ProgramOptions {
+        ProgramOptions {
+            name: String::new(),
+            command: vec![program],
+            env: BTreeMap::new(),
+            files: Vec::new(),
+            count: 1,
+            start_ms: Span::just(0),
+            on_exit: OnExit::Fail,
+            exit_codes: vec![0],
+            restart_ms: RESTART_MS,
+            may_panic: false,
+        }
+    }
+
+    pub fn read(fields: &mut Fields) -> ProgramOptions {
+        let name = fields.text("name", "the name of its machine; with a count, a number is added: worker-2", true);
+        if name.as_ref().is_some_and(|name| !is_host_name(name)) {
+            fields.wrong("name", "expected a host name: small letters, digits and hyphens, with a letter first");
+        }
+        let command_doc = "the program and its arguments; {endpoints}, {name}, {number} and {address} are replaced";
+        let command = fields.texts("command", command_doc).unwrap_or_default();
+        if command.first().is_none_or(String::is_empty) {
+            fields.wrong(
+                "command",
+                r#"expected the program and its arguments, such as ["./worker", "--etcd", "{endpoints}"]"#,
+            );
+        }
+        let env = fields.named_texts("env", "its variables, with the same placeholders; it inherits none");
+        if env.keys().any(|name| name.is_empty() || name.contains('=')) {
+            fields.wrong("env", "expected names of variables, without =");
+        }
+        let files =
+            fields.texts("files", "files and folders that are copied into its working directory").unwrap_or_default();
+        let count = fields.number("count", "how many machines run it", 1..=COUNT_MAX, 1);
+        let start_ms = fields.span("start_ms", "when it starts first, in milliseconds", 0..=DAY_MS, Some(START_MS));
+        let exit_doc = "what follows if it ends by itself. fail: the run fails. restart: it starts again. stay: it stays down. \
+                        done: it stays down, and must have ended when the run does";
+        let on_exit = fields.choice("on_exit", exit_doc, &ON_EXIT, OnExit::Fail);
+        let exit_codes =
+            fields.numbers("exit_codes", "the codes with which it may end; by default 0").unwrap_or(vec![0]);
+        if on_exit == OnExit::Fail && fields.is_set("exit_codes") {
+            fields.wrong("exit_codes", "it may not end at all; expected together with on_exit = restart, stay or done");
+        } else if exit_codes.is_empty() || exit_codes.iter().any(|code| *code > 255) {
+            fields.wrong("exit_codes", "expected at least one number from 0 to 255");
+        }
+        let restart_doc = "the time from its end to its next start, in milliseconds";
+        let restart_ms = fields.number("restart_ms", restart_doc, 1..=DAY_MS as u64, RESTART_MS);
+        let may_panic = fields.flag("may_panic", "whether it may print the report of a panic", false);
+        let name = name.unwrap_or_default();
+        ProgramOptions { name, command, env, files, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
+    }
+
+    /// The name of one machine, from 1.
+    pub fn instance(&self, number: u64) -> String {
+        if self.count == 1 { self.name.clone() } else { format!("{}-{number}", self.name) }
+    }
+
+    /// Its name, and those of its machines.
+    pub fn names(&self) -> Vec<String> {
+        let instances = (1..=self.count).filter(|_| self.count > 1).map(|number| self.instance(number));
+        [self.name.clone()].into_iter().chain(instances).collect()
+    }
+
+    /// # Errors
+    /// The program is not there.
+    pub fn command(&self, number: u64, address: IpAddr, endpoints: &str, folder: &Path) -> Result<Command, String> {
+        let name = self.instance(number);
+        let values = [
+            ("{endpoints}", endpoints),
+            ("{name}", &name),
+            ("{number}", &number.to_string()),
+            ("{address}", &address.to_string()),
+        ];
+        let fill =
+            |text: &String| values.iter().fold(text.clone(), |text, (place, value)| text.replace(place, value)).into();
+        let own =
+            [("DETCD_ENDPOINTS", endpoints), ("DETCD_NAME", &name)].map(|(name, value)| (name.into(), value.into()));
+        let env =
+            own.into_iter().chain(self.env.iter().map(|(name, value)| (OsString::from(name), fill(value)))).collect();
+        Ok(Command { program: self.program(folder)?, args: self.command[1..].iter().map(fill).collect(), env })
+    }
+
+    /// A name without a slash is looked for in `PATH`. Links are kept, because a program may act by its name.
+    ///
+    /// # Errors
+    /// The program is not there.
+    pub fn program(&self, folder: &Path) -> Result<PathBuf, String> {
+        let name = &self.command[0];
+        let is_program =
+            |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+        let found = if name.contains('/') {
+            let path = folder.join(name);
+            let why = if path.exists() { "is no executable file" } else { "does not exist; build it first" };
+            is_program(&path).then(|| path.clone()).ok_or_else(|| format!("{} {why}", tidy(&path).display()))?
+        } else {
+            let mut candidates =
+                env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect::<Vec<_>>().into_iter();
+            let found = candidates.find_map(|directory| Some(directory.join(name)).filter(is_program));
+            found.ok_or_else(|| format!("{name} is not in PATH; for a file beside the scenario write ./{name}"))?
+        };
+        path::absolute(&found).map_err(|error| format!("{}: {error}", found.display()))
+    }
+
+    /// # Errors
+    /// One is not there, or its copy would replace that of another.
+    pub fn files(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
+        let find = |name: &String| {
+            let path = folder.join(name);
+            let is_namesake = |other: &&String| *other != name && folder.join(other).file_name() == path.file_name();
+            if let Some(other) = self.files.iter().find(is_namesake) {
+                return Err(format!(
+                    "the files {name} and {other} would have one name in /machine; name their folders"
+                ));
+            }
+            path.metadata()
+                .map(|_| path.clone())
+                .map_err(|error| format!("the file {}: {error}", tidy(&path).display()))
+        };
+        self.files.iter().map(find).collect()
+    }
+}
+
+/// Without `.` in its middle.
+fn tidy(path: &Path) -> PathBuf {
+    path.components().collect()
+}
+
+pub fn is_host_name(name: &str) -> bool {
+    let is_allowed = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
+    name.starts_with(|first: char| first.is_ascii_lowercase()) && name.len() < 60 && name.chars().all(is_allowed)
+}

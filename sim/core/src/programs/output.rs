@@ -1,0 +1,213 @@
+//! Feeds the lines that guests print to the checks.
+//!
+//! A line means something if it has a *mark*, `@detcd VERB ...`, or if it matches a pattern of the scenario.
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{
+    checks::{Checks, Kind},
+    log::Log,
+    patterns::{Meaning, Pattern},
+};
+use crate::{checkers::Verdict, world::executor::SimTime};
+
+/// It may follow what a logger puts before each line.
+pub const MARK: &str = "@detcd ";
+const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, note TEXT. Each capital is one word, except WHY and TEXT";
+
+pub struct Reader {
+    /// Each with whether a line has matched it.
+    patterns: Mutex<Vec<(Pattern, bool)>>,
+    /// How many lines were compared with a pattern that can fail the run by itself.
+    compared: Mutex<u64>,
+    /// The last line for which the time matters: its instance, its meaning, and when it came.
+    last: Mutex<Option<(String, Meaning, Duration)>>,
+    checks: Checks,
+    log: Log,
+}
+
+impl Reader {
+    pub fn new(patterns: Vec<Pattern>, checks: Checks, log: Log) -> Reader {
+        for (kind, name) in patterns.iter().filter_map(|pattern| check_of(&pattern.meaning)) {
+            checks.find(kind, name);
+        }
+        let patterns = Mutex::new(patterns.into_iter().map(|pattern| (pattern, false)).collect());
+        Reader { patterns, compared: Mutex::new(0), last: Mutex::default(), checks, log }
+    }
+
+    /// `instance` is one of `program`.
+    pub fn read(&self, program: &str, instance: &str, line: &str) {
+        if let Some(mark) = find_mark(line) {
+            match parse_mark(mark) {
+                Some((meaning, value)) => self.feed(instance, &meaning, value, line),
+                None => self
+                    .log
+                    .give_up(format!("{instance} prints {line:?}; expected one of these after {MARK:?}: {MARKS}")),
+            }
+        }
+        for (pattern, has_matched) in &mut *self.patterns.lock() {
+            if pattern.program.as_ref().is_some_and(|only| only != program && only != instance) {
+                continue;
+            }
+            *self.compared.lock() += u64::from(matches!(pattern.meaning, Meaning::Fail | Meaning::Expected));
+            if let Some(groups) = pattern.regex.captures(line) {
+                *has_matched = true;
+                let group = groups.get(1).filter(|_| check_of(&pattern.meaning).is_some());
+                self.feed(instance, &pattern.meaning, group.map_or(line, |group| group.as_str()), line);
+            }
+        }
+    }
+
+    /// Whether these lines came with one write. Then they were held back, and their order among those of other programs says nothing.
+    fn is_buffered(&self, program: &str, meaning: &Meaning) -> bool {
+        if !matches!(meaning, Meaning::Enter(_) | Meaning::Leave(_) | Meaning::Write(_)) {
+            return false;
+        }
+        let now = SimTime::current().now();
+        let Some((other, before, at)) = self.last.lock().replace((program.to_owned(), meaning.clone(), now)) else {
+            return false;
+        };
+        let is_same_check = match (&before, meaning) {
+            (Meaning::Enter(one), Meaning::Leave(two)) | (Meaning::Write(one), Meaning::Write(two)) => one == two,
+            _ => false,
+        };
+        is_same_check && other == program && at == now
+    }
+
+    fn feed(&self, program: &str, meaning: &Meaning, value: &str, line: &str) {
+        if self.is_buffered(program, meaning) {
+            let why = format!(
+                "{program} prints {line:?} together with the line before it, so a check cannot tell when each was true"
+            );
+            return self.log.give_up(why + "; let it flush each line");
+        }
+        match meaning {
+            Meaning::Enter(name) => self.checks.find(Kind::Exclusive, name).enter_once(program),
+            Meaning::Leave(name) => self.checks.find(Kind::Exclusive, name).leave_as(program),
+            Meaning::Write(name) => {
+                // A storage may say whose write it has taken.
+                let (token, writer) = first_word(value);
+                let Ok(token) = token.parse() else {
+                    return self.log.give_up(format!(
+                        "{program} prints {line:?}; expected a whole number as the token, not {token:?}"
+                    ));
+                };
+                self.checks.find(Kind::Fenced, name).write(if writer.is_empty() { program } else { writer }, token);
+            }
+            Meaning::Apply(name) => self.checks.find(Kind::Applied, name).apply(program, value),
+            Meaning::Fail => self.log.fail(program, format!("{program} says: {value}")),
+            Meaning::Note => self.log.note(program, value),
+            Meaning::Expected => {}
+        }
+    }
+
+    /// The process of this instance has ended.
+    pub fn ended(&self, instance: &str) {
+        self.checks.leave_all(instance);
+    }
+
+    /// Fails the run if a line that must come has not.
+    pub fn expect_printed(&self) {
+        for (pattern, has_matched) in &*self.patterns.lock() {
+            if pattern.meaning == Meaning::Expected && !has_matched {
+                let who = pattern.program.as_deref();
+                let why = match who {
+                    Some(program) => format!("{program} has printed no line that matches '{}'", pattern.regex),
+                    None => format!("no program has printed a line that matches '{}'", pattern.regex),
+                };
+                self.log.fail(who.unwrap_or("check"), why);
+            }
+        }
+    }
+
+    /// What a check waits for that never ran.
+    pub fn why_idle(&self, kind: Kind, name: &str) -> String {
+        let patterns = self.patterns.lock();
+        match patterns.iter().find(|(pattern, _)| check_of(&pattern.meaning) == Some((kind, name))) {
+            Some((pattern, _)) => format!("no line matched '{}'", pattern.regex),
+            None => "no program entered it".into(),
+        }
+    }
+
+    /// The row for the checks `never` and `printed`, if there are any.
+    pub fn verdict(&self) -> Option<(&'static str, Verdict)> {
+        let has_any =
+            self.patterns.lock().iter().any(|(it, _)| matches!(it.meaning, Meaning::Fail | Meaning::Expected));
+        let verdict = match *self.compared.lock() {
+            0 => Verdict::Undecided { why: "the check `never` has seen no line, because none was printed".into() },
+            checked => Verdict::Holds { checked, undecided: 0 },
+        };
+        has_any.then_some(("lines", verdict))
+    }
+}
+
+/// The check that runs for such a line.
+fn check_of(meaning: &Meaning) -> Option<(Kind, &str)> {
+    match meaning {
+        Meaning::Enter(name) => Some((Kind::Exclusive, name)),
+        Meaning::Write(name) => Some((Kind::Fenced, name)),
+        Meaning::Apply(name) => Some((Kind::Applied, name)),
+        Meaning::Leave(_) | Meaning::Fail | Meaning::Note | Meaning::Expected => None,
+    }
+}
+
+/// What follows [`MARK`]. If a logger has put it into quotes, as in JSON, it ends with them.
+fn find_mark(line: &str) -> Option<&str> {
+    let (before, mark) = line.split_once(MARK)?;
+    let is_quoted = (before.matches('"').count() - before.matches("\\\"").count()) % 2 == 1;
+    Some(if is_quoted { mark.split('"').next()?.trim_end_matches("\\n") } else { mark })
+}
+
+/// What a logger adds behind a mark must not become a part of it, because then no two lines would be about the same.
+fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
+    let (verb, rest) = first_word(mark);
+    let (name, value) = first_word(rest);
+    Some(match (verb, rest.split_whitespace().count()) {
+        ("enter", 1) => (Meaning::Enter(name.into()), value),
+        ("leave", 1) => (Meaning::Leave(name.into()), value),
+        ("write", 2 | 3) => (Meaning::Write(name.into()), value),
+        ("apply", 2) => (Meaning::Apply(name.into()), value),
+        ("fail", _) => (Meaning::Fail, rest),
+        ("note", _) => (Meaning::Note, rest),
+        _ => return None,
+    })
+}
+
+/// And the rest.
+fn first_word(text: &str) -> (&str, &str) {
+    let (word, rest) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
+    (word, rest.trim_start())
+}
+
+/// Whether this line on standard error begins the report of a panic: in Rust, Go, or a thread of Python or Java. Some of these leave
+/// the process running.
+pub fn is_panic(line: &str) -> bool {
+    let is_of_rust = line.starts_with("thread '") && line.contains(" panicked at ");
+    is_of_rust || ["panic: ", "fatal error: ", "Exception in thread "].iter().any(|start| line.starts_with(start))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_has_exactly_the_words_of_its_verb() {
+        assert_eq!(parse_mark("enter job"), Some((Meaning::Enter("job".into()), "")));
+        assert_eq!(parse_mark(" write  report\t7 "), Some((Meaning::Write("report".into()), "7")));
+        assert_eq!(parse_mark("apply orders no.1"), Some((Meaning::Apply("orders".into()), "no.1")));
+        assert_eq!(parse_mark("fail the sum is 3"), Some((Meaning::Fail, "the sum is 3")));
+        for wrong in
+            ["", "enter", "enter a b", "write report", "apply orders", "apply orders 1 time=12:00", "entered job"]
+        {
+            assert_eq!(parse_mark(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_mark_ends_with_the_quotes_that_it_stands_in() {
+        assert_eq!(find_mark(r#"{"msg":"@detcd enter job","worker":"a"}"#), Some("enter job"));
+        assert_eq!(find_mark(r#"who="a \"b" msg="so: @detcd enter job\n" at=1"#), Some("enter job"));
+        assert_eq!(find_mark(r#"who="a" @detcd fail got "b""#), Some(r#"fail got "b""#));
+    }
+}

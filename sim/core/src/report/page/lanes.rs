@@ -1,0 +1,99 @@
+//! The lanes of a user's programs on the page. Events are named by their places in the timeline, and an end of 0 never comes.
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::history::{Event, ProgramEvent, Stamped, Text};
+
+#[derive(Default, Serialize)]
+pub struct Lane {
+    name: Text,
+    /// Each process, with its start and its end.
+    processes: Vec<[usize; 2]>,
+    /// Each request with its answer, and the outcome: 0 if it was answered, 1 if it failed, 2 if neither. A further answer on a
+    /// stream is a call without length.
+    calls: Vec<[usize; 3]>,
+    holds: Vec<Hold>,
+    printed: Vec<usize>,
+    disconnected: Vec<usize>,
+    /// The place in `calls` of the last request with each number that has no answer.
+    #[serde(skip)]
+    open: BTreeMap<u64, usize>,
+}
+
+/// A stay in an exclusive check, or the time in which the program's token is the newest of a fenced one.
+#[derive(Serialize)]
+struct Hold {
+    check: Text,
+    token: Option<i64>,
+    begin: usize,
+    end: usize,
+}
+
+/// In the order of their names. Members that run as guests have their own lanes.
+pub fn of_programs(events: &[&Stamped]) -> Vec<Lane> {
+    let mut lanes: BTreeMap<Text, Lane> = BTreeMap::new();
+    let mut members = Vec::new();
+    for (at, stamped) in events.iter().enumerate() {
+        match &stamped.event {
+            Event::Started { node, .. } => members.push(node.to_string()),
+            Event::Program { what: ProgramEvent::Failed { .. }, .. } => {}
+            Event::Program { program, what } => {
+                if let ProgramEvent::Wrote { check, token } = what {
+                    let holds = lanes.values_mut().flat_map(|lane| &mut lane.holds);
+                    let is_older = |hold: &&mut Hold| {
+                        hold.end == 0 && hold.check == *check && hold.token.is_some_and(|it| it < *token)
+                    };
+                    holds.filter(is_older).for_each(|hold| hold.end = at);
+                }
+                lanes
+                    .entry(program.clone())
+                    .or_insert_with(|| Lane { name: program.clone(), ..Lane::default() })
+                    .add(at, what);
+            }
+            _ => {}
+        }
+    }
+    lanes.into_values().filter(|lane| !members.iter().any(|member| **member == *lane.name)).collect()
+}
+
+impl Lane {
+    fn add(&mut self, at: usize, event: &ProgramEvent) {
+        match event {
+            ProgramEvent::Started => self.processes.push([at, 0]),
+            ProgramEvent::Ended { .. } => {
+                self.processes.last_mut().into_iter().for_each(|process| process[1] = at);
+                std::mem::take(&mut self.open).into_values().for_each(|call| self.calls[call][1] = at);
+            }
+            ProgramEvent::Printed { .. } => self.printed.push(at),
+            ProgramEvent::Call { number, .. } => {
+                self.open.entry(*number).or_insert_with(|| {
+                    self.calls.push([at, 0, 2]);
+                    self.calls.len() - 1
+                });
+            }
+            ProgramEvent::Answer { number, .. } => self.end_call(*number, at, 0),
+            ProgramEvent::CallFailed { number, .. } => self.end_call(*number, at, 1),
+            ProgramEvent::NotConnected { .. } | ProgramEvent::Disconnected { .. } => self.disconnected.push(at),
+            ProgramEvent::Entered { check } => {
+                self.holds.push(Hold { check: check.clone(), token: None, begin: at, end: 0 })
+            }
+            ProgramEvent::Left { check } => {
+                let hold =
+                    self.holds.iter_mut().find(|hold| hold.end == 0 && hold.token.is_none() && hold.check == *check);
+                hold.into_iter().for_each(|hold| hold.end = at);
+            }
+            ProgramEvent::Wrote { check, token } => {
+                self.holds.push(Hold { check: check.clone(), token: Some(*token), begin: at, end: 0 });
+            }
+            ProgramEvent::Applied { .. } | ProgramEvent::Failed { .. } => {}
+        }
+    }
+
+    fn end_call(&mut self, number: u64, at: usize, outcome: usize) {
+        match self.open.remove(&number) {
+            Some(call) => self.calls[call][1..].copy_from_slice(&[at, outcome]),
+            None => self.calls.push([at, at, outcome]),
+        }
+    }
+}

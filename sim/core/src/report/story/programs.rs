@@ -1,0 +1,91 @@
+//! What led to the failure of a program: who held what, which faults struck, and what the program said and did last.
+use std::collections::{BTreeMap, BTreeSet};
+
+use detcd_core::event::NodeEvent;
+
+use crate::{
+    history::{Event, ProgramEvent, Stamped, Text},
+    programs::MARK,
+};
+
+/// How many of the last turning points are shown, and how many of the failed program's last other events.
+const TURNS_SHOWN: usize = 10;
+const OWN_SHOWN: usize = 5;
+/// How many of the last lines are shown of each program that the failure names.
+const PRINTED_SHOWN: usize = 3;
+
+/// Empty if no program has done anything.
+pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
+    let before = &history[..failure(history).map_or(history.len(), |(at, _)| at)];
+    let failed = failed_program(history);
+    if !before.iter().any(|stamped| is_of_program(&stamped.event)) {
+        return Vec::new();
+    }
+    let is_own =
+        |stamped: &&Stamped| matches!(&stamped.event, Event::Program { program, .. } if Some(program) == failed);
+    let turns = before.iter().rev().filter(|stamped| is_turning_point(&stamped.event)).take(TURNS_SHOWN);
+    let own = before.iter().rev().filter(is_own).take(OWN_SHOWN);
+    let mut numbers: BTreeSet<_> =
+        turns.chain(own).chain(applied_twice(before)).map(|stamped| stamped.sequence).collect();
+    numbers.extend(last_lines(history, before).map(|stamped| stamped.sequence));
+    let begin = numbers.first().copied().unwrap_or_default();
+    numbers.extend(super::touched::faults(before, begin, None));
+    numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
+}
+
+/// If the last event applies something, the events that have applied it.
+fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
+    fn applied(stamped: &Stamped) -> Option<&ProgramEvent> {
+        match &stamped.event {
+            Event::Program { what: what @ ProgramEvent::Applied { .. }, .. } => Some(what),
+            _ => None,
+        }
+    }
+    let last = before.last().and_then(applied);
+    before.iter().filter(move |stamped| last.is_some() && applied(stamped) == last)
+}
+
+/// What the programs that the failure names have printed last. Marks are left out, because they have events of their own.
+fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterator<Item = &'a Stamped> {
+    let why = match history.get(before.len()).map(|stamped| &stamped.event) {
+        Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,
+        _ => "",
+    };
+    let mut left: BTreeMap<_, _> = why.split([' ', ',']).map(|word| (word, PRINTED_SHOWN)).collect();
+    before.iter().rev().filter(move |stamped| match &stamped.event {
+        Event::Program { program, what: ProgramEvent::Printed { line } } if !line.contains(MARK) => {
+            left.get_mut(&**program).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+        }
+        _ => false,
+    })
+}
+
+/// The place of the event with which the run fails, and whose it is.
+fn failure(history: &[Stamped]) -> Option<(usize, &Text)> {
+    history.iter().enumerate().find_map(|(at, stamped)| match &stamped.event {
+        Event::Program { program, what: ProgramEvent::Failed { .. } } => Some((at, program)),
+        _ => None,
+    })
+}
+
+/// `None` if no machine is to blame, but a check of them all.
+pub fn failed_program(history: &[Stamped]) -> Option<&Text> {
+    let (at, failed) = failure(history)?;
+    let has_started = |stamped: &Stamped| matches!(&stamped.event, Event::Program { program, what: ProgramEvent::Started } if program == failed);
+    history[..at].iter().any(has_started).then_some(failed)
+}
+
+pub fn is_of_program(event: &Event) -> bool {
+    matches!(event, Event::Program { .. } | Event::Note { .. })
+}
+
+fn is_turning_point(event: &Event) -> bool {
+    use ProgramEvent::*;
+    match event {
+        Event::Program { what, .. } => {
+            matches!(what, Ended { .. } | Disconnected { .. } | Entered { .. } | Left { .. } | Wrote { .. })
+        }
+        Event::Note { .. } | Event::Fault { .. } | Event::Node { event: NodeEvent::LeaseExpired { .. }, .. } => true,
+        _ => false,
+    }
+}

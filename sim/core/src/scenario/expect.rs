@@ -1,0 +1,120 @@
+//! What a run must show, and the bounds that it must keep.
+use super::{COUNT_MAX, DAY_MS, fault_entry::FaultEntry};
+use crate::{fields::Fields, history::outcome::ExpectedOutcome, monitor::trigger::NODE_EVENTS};
+
+/// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
+/// disks and links of the scenarios, and half of the time that clients wait.
+const LATENCY_MS: u64 = 500;
+
+const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
+    ("converges", ExpectedOutcome::Converges),
+    ("stops", ExpectedOutcome::Stops),
+    ("refuses", ExpectedOutcome::Refuses),
+];
+
+/// What must happen in a run. Otherwise the run has shown nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Expect {
+    pub outcome: ExpectedOutcome,
+    /// The least number of acknowledged operations.
+    pub acknowledged_min: u64,
+    /// The least number of operations that are acknowledged while a fault is on.
+    pub under_fault_min: u64,
+    /// Names of faults that must have had an effect at least once.
+    pub must_take_effect: Vec<String>,
+    /// Names of node events that must have happened.
+    pub must_observe: Vec<String>,
+}
+
+/// The bounds that the checkers of recovery, latency and failed calls use.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Bounds {
+    /// The cluster must recover in this time once all faults are over.
+    pub recovery_ms: u64,
+    /// A call must be answered in this time while no fault is on.
+    pub latency_ms: u64,
+    /// So many calls may fail. `None`: any number.
+    pub failed_calls: Option<u64>,
+}
+
+impl Expect {
+    /// `operations` is the number of calls that clients can make: 0 if programs run in their place.
+    pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64) -> Expect {
+        let outcome = Expect::read_outcome(fields, faults);
+        let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
+        let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
+        let doc = "operations that must be acknowledged; by default a third of all that clients call, or one call of programs";
+        let allowed = u64::from(operations > 0)..=COUNT_MAX;
+        let acknowledged_min =
+            fields.optional_number("acknowledged_min", doc, allowed, None).unwrap_or((operations / 3).max(1));
+        if operations > 0 && acknowledged_min > operations {
+            let expected =
+                format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
+            fields.wrong("acknowledged_min", expected);
+        }
+        let under_default = if is_harmed { (operations / 60).max(1).min(operations) } else { 0 };
+        let doc = "operations that must be acknowledged while a fault is on; by default a sixtieth of all that clients \
+                   call, or 0 if there is no fault";
+        let under_fault_min =
+            fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
+        if !is_harmed && under_fault_min > 0 {
+            fields.wrong("under_fault_min", "there is no fault; expected 0");
+        }
+        let must_take_effect =
+            fields.texts("must_take_effect", "names of faults that must have an effect; by default all");
+        for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
+            let some = if faults.is_empty() { "nothing".into() } else { format!("some of {}", faults.join(", ")) };
+            fields.wrong("must_take_effect", format!("there is no fault {name:?}; expected {some}"));
+        }
+        let must_observe = fields.texts("must_observe", "names of node events that must happen").unwrap_or_default();
+        for name in must_observe.iter().filter(|name| !NODE_EVENTS.contains(&name.as_str())) {
+            let expected = format!("there is no event {name:?}; expected some of {}", NODE_EVENTS.join(", "));
+            fields.wrong("must_observe", expected);
+        }
+        Expect {
+            outcome,
+            acknowledged_min,
+            under_fault_min,
+            must_take_effect: must_take_effect.unwrap_or(faults),
+            must_observe,
+        }
+    }
+
+    /// Only a scenario that expects the loss of the quorum may have faults that cause it.
+    fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
+        let doc = "how the run ends. converges: the cluster recovers. stops: it loses its quorum because disks fail, \
+                   and recovers once they work. refuses: it loses its quorum for good, because members refuse to start \
+                   from damaged disks";
+        let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
+        let mut costly = faults.iter().filter(|fault| !fault.keep_quorum);
+        if outcome != ExpectedOutcome::Converges && costly.clone().next().is_none() {
+            fields.wrong("outcome", "a quorum always remains; expected converges, or a fault with keep_quorum = false");
+        }
+        let may_destroy = |entry: &&FaultEntry| entry.fault.properties().may_destroy_data;
+        if let Some(fault) = costly.find(may_destroy).filter(|_| outcome != ExpectedOutcome::Refuses) {
+            let expected = format!("{} may destroy the data of a quorum; expected refuses", fault.name);
+            fields.wrong("outcome", expected);
+        }
+        outcome
+    }
+}
+
+impl Bounds {
+    pub(super) fn read(fields: &mut Fields, recovery_phase_ms: u64) -> Bounds {
+        let doc = "how long the cluster may take to recover, in milliseconds; by default recovery_phase_ms";
+        let recovery_ms = fields.optional_number("recovery_ms", doc, 1..=DAY_MS, None).unwrap_or(recovery_phase_ms);
+        if recovery_ms > recovery_phase_ms {
+            fields.wrong("recovery_ms", format!("expected at most recovery_phase_ms = {recovery_phase_ms}"));
+        }
+        let doc = "how long a call may take while no fault is on, in milliseconds, without the time that lost segments \
+                   cost; by default 500";
+        Bounds {
+            recovery_ms,
+            latency_ms: fields.optional_number("latency_ms", doc, 1..=DAY_MS, None).unwrap_or(LATENCY_MS),
+            failed_calls: {
+                let doc = "how many calls may fail or get no answer; by default any number";
+                fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
+            },
+        }
+    }
+}

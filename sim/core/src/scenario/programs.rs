@@ -1,0 +1,87 @@
+//! The programs of a scenario, and what else must be so if it has any.
+use std::path::{Path, PathBuf};
+
+use crate::{
+    fields::Fields,
+    monitor::target::TARGETS,
+    programs::{PROGRAMS_MAX, Pattern, ProgramOptions},
+};
+
+/// The fields for the simulator's own clients, which do not run beside programs.
+const OF_CLIENTS: [&str; 3] = ["workload", "calls", "bounds"];
+/// Reports call other things so.
+const SUBJECTS: [&str; 7] = ["run", "fault", "operator", "network", "check", "test", "localhost"];
+
+#[derive(Debug, Clone, Default)]
+pub struct ProgramList {
+    pub all: Vec<ProgramOptions>,
+    pub patterns: Vec<Pattern>,
+    /// Where relative paths begin, if the scenario says so.
+    folder: Option<PathBuf>,
+    /// The folder of the scenario's file. `None` if it has no file.
+    pub(super) own_folder: Option<PathBuf>,
+}
+
+impl ProgramList {
+    pub(super) fn read(fields: &mut Fields, run_ms: u64) -> ProgramList {
+        let mut names: Vec<String> = Vec::new();
+        let all = fields.tables("programs", "unchanged programs that run beside the members", 1, |fields| {
+            let program = ProgramOptions::read(fields);
+            let is_reserved = TARGETS.iter().map(|(name, _)| name).chain(&SUBJECTS).any(|name| *name == program.name);
+            if is_reserved {
+                fields.wrong(
+                    "name",
+                    "targets of faults or reports use this name for something else; expected another one",
+                );
+            } else if let Some(taken) = program.names().iter().find(|name| names.contains(name)) {
+                fields
+                    .wrong("name", format!("another program has the name {taken:?} already; expected one of its own"));
+            }
+            if program.start_ms.max as u64 >= run_ms {
+                fields.wrong("start_ms", format!("expected less than run_ms = {run_ms}"));
+            }
+            names.extend(program.names());
+            Some(program)
+        });
+        if all.iter().map(|program| program.count).sum::<u64>() > PROGRAMS_MAX {
+            fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
+        }
+        for name in OF_CLIENTS.into_iter().filter(|name| !all.is_empty() && fields.is_set(name)) {
+            fields.wrong(name, "programs run in place of the simulator's clients; expected nothing");
+        }
+        let patterns = Pattern::read_all(fields, &names);
+        let folder_doc = "where the relative paths of programs begin, as seen from the working directory; by default the \
+                          folder of this file";
+        let folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
+        ProgramList { all, patterns, folder, own_folder: None }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Of the programs and of their machines.
+    pub fn names(&self) -> Vec<String> {
+        self.all.iter().flat_map(ProgramOptions::names).collect()
+    }
+
+    pub fn folder(&self) -> &Path {
+        self.folder.as_deref().or(self.own_folder.as_deref()).unwrap_or(Path::new("."))
+    }
+
+    /// # Errors
+    /// A program or one of its files is not there, or no guest can run on this machine.
+    pub fn check_launch(&self) -> Result<(), String> {
+        let advice = self.folder.as_ref().map_or(String::new(), |folder| {
+            format!(
+                ". Its paths begin at folder = {folder:?}, as seen from the working directory: change one of the two"
+            )
+        });
+        for program in &self.all {
+            let found = program.program(self.folder()).and(program.files(self.folder()));
+            found.map_err(|why| format!("{} does not start: {why}{advice}", program.name))?;
+        }
+        let Some(first) = self.all.first() else { return Ok(()) };
+        detcd_guest::check_host().map_err(|error| format!("{} {error}", first.name))
+    }
+}

@@ -1,0 +1,48 @@
+//! What a guest runs, and how it ends.
+use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Command {
+    /// An absolute path.
+    pub program: PathBuf,
+    pub args: Vec<OsString>,
+    /// A guest inherits no variable. It has these, and a few that make it repeat.
+    pub env: BTreeMap<OsString, OsString>,
+}
+
+/// How a guest has ended by itself.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Exit {
+    Code(i32),
+    Signal(i32),
+}
+
+impl fmt::Display for Exit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Exit::Code(code) => write!(f, "exit code {code}"),
+            Exit::Signal(libc::SIGABRT) => f.write_str("SIGABRT"),
+            Exit::Signal(libc::SIGBUS) => f.write_str("SIGBUS"),
+            Exit::Signal(libc::SIGILL) => f.write_str("SIGILL"),
+            Exit::Signal(libc::SIGKILL) => f.write_str("SIGKILL"),
+            Exit::Signal(libc::SIGPIPE) => f.write_str("SIGPIPE"),
+            Exit::Signal(libc::SIGSEGV) => f.write_str("SIGSEGV"),
+            Exit::Signal(libc::SIGTERM) => f.write_str("SIGTERM"),
+            Exit::Signal(signal) => write!(f, "signal {signal}"),
+        }
+    }
+}
+
+/// Why a guest cannot run, or cannot go on. None of these is a fault of its program. Each text follows the program's name.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "cannot run here: {0}. Programs run in the simulation only on Linux on x86-64, where they may be traced and address \
+         randomization may be turned off; Docker needs `--security-opt seccomp=unconfined`. Elsewhere use `serve`"
+    )]
+    Host(String),
+    #[error("does not start: {0}")]
+    Start(String),
+    #[error("calls {call}, which is not simulated. {advice}, or test it with `serve`")]
+    NotSimulated { call: String, advice: &'static str },
+}

@@ -1,0 +1,55 @@
+//! What other tasks and threads can do to a guest.
+use std::{io, ptr, sync::Arc};
+
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+
+/// Clones belong to the same guest. To pause a guest, do not poll it. To kill it, drop it.
+#[derive(Clone, Default)]
+pub struct Control(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    task: AtomicWaker,
+}
+
+#[derive(Default)]
+struct State {
+    signals: Vec<i32>,
+    /// The real process, as long as no other one can have its id.
+    pid: Option<i32>,
+}
+
+impl Control {
+    /// The guest gets this signal when it runs next.
+    pub fn signal(&self, signal: i32) {
+        self.0.state.lock().signals.push(signal);
+        self.0.task.wake();
+    }
+
+    /// Kills the real process, and waits until it is gone. Any thread may do that, also while the guest keeps another one waiting.
+    pub fn abandon(&self) {
+        let Some(pid) = self.0.state.lock().pid.take() else { return };
+        // SAFETY: the calls touch no memory. The process leads a group of its own, and each of its threads must be waited for.
+        unsafe {
+            libc::kill(pid, libc::SIGKILL);
+            while libc::waitpid(-pid, ptr::null_mut(), 0) > 0
+                || io::Error::last_os_error().kind() == io::ErrorKind::Interrupted
+            {}
+        }
+    }
+}
+
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+impl Control {
+    pub(crate) fn set_pid(&self, pid: Option<i32>) {
+        self.0.state.lock().pid = pid;
+    }
+
+    /// The signals that were sent since the last call. The next one wakes this task.
+    pub(crate) fn take_signals(&self, task: &std::task::Waker) -> Vec<i32> {
+        self.0.task.register(task);
+        std::mem::take(&mut self.0.state.lock().signals)
+    }
+}

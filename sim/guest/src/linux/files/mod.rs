@@ -1,0 +1,228 @@
+//! The simulated descriptors of a guest: TCP sockets, pipes, counters, timers, epoll, its output, and random bytes.
+//!
+//! For each of them the real process holds a placeholder that is never read or written. So the kernel chooses the numbers, and
+//! `dup` and close-on-exec work as always. A number that is not in this table is a real file.
+//!
+//! Nothing here waits. What cannot be done now fails with `EAGAIN`, and a caller that blocks tries again after the next change.
+mod epoll;
+mod lines;
+mod pipe;
+mod socket;
+mod timer;
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::{Rc, Weak},
+    sync::Arc,
+    task::Waker,
+};
+
+pub use self::{
+    epoll::{Interests, Pollable, Readiness},
+    pipe::PipeEnd,
+    socket::Socket,
+    timer::Timer,
+};
+use self::{lines::Lines, socket::Bell};
+use super::answer::{Answer, errno};
+use crate::{Machine, Output};
+
+pub const READABLE: u32 = libc::POLLIN as u32;
+pub const WRITABLE: u32 = libc::POLLOUT as u32;
+
+pub struct Files {
+    table: BTreeMap<i32, Rc<File>>,
+    machine: Rc<dyn Machine>,
+    changes: u64,
+    /// Rings when the network has news for any socket.
+    bell: Arc<Bell>,
+    /// Also those whose numbers are closed while a call waits for them.
+    sockets: Vec<Weak<File>>,
+    timers: Vec<Weak<File>>,
+}
+
+/// What one or more descriptors stand for.
+pub struct File {
+    pub kind: RefCell<Kind>,
+    pub is_nonblocking: Cell<bool>,
+}
+
+pub enum Kind {
+    Output(Lines),
+    Random,
+    /// An eventfd. `writes` counts the edges for epoll.
+    Counter {
+        count: u64,
+        is_semaphore: bool,
+        writes: u64,
+    },
+    Timer(Timer),
+    Pipe(PipeEnd),
+    Socket(Socket),
+    Epoll(Interests),
+}
+
+impl Files {
+    pub fn new(machine: Rc<dyn Machine>) -> Files {
+        let mut files = Files {
+            table: BTreeMap::new(),
+            machine,
+            changes: 0,
+            bell: Arc::default(),
+            sockets: Vec::new(),
+            timers: Vec::new(),
+        };
+        files.add(libc::STDOUT_FILENO, files.output(Output::Stdout), false);
+        files.add(libc::STDERR_FILENO, files.output(Output::Stderr), false);
+        files
+    }
+
+    pub fn output(&self, output: Output) -> Kind {
+        Kind::Output(Lines::new(self.machine.clone(), output))
+    }
+
+    pub fn socket(&self) -> Socket {
+        Socket::new(self.machine.clone(), self.bell.clone())
+    }
+
+    pub fn get(&self, fd: i32) -> Option<Rc<File>> {
+        self.table.get(&fd).cloned()
+    }
+
+    pub fn add(&mut self, fd: i32, kind: Kind, is_nonblocking: bool) {
+        let file = Rc::new(File { kind: RefCell::new(kind), is_nonblocking: Cell::new(is_nonblocking) });
+        let list = match *file.kind.borrow() {
+            Kind::Socket(_) => Some(&mut self.sockets),
+            Kind::Timer(_) => Some(&mut self.timers),
+            _ => None,
+        };
+        if let Some(list) = list {
+            list.retain(|file| file.strong_count() > 0);
+            list.push(Rc::downgrade(&file));
+        }
+        self.set(fd, Some(file));
+    }
+
+    /// With `None` the number is free, or that of a real file.
+    pub fn set(&mut self, fd: i32, file: Option<Rc<File>>) {
+        let before = match file {
+            Some(file) => self.table.insert(fd, file),
+            None => self.table.remove(&fd),
+        };
+        self.changes += u64::from(before.is_some());
+    }
+
+    pub fn retain(&mut self, is_open: impl Fn(i32) -> bool) {
+        self.table.retain(|fd, _| is_open(*fd));
+        self.changed();
+    }
+
+    /// Counts everything after which a descriptor may be ready that was not.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    pub fn changed(&mut self) {
+        self.changes += 1;
+    }
+
+    /// Takes in what has arrived from the network, and lets timers expire. The next news wake this task.
+    pub fn refresh(&mut self, now_ns: u64, task: &Waker) {
+        if self.bell.has_rung(task) {
+            for file in self.sockets.iter().filter_map(Weak::upgrade) {
+                if let Kind::Socket(socket) = &mut *file.kind.borrow_mut() {
+                    self.changes += u64::from(socket.refresh());
+                }
+            }
+        }
+        for file in self.timers.iter().filter_map(Weak::upgrade) {
+            if let Kind::Timer(timer) = &mut *file.kind.borrow_mut() {
+                self.changes += u64::from(timer.refresh(now_ns));
+            }
+        }
+    }
+
+    pub fn next_timer_ns(&self) -> Option<u64> {
+        let next = |file: Rc<File>| match &*file.kind.borrow() {
+            Kind::Timer(timer) => timer.next_ns,
+            _ => None,
+        };
+        self.timers.iter().filter_map(Weak::upgrade).filter_map(next).min()
+    }
+
+    /// Prints the lines that have no end.
+    pub fn flush_output(&self) {
+        for file in self.table.values() {
+            if let Kind::Output(lines) = &mut *file.kind.borrow_mut() {
+                lines.flush();
+            }
+        }
+    }
+}
+
+impl Kind {
+    /// Up to `len` bytes. None at the end of a stream. Random bytes are drawn by the caller.
+    pub fn read(&mut self, len: usize, is_peek: bool) -> Answer<Vec<u8>> {
+        match self {
+            Kind::Pipe(pipe) => pipe.read(len, is_peek),
+            Kind::Socket(socket) => socket.read(len, is_peek),
+            Kind::Counter { .. } | Kind::Timer(_) if len < size_of::<u64>() => errno(libc::EINVAL),
+            Kind::Counter { count: 0, .. } | Kind::Timer(Timer { expirations: 0, .. }) => errno(libc::EAGAIN),
+            Kind::Counter { count, is_semaphore, .. } => {
+                let taken = if *is_semaphore { 1 } else { *count };
+                *count -= taken;
+                Ok(taken.to_le_bytes().into())
+            }
+            Kind::Timer(timer) => Ok(std::mem::take(&mut timer.expirations).to_le_bytes().into()),
+            Kind::Output(_) => errno(libc::EBADF),
+            Kind::Random | Kind::Epoll(_) => errno(libc::EINVAL),
+        }
+    }
+
+    /// Returns how many bytes were taken.
+    pub fn write(&mut self, bytes: &[u8]) -> Answer<usize> {
+        match self {
+            Kind::Output(lines) => lines.write(bytes),
+            Kind::Random => {}
+            Kind::Pipe(pipe) => return pipe.write(bytes),
+            Kind::Socket(socket) => return socket.write(bytes),
+            Kind::Counter { count, writes, .. } => {
+                let Some(more) = bytes.first_chunk() else { return errno(libc::EINVAL) };
+                let Some(sum) = count.checked_add(u64::from_le_bytes(*more)) else { return errno(libc::EAGAIN) };
+                *count = sum;
+                *writes += 1;
+            }
+            Kind::Timer(_) | Kind::Epoll(_) => return errno(libc::EINVAL),
+        }
+        Ok(bytes.len())
+    }
+
+    /// How many bytes a read would return now.
+    pub fn unread(&self) -> usize {
+        match self {
+            Kind::Pipe(pipe) => pipe.unread(),
+            Kind::Socket(socket) => socket.unread(),
+            _ => 0,
+        }
+    }
+}
+
+impl Pollable for File {
+    fn readiness(&self) -> Readiness {
+        let readable_if = |is_readable: bool| if is_readable { READABLE } else { 0 };
+        // Only an epoll that watches itself, through others, is borrowed now.
+        match self.kind.try_borrow().as_deref() {
+            Ok(Kind::Output(_)) => Readiness { events: WRITABLE, edges: 0 },
+            Ok(Kind::Random) => Readiness { events: READABLE | WRITABLE, edges: 0 },
+            Ok(Kind::Counter { count, writes, .. }) => {
+                Readiness { events: WRITABLE | readable_if(*count > 0), edges: *writes }
+            }
+            Ok(Kind::Timer(timer)) => Readiness { events: readable_if(timer.expirations > 0), edges: timer.edges },
+            Ok(Kind::Pipe(pipe)) => pipe.readiness(),
+            Ok(Kind::Socket(socket)) => socket.readiness(),
+            Ok(Kind::Epoll(interests)) => interests.readiness(),
+            Err(_) => Readiness { events: 0, edges: 0 },
+        }
+    }
+}

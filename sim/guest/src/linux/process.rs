@@ -1,0 +1,302 @@
+//! The state of a guest, and the steps from which each system call is answered.
+use std::{collections::BTreeMap, mem, rc::Rc, slice};
+
+use rand_xoshiro::{
+    Xoshiro256PlusPlus,
+    rand_core::{RngCore, SeedableRng},
+};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    answer::{Answer, Halt, Wait, WaitOn, errno},
+    files::{File, Files},
+    launch::launch,
+    ptrace::{Registers, Stop, Tid, Tracee, Until, with_arguments},
+    signals::Signals,
+};
+use crate::{Command, Control, Error, Exit, Machine, Mounts};
+
+pub const SECOND_NS: u64 = 1_000_000_000;
+/// What the monotonic clock shows when a run begins. Programs take 0 for "never".
+const UPTIME_NS: u64 = 1_000 * SECOND_NS;
+
+pub struct Process {
+    pub tracee: Tracee,
+    pub machine: Rc<dyn Machine>,
+    pub mounts: Mounts,
+    /// The id that the guest sees. Those of its threads follow it.
+    pub pid: i32,
+    pub threads: BTreeMap<ThreadNumber, Thread>,
+    threads_started: u32,
+    /// The thread whose call is being answered.
+    pub current: ThreadNumber,
+    pub files: Files,
+    pub signals: Signals,
+    pub clock: Clock,
+    random: Xoshiro256PlusPlus,
+    /// Of the call that is being answered.
+    pub digest: u64,
+}
+
+/// Counts the threads of a process from 0.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ThreadNumber(pub u32);
+
+pub struct Thread {
+    pub tid: Tid,
+    /// `None` if it stands elsewhere.
+    pub call: Option<Call>,
+    /// At its end, a zero is written here and the futex is woken.
+    pub clears: u64,
+    /// It gets these when it runs next.
+    pub signals: Vec<i32>,
+    /// One of them has a handler, so a call that waits must return. True if that handler lets it restart.
+    pub interrupt: Option<bool>,
+}
+
+/// A call at which a thread stands.
+pub struct Call {
+    pub registers: Registers,
+    /// When it was first answered. Timeouts count from then.
+    pub began_ns: Option<u64>,
+    pub wait: Option<Wait>,
+    /// Another thread has woken its futex.
+    pub is_woken: bool,
+    /// How many bytes it has read or written so far.
+    pub done: usize,
+    /// See [`Process::file_of_call`].
+    file: Option<Rc<File>>,
+}
+
+impl Call {
+    pub fn new(registers: Registers) -> Call {
+        Call { registers, began_ns: None, wait: None, is_woken: false, done: 0, file: None }
+    }
+
+    /// Whether nothing else keeps its file open.
+    pub fn closes_file(&self) -> bool {
+        self.file.as_ref().is_some_and(|file| Rc::strong_count(file) == 1)
+    }
+}
+
+#[derive(Default)]
+pub struct Clock {
+    /// The monotonic time. It is ahead of the machine's while the guest is busy.
+    pub now_ns: u64,
+    /// The wall time less the monotonic time, modulo 2^64.
+    pub wall_offset_ns: u64,
+    /// The wall time at the start of the process.
+    pub started_s: u64,
+    /// The time for which the guest was busy.
+    pub cpu_ns: u64,
+}
+
+impl Clock {
+    /// Follows the machine's clocks. Returns the machine's monotonic time.
+    pub fn follow(&mut self, machine: &dyn Machine) -> u64 {
+        let clocks = machine.clocks();
+        let monotonic_ns = UPTIME_NS + clocks.monotonic.as_nanos() as u64;
+        self.now_ns = self.now_ns.max(monotonic_ns);
+        self.wall_offset_ns = (clocks.wall.as_nanos() as u64).wrapping_sub(monotonic_ns);
+        monotonic_ns
+    }
+
+    pub fn spend(&mut self, ns: u64) {
+        self.now_ns += ns;
+        self.cpu_ns += ns;
+    }
+
+    pub fn wall_ns(&self) -> u64 {
+        self.now_ns.wrapping_add(self.wall_offset_ns)
+    }
+}
+
+/// A type that the kernel and a guest exchange.
+///
+/// # Safety
+/// Any bytes are a value of it, and it has no padding.
+pub unsafe trait Plain: Copy {}
+
+// SAFETY: integers, and arrays and structs of them without gaps.
+unsafe impl Plain for u8 {}
+unsafe impl Plain for i32 {}
+unsafe impl Plain for u32 {}
+unsafe impl Plain for i64 {}
+unsafe impl Plain for u64 {}
+unsafe impl Plain for libc::epoll_event {}
+unsafe impl Plain for libc::pollfd {}
+unsafe impl Plain for libc::sockaddr_in {}
+unsafe impl Plain for libc::stat {}
+unsafe impl Plain for libc::statfs {}
+unsafe impl<T: Plain, const N: usize> Plain for [T; N] {}
+
+pub fn zeroed<T: Plain>() -> T {
+    // SAFETY: see `Plain`.
+    unsafe { mem::zeroed() }
+}
+
+pub fn bytes_of<T: Plain>(values: &[T]) -> &[u8] {
+    // SAFETY: see `Plain`.
+    unsafe { slice::from_raw_parts(values.as_ptr().cast(), size_of_val(values)) }
+}
+
+impl From<Exit> for Halt {
+    fn from(exit: Exit) -> Halt {
+        Halt::End(Ok(exit))
+    }
+}
+
+impl Process {
+    pub fn start(
+        command: &Command,
+        mounts: Mounts,
+        machine: Rc<dyn Machine>,
+        control: Control,
+        seed: u64,
+    ) -> Result<Process, Error> {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut bytes = [0; 16];
+        random.fill_bytes(&mut bytes);
+        let tracee = launch(command, &mounts, control, &bytes)?;
+        let mut process = Process {
+            clock: Clock { started_s: machine.clocks().wall.as_secs(), ..Clock::default() },
+            files: Files::new(machine.clone()),
+            tracee,
+            machine,
+            mounts,
+            pid: 1_000 + (random.next_u32() % 30_000) as i32,
+            threads: BTreeMap::new(),
+            threads_started: 0,
+            current: ThreadNumber(0),
+            signals: Signals::new(),
+            random,
+            digest: 0,
+        };
+        process.add_thread(process.tracee.first_thread());
+        Ok(process)
+    }
+
+    pub fn add_thread(&mut self, tid: Tid) -> ThreadNumber {
+        let number = ThreadNumber(self.threads_started);
+        self.threads_started += 1;
+        self.threads.insert(number, Thread { tid, call: None, clears: 0, signals: Vec::new(), interrupt: None });
+        number
+    }
+
+    /// The id of a thread, as the guest sees it.
+    pub fn id_of(&self, thread: ThreadNumber) -> i32 {
+        self.pid + thread.0 as i32
+    }
+
+    pub fn thread(&mut self) -> &mut Thread {
+        self.threads.get_mut(&self.current).expect("the current thread lives")
+    }
+
+    pub fn call(&mut self) -> &mut Call {
+        self.thread().call.as_mut().expect("the current thread is in a call")
+    }
+
+    /// What the first argument stands for, if that is simulated. A call that waits keeps it, also if another thread closes the number.
+    pub fn file_of_call(&mut self) -> Option<Rc<File>> {
+        if self.call().wait.is_none() {
+            let fd = self.call().registers.rdi as i32;
+            self.call().file = self.files.get(fd);
+        }
+        self.call().file.clone()
+    }
+
+    /// When the current call began, on the monotonic clock.
+    pub fn began_ns(&mut self) -> u64 {
+        let now_ns = self.clock.now_ns;
+        *self.call().began_ns.get_or_insert(now_ns)
+    }
+
+    pub fn has_passed(&self, deadline_ns: Option<u64>) -> bool {
+        deadline_ns.is_some_and(|deadline_ns| deadline_ns <= self.clock.now_ns)
+    }
+
+    /// Waits until a simulated descriptor changes, or a timer among them expires.
+    pub fn wait_for_files<T>(&self, deadline_ns: Option<u64>, restarts: bool) -> Answer<T> {
+        let deadline_ns = deadline_ns.into_iter().chain(self.files.next_timer_ns()).min();
+        Err(Halt::Wait(Wait { on: WaitOn::Files(self.files.changes()), deadline_ns, restarts }))
+    }
+
+    /// A number less than `bound`.
+    pub fn draw(&mut self, bound: usize) -> usize {
+        (self.random.next_u64() % bound as u64) as usize
+    }
+
+    pub fn draw_bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len];
+        self.random.fill_bytes(&mut bytes);
+        bytes
+    }
+
+    /// Lets the kernel make the current call, or another one in its place.
+    pub fn pass_on_as(&mut self, number: i64, args: [u64; 6]) -> Answer {
+        let tid = self.thread().tid;
+        let registers = Registers { orig_rax: number as u64, ..with_arguments(self.call().registers, args) };
+        self.tracee.set_registers(tid, &registers);
+        let stop = self.tracee.resume(tid, Until::Return, 0)?;
+        assert_eq!(stop, Stop::Return, "calls that start or end something are not passed on in this way");
+        self.result_of_kernel()
+    }
+
+    pub fn pass_on(&mut self, args: [u64; 6]) -> Answer {
+        let number = self.call().registers.orig_rax as i64;
+        self.pass_on_as(number, args)
+    }
+
+    /// What the kernel has just returned to the current thread.
+    pub fn result_of_kernel(&mut self) -> Answer {
+        let tid = self.thread().tid;
+        match self.tracee.registers(tid).rax as i64 {
+            error @ -4095..0 => errno(-error as i32),
+            result => Ok(result),
+        }
+    }
+
+    /// Adds bytes to the digest of the call.
+    pub fn note(&mut self, bytes: &[u8]) {
+        self.digest = xxh3_64_with_seed(bytes, self.digest);
+    }
+
+    /// Reads what may differ between two runs that are the same, such as the bytes between the fields of a struct.
+    pub fn peek_all<T: Plain>(&self, address: u64, count: usize) -> Answer<Vec<T>> {
+        let mut values = vec![zeroed::<T>(); count];
+        // SAFETY: see `Plain`.
+        let bytes = unsafe { slice::from_raw_parts_mut(values.as_mut_ptr().cast(), count * size_of::<T>()) };
+        if count == 0 || self.tracee.read(address, bytes) == bytes.len() { Ok(values) } else { errno(libc::EFAULT) }
+    }
+
+    pub fn peek<T: Plain>(&self, address: u64) -> Answer<T> {
+        Ok(self.peek_all(address, 1)?[0])
+    }
+
+    /// Writes what may differ between two runs that are the same.
+    pub fn poke<T: Plain>(&self, address: u64, value: T) -> Answer<()> {
+        if self.tracee.write(address, bytes_of(&[value])) { Ok(()) } else { errno(libc::EFAULT) }
+    }
+
+    pub fn get_bytes(&mut self, address: u64, len: usize) -> Answer<Vec<u8>> {
+        let bytes = self.peek_all(address, len)?;
+        self.note(&bytes);
+        Ok(bytes)
+    }
+
+    pub fn get<T: Plain>(&mut self, address: u64) -> Answer<T> {
+        let value = self.peek(address)?;
+        self.note(bytes_of(&[value]));
+        Ok(value)
+    }
+
+    pub fn put_bytes(&mut self, address: u64, bytes: &[u8]) -> Answer<()> {
+        self.note(bytes);
+        if bytes.is_empty() || self.tracee.write(address, bytes) { Ok(()) } else { errno(libc::EFAULT) }
+    }
+
+    /// Does nothing if the address is 0, as for a result that the caller does not want.
+    pub fn put<T: Plain>(&mut self, address: u64, value: T) -> Answer<()> {
+        if address == 0 { Ok(()) } else { self.put_bytes(address, bytes_of(&[value])) }
+    }
+}

@@ -1,0 +1,67 @@
+//! What a process does with each signal. The kernel runs the handlers, but the simulator decides when.
+
+/// The signals are 1 to this.
+pub const SIGNAL_MAX: i32 = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    /// Also for the signals that would stop the process, because only a fault pauses a guest.
+    Ignore,
+    Terminate,
+    Handle {
+        restarts: bool,
+        is_once: bool,
+    },
+}
+
+pub struct Signals {
+    /// `None` for the default.
+    actions: [Option<Action>; SIGNAL_MAX as usize + 1],
+    /// Sent to the process, and not yet to one of its threads.
+    pub pending: u64,
+}
+
+/// The signal in a set.
+pub fn bit(signal: i32) -> u64 {
+    1 << (signal - 1)
+}
+
+pub fn members(set: u64) -> impl Iterator<Item = i32> {
+    (1..=SIGNAL_MAX).filter(move |signal| set & bit(*signal) != 0)
+}
+
+impl Signals {
+    pub fn new() -> Signals {
+        Signals { actions: [None; _], pending: 0 }
+    }
+
+    pub fn action(&self, signal: i32) -> Action {
+        self.actions[signal as usize].unwrap_or(match signal {
+            libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => Action::Ignore,
+            libc::SIGSTOP | libc::SIGTSTP | libc::SIGTTIN | libc::SIGTTOU => Action::Ignore,
+            _ => Action::Terminate,
+        })
+    }
+
+    /// The kernel has accepted these fields of a `sigaction`.
+    pub fn set(&mut self, signal: i32, handler: u64, flags: u64) {
+        let has = |flag: i32| flags as i32 & flag != 0;
+        self.actions[signal as usize] = match handler as usize {
+            libc::SIG_DFL => None,
+            libc::SIG_IGN => Some(Action::Ignore),
+            _ => Some(Action::Handle { restarts: has(libc::SA_RESTART), is_once: has(libc::SA_RESETHAND) }),
+        };
+    }
+
+    /// A handler begins to run.
+    pub fn handled(&mut self, signal: i32) {
+        self.actions[signal as usize].take_if(|action| matches!(action, Action::Handle { is_once: true, .. }));
+    }
+
+    /// Another program has replaced the one with the handlers.
+    pub fn forget_handlers(&mut self) {
+        for action in &mut self.actions {
+            action.take_if(|action| *action != Action::Ignore);
+        }
+    }
+}

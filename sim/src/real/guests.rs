@@ -1,0 +1,115 @@
+//! The members as guests, on the simulated network and clocks.
+use std::{collections::BTreeMap, io, path::Path};
+
+use detcd_sim_core::{
+    faults::context::change_count,
+    history::{Event, ExitKind, NodeNumber},
+    monitor::{recorder::Recorder, target::numbers},
+    programs::{Guest, Pause, ProgramOptions, Programs},
+    scenario::Cluster,
+    world::{addresses::node_ip, net::SimNet},
+};
+
+use super::members::{Members, flags, started};
+
+pub struct Guests {
+    all: Vec<Machine>,
+    net: SimNet,
+    recorder: Recorder,
+    /// Each link that is cut, with the number of faults that cut it.
+    cuts: BTreeMap<(NodeNumber, NodeNumber), u32>,
+}
+
+struct Machine {
+    guest: Guest,
+    pause: Option<Pause>,
+    /// The history says that it runs.
+    is_started: bool,
+}
+
+impl Guests {
+    /// A member that ends by itself fails the run, as any guest does.
+    pub fn start(cluster: &Cluster, binary: &Path, programs: &Programs, net: SimNet) -> Guests {
+        let machine = |node: NodeNumber| {
+            let mut options =
+                ProgramOptions { name: node.to_string(), ..ProgramOptions::new(binary.display().to_string()) };
+            options.command.extend_from_slice(flags(node, cluster, Path::new(".")).args());
+            Machine {
+                guest: programs.add(&options, 1, node_ip(node.0), Path::new(".")),
+                pause: None,
+                is_started: false,
+            }
+        };
+        let all = numbers(cluster.nodes).into_iter().map(machine).collect();
+        let mut guests = Guests { all, net, recorder: programs.log().recorder().clone(), cuts: BTreeMap::new() };
+        numbers(cluster.nodes).into_iter().for_each(|node| guests.start_guest(node));
+        guests
+    }
+
+    fn start_guest(&mut self, node: NodeNumber) {
+        self.notice_exit(node);
+        let machine = &mut self.all[node.0 - 1];
+        if !std::mem::replace(&mut machine.is_started, true) {
+            self.recorder.record(started(node));
+            machine.guest.start();
+        }
+    }
+}
+
+impl Members for Guests {
+    fn start_member(&mut self, node: NodeNumber) -> io::Result<()> {
+        self.start_guest(node);
+        Ok(())
+    }
+
+    fn runs(&self, node: NodeNumber) -> bool {
+        self.all[node.0 - 1].guest.is_running()
+    }
+
+    fn kill(&mut self, node: NodeNumber, power_loss: bool) {
+        self.notice_exit(node);
+        let machine = &mut self.all[node.0 - 1];
+        if std::mem::take(&mut machine.is_started) {
+            self.recorder.record(Event::Killed { node, power_loss });
+            let stop = if power_loss { Guest::power_off } else { Guest::kill };
+            stop(&machine.guest);
+        }
+    }
+
+    fn ask_to_stop(&mut self, node: NodeNumber) {
+        self.all[node.0 - 1].guest.ask_to_stop();
+    }
+
+    fn set_paused(&mut self, node: NodeNumber, is_paused: bool) {
+        let Machine { guest, pause, .. } = &mut self.all[node.0 - 1];
+        let next = if is_paused { guest.pause() } else { None };
+        if let Some(before) = std::mem::replace(pause, next) {
+            guest.resume(before);
+        }
+    }
+
+    fn fail_writes(&mut self, _: NodeNumber) -> io::Result<()> {
+        unreachable!("a scenario with such a fault is refused, because the files of guests are real")
+    }
+
+    fn cut(&mut self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()> {
+        for link @ (from, to) in links {
+            change_count(&mut self.cuts, *link, if is_cut { 1 } else { -1 });
+            let change = if self.cuts.contains_key(link) { SimNet::cut_link } else { SimNet::restore_link };
+            change(&self.net, node_ip(from.0), node_ip(to.0));
+        }
+        Ok(())
+    }
+
+    fn notice_exit(&mut self, node: NodeNumber) {
+        let machine = &mut self.all[node.0 - 1];
+        if !machine.guest.is_running() && std::mem::take(&mut machine.is_started) {
+            self.recorder.record(Event::Exited { node, kind: ExitKind::Other });
+        }
+    }
+
+    fn end(&mut self) -> Vec<(NodeNumber, String)> {
+        self.all.iter().for_each(|machine| _ = machine.guest.kill());
+        Vec::new()
+    }
+}

@@ -1,0 +1,104 @@
+//! Unchanged programs in the simulation, through `cargo sim` and `detcd-test`.
+//!
+//! Most tests run `specimen`, a small program that does what its arguments say.
+mod checks;
+mod etcd_programs;
+mod faults;
+mod kernel;
+mod library;
+mod limits;
+
+use std::{fs, process::Command};
+
+use detcd_tests::support::binaries::simulator;
+use serde_json::Value;
+use tempfile::TempDir;
+
+const SPECIMEN: &str = env!("CARGO_BIN_EXE_specimen");
+
+/// A scenario in a folder of its own, beside a link `specimen`.
+struct Scenario {
+    dir: TempDir,
+}
+
+/// What a command of the simulator has printed.
+#[derive(Debug)]
+struct Report {
+    code: i32,
+    text: String,
+}
+
+impl Scenario {
+    /// Its faults last for ten seconds, and its programs need not call a member, unless `fields` say otherwise.
+    fn new(fields: &str) -> Scenario {
+        let dir = tempfile::tempdir().unwrap();
+        let time = if fields.contains("run_ms") { "" } else { "run_ms = 10_000\n" };
+        let may_be_silent = fields.contains("[[programs]]") && !fields.contains("acknowledged_min");
+        let calls = if may_be_silent { "expect.acknowledged_min = 0\n" } else { "" };
+        let text = format!("claim = 'It holds.'\nrecovery_phase_ms = 5_000\n{time}{calls}{fields}");
+        fs::create_dir(dir.path().join("in")).unwrap();
+        fs::write(dir.path().join("in/scenario.toml"), text).unwrap();
+        std::os::unix::fs::symlink(SPECIMEN, dir.path().join("in/specimen")).unwrap();
+        Scenario { dir }
+    }
+
+    /// With one program `a`, which runs these steps of the specimen. `more` are further fields of it, and further tables.
+    fn of_steps(steps: &[&str], more: &str) -> Scenario {
+        Scenario::new(&format!("{}{more}", program("a", steps)))
+    }
+
+    fn command(&self, args: &[&str]) -> Command {
+        let mut command = Command::new(simulator());
+        command.args(args).current_dir(&self.dir).env("TMPDIR", self.dir.path());
+        command
+    }
+
+    fn sim(&self, args: &[&str]) -> Report {
+        let output = self.command(args).output().unwrap();
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        Report { code: output.status.code().unwrap(), text }
+    }
+
+    /// The report also has all that the programs print.
+    fn run(&self) -> Report {
+        self.sim(&["run", "in/scenario.toml", "--log", "programs=info"])
+    }
+
+    fn hash(&self, seed: u64) -> String {
+        let report = self.sim(&["run", "in/scenario.toml", "--json", "--no-save", "--seed", &seed.to_string()]);
+        let summary: Value = serde_json::from_str(&report.text).unwrap_or_else(|_| panic!("{report:?}"));
+        summary["hash"].as_str().unwrap().to_owned()
+    }
+
+    #[track_caller]
+    fn expect_repeats(&self) {
+        let hashes = [1, 1, 1, 2].map(|seed| self.hash(seed));
+        assert!(hashes[0] == hashes[1] && hashes[1] == hashes[2] && hashes[2] != hashes[3], "{hashes:?}");
+    }
+}
+
+fn program(name: &str, steps: &[&str]) -> String {
+    format!("[[programs]]\nname = '{name}'\ncommand = {:?}\n", [&["./specimen"], steps].concat())
+}
+
+impl Report {
+    #[track_caller]
+    fn expect(&self, code: i32, parts: &[&str]) -> &Report {
+        assert_eq!(self.code, code, "{}", self.text);
+        for part in parts {
+            assert!(self.text.contains(part), "expected {part:?} in:\n{}", self.text);
+        }
+        self
+    }
+
+    /// What this program has printed, each line with its simulated time in seconds. A run that fails prints everything twice.
+    fn printed(&self, program: &str) -> Vec<(f64, &str)> {
+        let mark = format!("s  INFO programs: {program} ");
+        let lines = self.text.lines().filter_map(|line| line.split_once(&mark));
+        lines.map(|(time, line)| (time.trim().parse().unwrap(), line)).collect()
+    }
+
+    fn lines(&self, program: &str) -> Vec<&str> {
+        self.printed(program).into_iter().map(|(_, line)| line).collect()
+    }
+}
