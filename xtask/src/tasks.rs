@@ -89,6 +89,22 @@ const CHANGES: &[Task] = &[
         also_needs: &["protoc"],
     },
     Task {
+        name: "example-programs",
+        script: "examples/run-programs",
+        summary: "Runs the examples that are unchanged programs in Go, Python and Rust",
+        takes: "1 min, the first time 10",
+        programs: &["go", "python3"],
+        also_needs: &["pip", "protoc"],
+    },
+    Task {
+        name: "madsim",
+        script: "madsim/run",
+        summary: "Checks detcd-madsim, and runs its example",
+        takes: "5 s, the first time 3 min",
+        programs: &[],
+        also_needs: &["protoc"],
+    },
+    Task {
         name: "plant",
         script: "xtask/plant/run",
         summary: "Plants bugs in the node, and counts those that are found (mutation tests)",
@@ -138,6 +154,14 @@ const COMPATIBILITY: &[Task] = &[
         takes: "1 min, the first time 10",
         programs: &["go"],
         also_needs: &[],
+    },
+    Task {
+        name: "guests",
+        script: "tests/ecosystem/guests/run.sh",
+        summary: "Runs etcdctl, Traefik and kube-apiserver in the simulation, and compares their hashes",
+        takes: "6 min",
+        programs: &["go", "python3", "openssl"],
+        also_needs: &["traefik", "kube-apiserver"],
     },
     Task {
         name: "takeover",

@@ -1,4 +1,4 @@
-//! Six small services, each with a bug that such services have had, and without it. None knows of the tests: each gets a client of
+//! Six small services. Each has an old form with a well-known bug, and a mended form. None knows of the tests: each gets a client of
 //! the public crate `etcd-client`, as it does in production.
 pub mod leader;
 mod lease;

@@ -31,8 +31,12 @@ fn test() -> Test {
 /// Expects that this seed fails, and why. With other seeds than those of [`test`], another one may be the first.
 #[track_caller]
 fn fails(failure: Option<Failure>, seed: u64, why: &str) {
+    // The command that repeats a failure of the mended form names one seed, with which the old form may hold.
+    if failure.is_none() && env::var_os("DETCD_SEED").is_some() {
+        return;
+    }
     let failure = failure.expect("the old form fails");
-    let is_expected = failure.seed == seed || env::var_os("DETCD_SEEDS").is_some();
+    let is_expected = failure.seed == seed || env::var_os("DETCD_SEEDS").or(env::var_os("DETCD_SEED")).is_some();
     assert!(is_expected && failure.why.contains(why), "expected seed {seed} and {why:?}, got: {failure}");
 }
 
@@ -60,7 +64,7 @@ fn start_worker(world: &World, name: &'static str, report: &Fenced, form: Form) 
 
 #[test]
 #[should_panic = "writes with token"]
-fn only_the_holder_of_the_lock_writes() {
+fn a_paused_worker_writes_after_it_has_lost_the_lock() {
     detcd_test::run(|world| async move {
         let report = world.fenced("report");
         let [a, _b] = ["a", "b"].map(|name| start_worker(&world, name, &report, Old));
@@ -76,15 +80,16 @@ fn only_the_holder_of_the_lock_writes() {
 fn a_report_that_compares_tokens_refuses_late_writes() {
     holds(test().failure(|world| async move {
         let report = world.fenced("report");
-        for worker in ["a", "b"].map(|name| start_worker(&world, name, &report, Mended)) {
-            sleep(Duration::from_secs(5)).await;
-            let before = report.newest();
+        let workers = ["a", "b"].map(|name| start_worker(&world, name, &report, Mended));
+        sleep(Duration::from_secs(5)).await;
+        let first = report.newest().expect("one of them writes");
+        for worker in workers {
             worker.pause();
             sleep(Duration::from_secs(10)).await;
             worker.resume();
             sleep(Duration::from_secs(5)).await;
-            assert!(before.is_some() && report.newest() >= before, "somebody writes");
         }
+        assert!(report.newest() > Some(first), "the other worker takes over");
     }));
 }
 
