@@ -52,7 +52,7 @@ const CHANGES: &[Task] = &[
         name: "ci",
         script: ".ci/run",
         summary: "Checks everything that a change must pass",
-        takes: "40 min",
+        takes: "40 to 60 min",
         programs: &["git", "go", "python3", "npm"],
         also_needs: &["root for missing packages"],
     },
@@ -266,12 +266,14 @@ mod tests {
     use super::*;
 
     /// Scripts that only another script, a test or dpkg starts, or their folders.
-    const PARTS: [&str; 7] = [
+    const PARTS: [&str; 9] = [
         "deploy/debian",
         "examples/python",
         "tests/ecosystem/clients",
         "tests/ecosystem/questions",
         "tests/ecosystem/runbook",
+        "tests/ecosystem/guests/objects.py",
+        "tests/ecosystem/guests/routes.py",
         "xtask/plant/plant.py",
         "xtask/scripts/reach.py",
     ];

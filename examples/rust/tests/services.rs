@@ -64,7 +64,7 @@ fn start_worker(world: &World, name: &'static str, report: &Fenced, form: Form) 
 
 #[test]
 #[should_panic = "writes with token"]
-fn a_paused_worker_writes_after_it_has_lost_the_lock() {
+fn only_the_holder_of_the_lock_writes() {
     detcd_test::run(|world| async move {
         let report = world.fenced("report");
         let [a, _b] = ["a", "b"].map(|name| start_worker(&world, name, &report, Old));

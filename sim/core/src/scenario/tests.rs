@@ -134,7 +134,7 @@ fn mistakes_of_one_field() {
     ];
     insta::assert_snapshot!(report(CLAIM, &texts, ""), @"
     colour = 'red'
-    x.toml:2: colour: unknown field; one of claim, found, swarm, world, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, faults, expect, bounds
+    x.toml:2: colour: unknown field; one of claim, found, swarm, world, run_ms, recovery_phase_ms, recovers, cluster, network, disk, clock, workload, calls, programs, checks, folder, faults, expect, bounds
 
 
     [cluster]
