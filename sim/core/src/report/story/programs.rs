@@ -45,14 +45,22 @@ fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
     before.iter().filter(move |stamped| last.is_some() && applied(stamped) == last)
 }
 
-/// What the programs that the failure names have printed last. Marks are left out, because they have events of their own.
+/// What the programs that the failure names have printed since they last passed a check. Marks have events of their own.
 fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterator<Item = &'a Stamped> {
     let why = match history.get(before.len()).map(|stamped| &stamped.event) {
         Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,
         _ => "",
     };
     let mut left: BTreeMap<_, _> = why.split([' ', ',']).map(|word| (word, PRINTED_SHOWN)).collect();
-    before.iter().rev().filter(move |stamped| match &stamped.event {
+    // The last event is the one that fails.
+    before.iter().rev().skip(1).filter(move |stamped| match &stamped.event {
+        Event::Program {
+            program,
+            what: ProgramEvent::Entered { .. } | ProgramEvent::Wrote { .. } | ProgramEvent::Applied { .. },
+        } => {
+            left.remove(&**program);
+            false
+        }
         Event::Program { program, what: ProgramEvent::Printed { line } } if !line.contains(MARK) => {
             left.get_mut(&**program).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
         }
