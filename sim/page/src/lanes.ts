@@ -2,7 +2,8 @@
 import { drawRow, hitRow, inRows, type Hit, type Mark, type Row, type Scale, type Shape } from './marks'
 import type { Pen } from './pen'
 import { holdLabel, type Hold, type Program, type ProgramCall, type Span } from './programs'
-import { Outcome, seconds, type Fault, type Run } from './run'
+import { Outcome } from './outcome'
+import { seconds, type Fault, type Run } from './run'
 
 interface Lane {
   name: string

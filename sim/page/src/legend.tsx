@@ -1,7 +1,8 @@
 // The line below the timeline of a run with programs: what the marks mean, and the button that unfolds the members.
 import { CALL_LOOKS } from './lanes'
 import type { Shape } from './marks'
-import { Outcome, type Run } from './run'
+import { Outcome } from './outcome'
+import { type Run } from './run'
 
 const ENTRIES: { shape: Shape; color: string; name: string }[] = [
   { shape: 'band', color: '--running', name: 'runs' },

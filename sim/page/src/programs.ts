@@ -1,5 +1,5 @@
 // What a user's programs did, as `sim/core/src/report/page/lanes.rs` writes it.
-import type { Outcome } from './run'
+import type { Outcome } from './outcome'
 
 /** From one event to another. What never ends has the number of events as its end. */
 export interface Span { begin: number; end: number }

@@ -1,4 +1,5 @@
 // The data of a run, as `sim/core/src/report/page` writes it. Events are named by their places in the timeline.
+import type { Outcome } from './outcome'
 import { readPrograms, type Program, type ProgramData } from './programs'
 
 interface Texts {
@@ -61,7 +62,6 @@ interface Data {
   }
 }
 
-export enum Outcome { Ok, Failed, Unknown }
 enum Kind { Other, Heartbeat, Read }
 
 export interface Call { begin: number; end: number; outcome: Outcome; client: string; reads: boolean }

@@ -3,7 +3,8 @@
 import { Lanes } from './lanes'
 import { inRows, type Hit, type Scale } from './marks'
 import { Pen } from './pen'
-import { countUpTo, Outcome, Run, seconds, type Fault } from './run'
+import { Outcome } from './outcome'
+import { countUpTo, Run, seconds, type Fault } from './run'
 import type { View } from './view'
 
 interface Lane {

@@ -47,7 +47,12 @@ const EXIT = [
   program('quitter', String.raw`sleep 1; print "${MARKUP}\n"; exit 3`),
 ].join('\n')
 
-const CALM = ['claim = "It runs."', 'run_ms = 8_000', program('one', String.raw`print "\@detcd enter job\n"; sleep 100`)].join('\n')
+const CALM = [
+  'claim = "It runs."',
+  'run_ms = 8_000',
+  'expect.acknowledged_min = 0',
+  program('one', String.raw`print "\@detcd enter job\n"; sleep 100`),
+].join('\n')
 
 const hasGuests = process.platform === 'linux' && process.arch === 'x64'
 
