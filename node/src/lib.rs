@@ -32,4 +32,5 @@ pub mod storage;
 pub mod upkeep;
 
 pub use detcd_core::{event, proto};
+pub use metrics::GRPC_CODES;
 pub use run::{Stop, run_with};

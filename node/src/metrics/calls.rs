@@ -23,7 +23,7 @@ use super::{
 use crate::runtime::host::Clock;
 
 /// gRPC's status codes, 0 to 16, as metrics spell them.
-const CODES: [&str; 17] = [
+pub const GRPC_CODES: [&str; 17] = [
     "OK",
     "Canceled",
     "Unknown",
@@ -243,7 +243,7 @@ pub struct Calls {
     /// Messages of streams in both directions. All other requests and responses have one.
     received: [AtomicU64; METHODS.len()],
     sent: [AtomicU64; METHODS.len()],
-    handled: [[AtomicU64; CODES.len()]; METHODS.len()],
+    handled: [[AtomicU64; GRPC_CODES.len()]; METHODS.len()],
     handling: [Histogram<Handling>; METHODS.len()],
 }
 
@@ -309,7 +309,7 @@ impl Calls {
             "# HELP grpc_server_handled_total Number of calls completed.\n# TYPE grpc_server_handled_total counter"
         );
         for (method, handled) in METHODS.iter().zip(&self.handled) {
-            for (code, count) in CODES.iter().zip(handled) {
+            for (code, count) in GRPC_CODES.iter().zip(handled) {
                 // Successes are exported from the start, so that their rate is defined. Errors are exported once they
                 // occur.
                 let count = count.load(Relaxed);

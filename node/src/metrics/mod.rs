@@ -30,7 +30,7 @@ use detcd_core::{
 use parking_lot::Mutex;
 
 pub use self::{
-    calls::{Call, Calls, Method, count_messages},
+    calls::{Call, Calls, GRPC_CODES, Method, count_messages},
     operations::{Operations, Timer},
     snapshot_files::MeasuredDisk,
     traffic::Traffic,

@@ -13,8 +13,11 @@ use std::{
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use detcd_node::net::http2::frames::{
-    CONTINUATION, DATA, END_HEADERS, HEAD_BYTES, HEADERS, Head, PADDED, PRIORITY, Parser, RST_STREAM,
+use detcd_node::{
+    GRPC_CODES,
+    net::http2::frames::{
+        CONTINUATION, DATA, END_HEADERS, HEAD_BYTES, HEADERS, Head, PADDED, PRIORITY, Parser, RST_STREAM,
+    },
 };
 use loona_hpack::Decoder;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -26,26 +29,6 @@ use crate::history::{NodeNumber, ProgramEvent, Text};
 const MESSAGE_HEAD_BYTES: usize = 5;
 /// Longer texts are cut.
 const TEXT_CHARS_MAX: usize = 300;
-/// The names of gRPC's codes.
-const CODES: [&str; 17] = [
-    "OK",
-    "Canceled",
-    "Unknown",
-    "InvalidArgument",
-    "DeadlineExceeded",
-    "NotFound",
-    "AlreadyExists",
-    "PermissionDenied",
-    "ResourceExhausted",
-    "FailedPrecondition",
-    "Aborted",
-    "OutOfRange",
-    "Unimplemented",
-    "Internal",
-    "Unavailable",
-    "DataLoss",
-    "Unauthenticated",
-];
 
 /// Records the calls of one machine.
 #[derive(Clone)]
@@ -240,7 +223,7 @@ impl Talk {
             match frame {
                 Frame::Headers(headers) => {
                     let text = |name: &str| headers.get(name.as_bytes()).map(|text| String::from_utf8_lossy(text));
-                    match text("grpc-status").and_then(|code| CODES.get(code.parse::<usize>().ok()?)) {
+                    match text("grpc-status").and_then(|code| GRPC_CODES.get(code.parse::<usize>().ok()?)) {
                         None => {}
                         Some(&"OK") => drop(self.open.remove(&stream)),
                         Some(code) => {
