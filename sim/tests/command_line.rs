@@ -44,7 +44,9 @@ fn shows(output: &str, expected: &[&str]) -> bool {
 fn commands_of_the_readme_print_what_it_shows() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let readme = fs::read_to_string(root.join("README.md")).expect("there is a README");
-    let commands = commands(&readme);
+    let mut commands = commands(&readme);
+    // These need a compiler of their language, so `examples/run-programs` compares them.
+    commands.retain(|(arguments, _)| !arguments.iter().any(|argument| argument.starts_with("examples/")));
     assert!(commands.len() >= 2, "{commands:?}");
     for (arguments, expected) in commands {
         let output = String::from_utf8(cargo_sim(&arguments).stdout).expect("the report is text");
