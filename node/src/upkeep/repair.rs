@@ -132,6 +132,9 @@ async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapsh
     let others = membership.members().filter(|member| ![source, ids.member].contains(&member.id));
     let answers = ask_others(host, ids.cluster, others, hash, within).await;
     let own = PeerHash { hash, present: hash.revision, run: None, is_confirmed: false };
+    for (from, answer) in answers.iter().filter_map(|(from, answer)| Some((*from, (*answer)?))).chain([(source, own)]) {
+        host.probe.note(NodeEvent::HashReceived { from, revision: answer.hash.revision, hash: answer.hash.hash });
+    }
     let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
     let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));
     comparison.is_same(source) && (all_agree || comparison.can_spare(membership, ids.member))

@@ -47,6 +47,8 @@ pub enum NodeEvent {
         digest: Digest,
         members: Box<Members>,
     },
+    /// Before a repair, the node has learned the hash of this member's data up to this revision.
+    HashReceived { from: MemberId, revision: Revision, hash: u32 },
     /// Before it recovers, the node replaces its snapshot by a peer's of this position. If the log lacks that entry, it goes on from there.
     Repairing { index: Index, term: Term },
     /// The member's role, term or known leader changed. `leader` is 0 if no leader is known.
@@ -139,6 +141,7 @@ impl NodeEvent {
     pub fn name(&self) -> &'static str {
         match self {
             NodeEvent::Recovered { .. } => "recovered",
+            NodeEvent::HashReceived { .. } => "hash_received",
             NodeEvent::Repairing { .. } => "repairing",
             NodeEvent::RoleChanged { .. } => "role_changed",
             NodeEvent::Proposed { .. } => "proposed",

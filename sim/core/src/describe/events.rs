@@ -259,6 +259,9 @@ fn rare_node_event(event: &NodeEvent) -> String {
         NodeEvent::DiskStalled { stalled_ms } => {
             format!("gives up its leadership, because its disk has stood still for {stalled_ms} ms")
         }
+        NodeEvent::HashReceived { from, revision, hash } => {
+            format!("learns that the data of {:x} has the hash {hash} at revision {}", from.0, revision.0)
+        }
         NodeEvent::Repairing { index, term } => {
             format!("repairs itself with a peer's snapshot at entry {} of term {}", index.0, term.0)
         }
