@@ -117,6 +117,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let opening = open(config, &measured, has_data);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
     let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
+    check_member(config, metadata.member, &recovered)?;
     let directory =
         DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, beginning(metadata, &recovered)).await?;
     let directory = Arc::new(directory);
@@ -152,7 +153,6 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     tasks::spawn(tick(host.clone(), handle.clone(), config.heartbeat_ms));
     look_after_the_store(config, host, &handle, checker);
     tasks::spawn(watch_leader(host.clone(), handle.clone(), config.election_ms, leader_lost));
-    tasks::spawn(check_member(config.clone(), host.clone(), handle.clone()));
     let driver = Driver::new(wrap(replica), storage, checkpoints, host.clone(), handle.clone(), driver_peers, metrics);
     Ok(Started { driver, handle, shutdown })
 }
@@ -406,17 +406,16 @@ async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<No
     }
 }
 
-/// Stops the node if its data directory is another member's: the directory was copied from that member's machine. Waits
-/// until everything is applied that was committed at the start, because earlier memberships prove nothing.
-async fn check_member(config: Config, host: Host, handle: Handle) {
-    while handle.status().applied < handle.committed_at_start() {
-        host.clock.sleep(Duration::from_millis(100)).await;
-    }
-    let (member, urls) = (handle.member, config.advertise_peer_urls);
-    let Ok(view) = handle.view().await else { return };
+/// Fails if the data directory is another member's: it was copied from that member's machine. This comes before any message, because
+/// what a copy acknowledges is not on the disk of the original.
+fn check_member(config: &Config, member: MemberId, recovered: &Recovered) -> Result<(), Failure> {
+    let urls = &config.advertise_peer_urls;
+    let membership = recovered.committed_membership();
     let advertised = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
-    let Some(other) = view.membership.members().find(advertised).map(|member| member.id) else { return };
-    if other != member && view.membership.get(member).is_some() {
-        handle.push(DriverInput::Fail(Failure::WrongMember { path: config.data_dir, member, other, urls }));
+    match membership.members().find(advertised).map(|member| member.id) {
+        Some(other) if other != member && membership.get(member).is_some() => {
+            Err(Failure::WrongMember { path: config.data_dir.clone(), member, other, urls: urls.clone() })
+        }
+        _ => Ok(()),
     }
 }

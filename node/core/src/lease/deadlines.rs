@@ -241,7 +241,7 @@ impl Leading {
 
 /// How long a lease lives if it is not renewed after its last checkpoint.
 fn lifetime_ms(lease: &Lease) -> u64 {
-    to_ms(if lease.remaining > 0 { lease.remaining } else { lease.ttl })
+    to_ms(if lease.remaining > 0 { lease.remaining.min(lease.ttl) } else { lease.ttl })
 }
 
 /// The seconds may come from a damaged file.
@@ -354,6 +354,13 @@ mod tests {
         leader.wait();
         leader.deadlines.applied(LeaseId(1), RequestId(8), false, &leader.leases);
         assert_eq!(leader.deadlines.left(LeaseId(1), &leader.leases), Some(LeaseTime::Expired));
+    }
+
+    /// A checkpoint is rounded up, and includes what a new leader adds. So each leader would make the lease longer.
+    #[test]
+    fn a_checkpoint_gives_no_lease_more_than_its_time_to_live() {
+        let with = |remaining| lifetime_ms(&Lease { ttl: 5, remaining, ..Lease::default() });
+        assert_eq!([0, 3, 5, 7].map(with), [5_000, 3_000, 5_000, 5_000]);
     }
 
     #[test]

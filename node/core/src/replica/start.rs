@@ -106,6 +106,20 @@ impl Recovered {
         self.entries.last().map_or(self.before.0, |entry| Index(entry.index))
     }
 
+    /// The members once all committed entries are applied.
+    pub fn committed_membership(&self) -> Membership {
+        let unapplied = self.snapshot.0.applied().0 + 1..=self.hard_state.commit.0;
+        let mut membership = (*self.snapshot.0.membership).clone();
+        for entry in self.entries.iter().filter(|entry| unapplied.contains(&entry.index)) {
+            if entry.entry_type == EntryType::EntryConfChange
+                && let Ok((_, change)) = conf_change_entry::decode(&entry.data)
+            {
+                let _ = membership.apply(change); // an invalid change has no effect
+            }
+        }
+        membership
+    }
+
     /// Makes this member the only one of its cluster, for etcd's `--force-new-cluster`. Returns what must become durable, in this order;
     /// nothing if the member is alone already.
     ///
