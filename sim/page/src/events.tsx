@@ -1,9 +1,8 @@
-// The list of events. Only the lines in view are in the document.
-import { useEffect, useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks'
+// The list of events. Only an excerpt of it is in the document.
+import { useMemo, useRef } from 'preact/hooks'
+import { LINE, useExcerpt } from './excerpt'
 import { countUpTo, seconds, type Run } from './run'
 import { foldedAway } from './story'
-
-const LINE = 20
 
 interface Props {
   run: Run
@@ -16,41 +15,26 @@ interface Props {
 
 export function EventList({ run, events, cursor, select, find }: Props) {
   const box = useRef<HTMLDivElement>(null)
-  const [top, setTop] = useState(0)
-  const [height, setHeight] = useState(600)
   const selected = countUpTo(events, cursor) - 1
   const violations = useMemo(() => new Set(run.violations.map(({ event }) => event)), [run])
+  const { first, end, onScroll } = useExcerpt(box, events, selected)
 
-  useLayoutEffect(() => {
-    const watcher = new ResizeObserver(() => setHeight(box.current?.clientHeight ?? 600))
-    watcher.observe(box.current!)
-    return () => watcher.disconnect()
-  }, [])
-  useEffect(() => {
-    const element = box.current!
-    const line = selected * LINE
-    if (line < element.scrollTop + LINE || line > element.scrollTop + element.clientHeight - 2 * LINE) {
-      element.scrollTop = line - element.clientHeight * 0.7
-    }
-  }, [selected, events])
-
-  const [first, last] = [Math.max(0, Math.floor(top / LINE) - 5), Math.min(events.length, Math.ceil((top + height) / LINE) + 5)]
   const letters = Math.max(...run.subjects.map((subject) => subject.length))
   const lines = []
-  for (let at = first; at < last; at++) {
+  for (let at = first; at < end; at++) {
     const event = events[at]
     const classes = [event === events[selected] && 'selected', violations.has(event) && 'violation']
     lines.push(
-      <li key={event} class={classes.filter(Boolean).join(' ')} style={{ top: `${at * LINE}px` }} onClick={() => select(event)}>
+      <li key={event} class={classes.filter(Boolean).join(' ')} onClick={() => select(event)}>
         <time title={`event ${run.sequence[event]}`}>{seconds(run.time[event]).padStart(10)}</time>
         <b>{run.subjectOf(event)}</b>
-        <span title={run.text(event)}><Words run={run} event={event} find={find} /></span>
+        <span><Words run={run} event={event} find={find} /></span>
       </li>,
     )
   }
   return (
-    <div class="events mono" ref={box} tabIndex={0} aria-label="events" onScroll={(event) => setTop(event.currentTarget.scrollTop)}>
-      <ol style={{ height: `${events.length * LINE}px`, '--letters': letters }}>{lines}</ol>
+    <div class="events mono" ref={box} tabIndex={0} aria-label="events" onScroll={onScroll}>
+      <ol style={{ padding: `${first * LINE}px 0 ${(events.length - end) * LINE}px`, '--letters': letters }}>{lines}</ol>
     </div>
   )
 }

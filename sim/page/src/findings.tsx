@@ -1,5 +1,4 @@
 // What the checkers have found.
-import { Fragment } from 'preact'
 import { Linked } from './events'
 import { seconds, type Run, type Violation } from './run'
 import { headline, isOfProgram } from './story'
@@ -9,23 +8,19 @@ const EMPTY_CLAIM = 'The test passes.'
 
 interface FindingsProps { run: Run; chosen: number; choose: (at: number) => void; find: (text: string) => void }
 
-/** The earliest violation comes first. The later ones may be its consequences. */
+/** The violation that convinces most comes first. Each of the others says when it was, compared with that one. */
 export function Findings({ run, chosen, choose, find }: FindingsProps) {
   const times = run.violations.map(({ event }) => run.time[event])
-  const later = times.findIndex((time) => time > times[0])
   return (
     <div class="findings">
       {run.violations.map((violation, at) => (
-        <Fragment key={violation.checker}>
-          {at === later && <small class="later">Later, perhaps as consequences:</small>}
-          <div class={`finding ${at === chosen ? 'selected' : ''}`} role="button" tabIndex={0} onClick={() => choose(at)}
-            onKeyDown={(press) => press.key === 'Enter' && choose(at)}>
-            <div><b>{violation.checker}</b> <small>{seconds(times[at])}</small></div>
-            {at === 0 && headline(run)
-              ? <Circumstances run={run} violation={violation} />
-              : <Finding violation={violation} isChosen={at === chosen} find={find} />}
-          </div>
-        </Fragment>
+        <div key={violation.checker} class={`finding ${at === chosen ? 'selected' : ''}`} role="button" tabIndex={0}
+          onClick={() => choose(at)} onKeyDown={(press) => press.key === 'Enter' && choose(at)}>
+          <div><b>{violation.checker}</b> <small>{seconds(times[at])}{at > 0 && `, ${when(times[at], times[0])}`}</small></div>
+          {at === 0 && headline(run)
+            ? <Circumstances run={run} violation={violation} />
+            : <Finding violation={violation} isChosen={at === chosen} find={find} />}
+        </div>
       ))}
       {run.summary.result === 'undecided' && (
         <div class="finding">
@@ -35,6 +30,11 @@ export function Findings({ run, chosen, choose, find }: FindingsProps) {
       )}
     </div>
   )
+}
+
+function when(time: number, other: number): string {
+  if (time === other) return 'same time'
+  return time < other ? 'earlier' : 'later'
 }
 
 function Finding({ violation, isChosen, find }: { violation: Violation; isChosen: boolean; find: (text: string) => void }) {

@@ -19,6 +19,7 @@ const COLOURS = [
   ['down', 'no process'],
   ['fault', 'a fault'],
   ['behind', `at least ${LAG_MIN} entries behind the member that has applied most`],
+  ['violated', 'a call that the violation is about; a line joins calls that contradict each other'],
   ['ok', 'a call with an answer; thin: a read, which is linearizable unless it says serializable'],
   ['failed', 'a call that failed and had no effect'],
   ['unknown', 'a call that may have had an effect'],

@@ -1,10 +1,20 @@
-// The line below the timeline of a run with programs: what the marks mean, and the button that unfolds the members.
+// The line below the timeline: what the marks mean, and the buttons that change what it shows.
+import type { ComponentChildren } from 'preact'
 import { CALL_LOOKS } from './lanes'
 import type { Shape } from './marks'
 import { Outcome } from './outcome'
-import { type Run } from './run'
+import type { Run } from './run'
+import type { Suspect } from './suspects'
+import { callOpacity } from './timeline'
 
-const ENTRIES: { shape: Shape; color: string; name: string }[] = [
+interface Entry {
+  shape: Shape | 'message'
+  color: string
+  name: string
+  opacity?: number
+}
+
+const OF_PROGRAMS: Entry[] = [
   { shape: 'band', color: '--running', name: 'runs' },
   { shape: 'band', color: '--hold', name: 'holds a lock' },
   { shape: 'band', color: '--fault', name: 'fault' },
@@ -15,15 +25,35 @@ const ENTRIES: { shape: Shape; color: string; name: string }[] = [
   { shape: 'cross', color: '--strong', name: 'broken connection' },
 ]
 
-interface Props { run: Run; isFolded: boolean; setFolded: (isFolded: boolean) => void }
+function ofCluster(run: Run): Entry[] {
+  return [
+    { shape: 'band', color: '--leader', name: 'leader' },
+    { shape: 'band', color: '--follower', name: 'follower' },
+    { shape: 'band', color: '--fault', name: 'fault' },
+    { shape: 'message', color: '--message', name: 'message' },
+    { shape: 'band', color: '--ok', name: 'answered call', opacity: callOpacity(run, Outcome.Ok) },
+    { shape: 'band', color: '--failed', name: 'failed call', opacity: callOpacity(run, Outcome.Failed) },
+    { shape: 'band', color: '--unknown', name: 'outcome unknown', opacity: callOpacity(run, Outcome.Unknown) },
+  ]
+}
 
-export function Legend({ run, isFolded, setFolded }: Props) {
+function aboutSuspects(suspects: Suspect[]): string {
+  const names = suspects.map(({ name }) => name).join(' and ')
+  return suspects.length > 1 ? `${names} contradict each other` : `the violation is about ${names}`
+}
+
+/** The children are the buttons. */
+export function Legend({ run, suspects, children }: { run: Run; suspects: Suspect[]; children: ComponentChildren }) {
+  const entries = run.programs.length ? OF_PROGRAMS : ofCluster(run)
   return (
     <div class="legend">
-      <ul>{ENTRIES.map(({ shape, color, name }) => <li key={name}><i class={shape} style={{ color: `var(${color})` }} />{name}</li>)}</ul>
-      {run.foldsMembers && (
-        <button aria-expanded={!isFolded} onClick={() => setFolded(!isFolded)}>{isFolded ? 'Unfold' : 'Fold'} the members</button>
-      )}
+      <ul>
+        {suspects.length > 0 && <li class="suspects"><i />{aboutSuspects(suspects)}</li>}
+        {entries.map(({ shape, color, name, opacity }) => (
+          <li key={name}><i class={shape} style={{ color: `var(${color})`, opacity }} />{name}</li>
+        ))}
+      </ul>
+      {children}
     </div>
   )
 }

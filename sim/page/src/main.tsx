@@ -10,6 +10,7 @@ import { Legend } from './legend'
 import { countUpTo, load, seconds, type Run, type Violation } from './run'
 import { State } from './state'
 import { headline, storyOf } from './story'
+import { suspectsOf } from './suspects'
 import { TimelineBox } from './timeline-box'
 import { fit, viewOf, WHOLE, type View } from './view'
 
@@ -23,13 +24,14 @@ function App({ run }: { run: Run }) {
   const [isFolded, setFolded] = useState(start.isFolded)
   const [withHeartbeats, setHeartbeats] = useState(false)
   const [withMessages, setMessages] = useState(true)
-  const [chosen, setChosen] = useState(0)
+  const [chosen, setChosen] = useState(start.chosen)
   const violation = run.violations[chosen] as Violation | undefined
   const [tab, setTab] = useState<Tab>(violation?.story.length && !start.find ? 'story' : 'events')
   const search = useRef<HTMLInputElement>(null)
   const help = useRef<HTMLDialogElement>(null)
   const matches = useMatches(run, find, withHeartbeats, isFolded)
   const story = useMemo(() => (violation ? storyOf(run, violation) : []), [run, violation])
+  const suspects = useMemo(() => suspectsOf(run, violation), [run, violation])
   const listed = tab === 'story' && violation ? story : matches
 
   const show = useCallback((next: View) => setView(fit(run, next)), [run])
@@ -60,12 +62,13 @@ function App({ run }: { run: Run }) {
   const findText = (text: string) => { setFind(text); setTab('events') }
 
   useEffect(() => {
-    const timer = setTimeout(() => writeAddress(run, { event: cursor, view, find, isFolded }), 200)
+    const timer = setTimeout(() => writeAddress(run, { chosen, event: cursor, view, find, isFolded }), 200)
     return () => clearTimeout(timer)
-  }, [run, cursor, view, find, isFolded])
+  }, [run, chosen, cursor, view, find, isFolded])
   useEffect(() => {
     const read = () => {
-      const { event, view, find, isFolded } = readAddress(run)
+      const { chosen, event, view, find, isFolded } = readAddress(run)
+      setChosen(chosen)
       setCursor(event)
       setView(view)
       setFind(find)
@@ -125,8 +128,14 @@ function App({ run }: { run: Run }) {
       <Header run={run} help={() => help.current?.showModal()} />
       <Findings run={run} chosen={chosen} choose={choose} find={findText} />
       <TimelineBox run={run} view={view} show={show} cursor={cursor} setCursor={setCursor} pick={pick} withMessages={withMessages}
-        isFolded={isFolded} />
-      {run.programs.length > 0 && <Legend run={run} isFolded={isFolded} setFolded={setFolded} />}
+        isFolded={isFolded} suspects={suspects} />
+      <Legend run={run} suspects={suspects}>
+        <button onClick={() => show(WHOLE)}>Show the whole run</button>
+        {violation && <button onClick={() => choose(chosen)}>Show the {run.foldsMembers ? 'failure' : 'violation'}</button>}
+        {run.foldsMembers && (
+          <button aria-expanded={!isFolded} onClick={() => setFolded(!isFolded)}>{isFolded ? 'Unfold' : 'Fold'} the members</button>
+        )}
+      </Legend>
       <main>
         <section>
           <div class="bar">

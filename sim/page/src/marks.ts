@@ -78,8 +78,8 @@ function drawLabel(pen: Pen, { label, short, color }: Mark, [left, right, next]:
   const inside = Math.min(right, next) - left - 8
   const width = pen.widthOf(label)
   const text = width > inside && short ? short : label
-  if (width > inside && !short && width + 10 <= next - right) pen.text(label, right + 5, y, '--text')
-  else pen.text(pen.shorten(text, inside), left + 4, y, color === '--violated' ? '--background' : '--text')
+  if (width > inside && !short && width + 10 <= next - right) pen.label(label, right + 5, y, '--text', '--background')
+  else pen.label(pen.shorten(text, inside), left + 4, y, color === '--violated' ? '--background' : '--text', color)
 }
 
 export function hitRow(row: Row, x: number, scale: Scale): Hit | undefined {

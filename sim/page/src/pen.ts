@@ -1,11 +1,21 @@
 // Draws shapes and texts on a canvas.
 
 const LETTERS_MIN = 5
+const LABEL_HEIGHT = 12
+
+interface Label {
+  text: string
+  x: number
+  y: number
+  color: string
+  ground: string
+}
 
 /** Colours are the names of CSS variables. */
 export class Pen {
   readonly context: CanvasRenderingContext2D
   private colors = new Map<string, string>()
+  private labels: Label[] = []
   private style: CSSStyleDeclaration
 
   /** `left` is where the names of the lanes end. */
@@ -23,9 +33,11 @@ export class Pen {
     return known
   }
 
-  box(x: number, y: number, width: number, height: number, color: string) {
+  box(x: number, y: number, width: number, height: number, color: string, opacity = 1) {
+    this.context.globalAlpha = opacity
     this.context.fillStyle = this.color(color)
     this.context.fillRect(x, y, width, height)
+    this.context.globalAlpha = 1
   }
 
   line(x1: number, y1: number, x2: number, y2: number, color: string, width = 1) {
@@ -63,6 +75,18 @@ export class Pen {
     this.context.fillText(text, x, y)
   }
 
+  /** A text that waits for `drawLabels`, so that no line crosses it. `ground` is the colour of what it stands on. */
+  label(text: string, x: number, y: number, color: string, ground: string) {
+    if (text) this.labels.push({ text, x, y, color, ground })
+  }
+
+  drawLabels() {
+    for (const { text, x, y, color, ground } of this.labels.splice(0)) {
+      this.box(x - 2, Math.round(y - LABEL_HEIGHT / 2), this.widthOf(text) + 4, LABEL_HEIGHT, ground)
+      this.text(text, x, y, color)
+    }
+  }
+
   widthOf(text: string): number {
     return this.context.measureText(text).width
   }
@@ -75,9 +99,9 @@ export class Pen {
     return length >= LETTERS_MIN ? `${text.slice(0, length)}…` : ''
   }
 
-  /** Draws the text if it fits between these places. */
-  textIn(text: string, left: number, right: number, y: number, color: string) {
+  /** A label, if it fits between these places. */
+  textIn(text: string, left: number, right: number, y: number, color: string, ground: string) {
     const start = Math.max(left, this.left)
-    if (this.widthOf(text) + 8 <= right - start) this.text(text, start + 4, y, color)
+    if (this.widthOf(text) + 8 <= right - start) this.label(text, start + 4, y, color, ground)
   }
 }

@@ -17,6 +17,8 @@ export interface Violation {
   /** Of a panic: a line for each function that was on the stack. Of a program: its last output. */
   backtrace: string
   story: number[]
+  /** The events with which the calls that it is about begin and return. Several calls contradict each other. */
+  calls: number[]
 }
 
 export interface CheckerRow {
@@ -39,6 +41,8 @@ interface Data {
   replay: string
   report: string
   violations: Violation[]
+  /** The place of the violation that convinces most. */
+  headline: number
   members: string
   is_cut: boolean
   programs: ProgramData[]
@@ -127,7 +131,9 @@ class TextList {
 }
 
 export class Run {
-  readonly claim; readonly summary; readonly replay; readonly report; readonly violations; readonly members; readonly isCut
+  readonly claim; readonly summary; readonly replay; readonly report; readonly members; readonly isCut
+  /** The one that convinces most, and then the others in the order of time. */
+  readonly violations: Violation[]
   /** The number of events. */
   readonly length: number
   /** The number of each event in events.txt. */
@@ -164,7 +170,8 @@ export class Run {
     this.summary = data.summary
     this.replay = data.replay
     this.report = data.report
-    this.violations = data.violations
+    const isHeadline = (_: Violation, at: number) => at === data.headline
+    this.violations = [...data.violations.filter(isHeadline), ...data.violations.filter((other, at) => !isHeadline(other, at))]
     this.members = data.members
     this.isCut = data.is_cut
     this.length = timeline.time.length

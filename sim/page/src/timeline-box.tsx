@@ -1,8 +1,12 @@
 // The canvas of the timeline, and what the mouse does in it.
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks'
 import type { Run } from './run'
+import type { Suspect } from './suspects'
 import { Timeline } from './timeline'
 import type { View } from './view'
+
+/** So many pixels below a marked call are in sight. */
+const BELOW_SUSPECT = 14
 
 interface TimelineProps {
   run: Run
@@ -14,9 +18,10 @@ interface TimelineProps {
   pick: (event: number) => void
   withMessages: boolean
   isFolded: boolean
+  suspects: Suspect[]
 }
 
-export function TimelineBox({ run, view, show, cursor, setCursor, pick, withMessages, isFolded }: TimelineProps) {
+export function TimelineBox({ run, view, show, cursor, setCursor, pick, withMessages, isFolded, suspects }: TimelineProps) {
   const canvas = useRef<HTMLCanvasElement>(null)
   const timeline = useMemo(() => new Timeline(run, isFolded), [run, isFolded])
   const [tip, setTip] = useState({ text: '', x: 0, y: 0 })
@@ -36,6 +41,12 @@ export function TimelineBox({ run, view, show, cursor, setCursor, pick, withMess
     const bottom = timeline.programs.bottomOfFailed()
     if (bottom > box.clientHeight) box.scrollTop = bottom - box.clientHeight / 2
   }, [])
+  // So must the marked calls among many clients.
+  useEffect(() => {
+    const box = canvas.current!.parentElement!
+    const bottom = Math.max(0, ...suspects.map(({ client }) => timeline.middleOf(client) + BELOW_SUSPECT))
+    if (bottom > box.scrollTop + box.clientHeight) box.scrollTop = bottom - box.clientHeight
+  }, [suspects])
   // The members unfold below the programs, and must come into sight, too.
   const wasFolded = useRef(isFolded)
   useEffect(() => {
@@ -43,9 +54,9 @@ export function TimelineBox({ run, view, show, cursor, setCursor, pick, withMess
     wasFolded.current = isFolded
   }, [timeline, isFolded])
   useEffect(() => {
-    const frame = requestAnimationFrame(() => timeline.draw(canvas.current!, view, cursor, withMessages))
+    const frame = requestAnimationFrame(() => timeline.draw(canvas.current!, view, cursor, withMessages, suspects))
     return () => cancelAnimationFrame(frame)
-  }, [timeline, view, cursor, withMessages, drawn])
+  }, [timeline, view, cursor, withMessages, suspects, drawn])
   useEffect(() => {
     const element = canvas.current!
     // The listener must not be passive, because it prevents the page from scrolling.

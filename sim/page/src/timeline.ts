@@ -5,6 +5,7 @@ import { inRows, type Hit, type Scale } from './marks'
 import { Pen } from './pen'
 import { Outcome } from './outcome'
 import { countUpTo, Run, seconds, type Fault } from './run'
+import { drawSuspects, type Suspect } from './suspects'
 import type { View } from './view'
 
 interface Lane {
@@ -23,6 +24,13 @@ const GAP = 7
 /** With more of them in view, messages and single events would only be noise. */
 const MESSAGES_MAX = 600
 const TICKS_MAX = 3_000
+/** The width of the box with the chosen time. */
+const CLOCK = 84
+
+/** Calls that time out are long and mostly harmless. Beside a violation they must not catch the eye. */
+export function callOpacity(run: Run, outcome: Outcome): number {
+  return run.violations.length && outcome === Outcome.Unknown ? 0.2 : 1
+}
 
 export class Timeline {
   readonly lanes: Lane[] = []
@@ -94,13 +102,13 @@ export class Timeline {
     return role ? `${lane.name}: ${role.role}${role.role === 'down' ? '' : ` in term ${role.term}`}${behind}` : ''
   }
 
-  draw(canvas: HTMLCanvasElement, view: View, cursor: number, withMessages: boolean) {
+  draw(canvas: HTMLCanvasElement, view: View, cursor: number, withMessages: boolean, suspects: Suspect[]) {
     const ratio = window.devicePixelRatio || 1
     const width = canvas.clientWidth
     canvas.width = width * ratio
     canvas.height = this.height * ratio
     const pen = new Pen(canvas, ratio, this.left)
-    this.drawAxis(pen, width, view)
+    this.drawAxis(pen, width, view, this.clockLeft(width, view, cursor))
     const { run } = this
     const [first, last] = [countUpTo(run.time, view.from - 1), countUpTo(run.time, view.to)]
     for (const lane of this.lanes) {
@@ -112,16 +120,32 @@ export class Timeline {
     if (withMessages) this.drawMessages(pen, width, view, first, last)
     if (run.programs.length) this.drawPrograms(pen, width, view)
     this.drawMarks(pen, width, view, cursor)
+    pen.drawLabels()
+    if (!this.isFolded) drawSuspects(pen, suspects, this.scale(width, view), (client) => this.middleOf(client))
   }
 
-  private drawAxis(pen: Pen, width: number, view: View) {
+  /** Where the calls of a client are. */
+  middleOf(client: string): number {
+    return (this.lanes.find(({ name }) => name === client)?.top ?? 0) + CALL / 2
+  }
+
+  /** Where the box with the chosen time begins, if that time is in view. */
+  private clockLeft(width: number, view: View, cursor: number): number | undefined {
+    const time = this.run.time[cursor]
+    return time < view.from || time > view.to ? undefined : Math.min(this.x(time, width, view), width - CLOCK)
+  }
+
+  private drawAxis(pen: Pen, width: number, view: View, clock: number | undefined) {
     const step = niceStep((view.to - view.from) / ((width - this.left) / 110))
     const digits = Math.max(0, 6 - Math.floor(Math.log10(step)))
     const last = this.run.programs.length ? Math.min(view.to, this.run.time[this.run.length - 1]) : view.to
     for (let time = Math.ceil(view.from / step) * step; time <= last; time += step) {
       const x = this.x(time, width, view)
       pen.line(x, AXIS - 5, x, this.height, '--grid')
-      pen.text(`${(time / 1e6).toFixed(digits)}s`, x + 4, 10, '--weak')
+      const label = `${(time / 1e6).toFixed(digits)}s`
+      const right = x + pen.widthOf(label) + 12
+      const isCovered = clock !== undefined && right > clock && x < clock + CLOCK
+      if (!isCovered && right <= width + 8) pen.label(label, x + 4, 10, '--weak', '--background')
     }
   }
 
@@ -133,12 +157,14 @@ export class Timeline {
   }
 
   private drawMember(pen: Pen, lane: Lane, width: number, view: View) {
+    // Labels are drawn last, so they must keep out of the room after the end of the run by themselves.
+    const edge = this.run.programs.length ? this.scale(width, view).end : width
     for (const { begin, end, role, term } of this.run.roles.get(lane.name) ?? []) {
       const [left, right] = [this.eventX(begin, width, view), this.eventX(end, width, view)]
       if (right < this.left || left > width) continue
       pen.box(left, lane.top, Math.max(1, right - left), ROLE - 2, `--${role}`)
       const label = role === 'down' ? 'down' : `${role} ${term}`
-      pen.textIn(label, left, right, lane.top + ROLE / 2 - 1, role === 'leader' ? '--on-leader' : '--text')
+      pen.textIn(label, left, Math.min(right, edge), lane.top + ROLE / 2 - 1, role === 'leader' ? '--on-leader' : '--text', `--${role}`)
     }
     for (const { begin, end } of this.run.lags.get(lane.name) ?? []) {
       const [left, right] = [this.eventX(begin, width, view), this.eventX(end, width, view)]
@@ -150,7 +176,7 @@ export class Timeline {
         const [left, right] = [this.eventX(fault.begin, width, view), this.eventX(fault.end, width, view)]
         if (right < this.left || left > width) continue
         pen.box(left, top, Math.max(2, right - left), FAULT - 3, '--fault')
-        pen.textIn(fault.kind, left, right, top + FAULT / 2 - 1, '--text')
+        pen.textIn(fault.kind, left, Math.min(right, edge), top + (FAULT - 3) / 2, '--text', '--fault')
       }
     })
   }
@@ -170,7 +196,7 @@ export class Timeline {
       // The outcome can also be told by the height, and reads are thinner than writes.
       const height = (outcome === Outcome.Ok ? 4 : CALL) - (reads ? 2 : 0)
       const color = ['--ok', '--failed', '--unknown'][outcome]
-      pen.box(left, lane.top + (CALL - height) / 2, Math.max(1.5, right - left - 1), height, color)
+      pen.box(left, lane.top + (CALL - height) / 2, Math.max(1.5, right - left - 1), height, color, callOpacity(this.run, outcome))
     }
   }
 
@@ -212,14 +238,13 @@ export class Timeline {
       pen.line(x, 0, x, this.height, '--violated', 2)
       pen.flag(x, 0, '--violated')
     }
+    const left = this.clockLeft(width, view, cursor)
+    if (left === undefined) return
     const time = this.run.time[cursor]
-    if (time < view.from || time > view.to) return
     const x = this.x(time, width, view)
     pen.line(x, 0, x, this.height, '--cursor', 1.5)
-    const label = seconds(time)
-    const left = Math.min(x, width - 84)
-    pen.box(left, 0, 84, 18, '--cursor')
-    pen.text(label, left + 6, 9.5, '--background')
+    pen.box(left, 0, CLOCK, 18, '--cursor')
+    pen.text(seconds(time), left + 6, 9.5, '--background')
   }
 }
 
