@@ -26,11 +26,15 @@ impl Gate {
     /// Waits until this member can judge the client's watches.
     pub async fn prepare_for_watches(&self, who: &Credentials) -> Result<(), RequestError> {
         self.ready().await?;
-        if self.is_ahead(who, self.handle.status().applied) {
-            // Without a leader the token stays unknown, and each watch says so.
-            drop(self.present().await);
+        if !self.is_ahead(who, self.handle.status().applied) {
+            return Ok(());
         }
-        Ok(())
+        match self.present().await {
+            // It has not waited, so it cannot call the token invalid.
+            Err(error @ RequestError::TooManyRequests) => Err(error),
+            // Without a leader the token stays unknown, and each watch says so.
+            _ => Ok(()),
+        }
     }
 
     pub fn open_watches(&self, who: Credentials) -> Watches {
