@@ -1,8 +1,11 @@
 //! Parses the command line and starts the command.
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use detcd_sim_core::{injected_bugs, report::program, scenario::built_in};
+use clap::{
+    CommandFactory, FromArgMatches, Parser, Subcommand,
+    error::{ContextKind, ContextValue, ErrorKind},
+};
+use detcd_sim_core::{fields::spelling, injected_bugs, report::program, scenario::built_in};
 
 use crate::commands::{
     bench, check_history, churn, common::EXIT_USAGE, determinism, diff, explore, fuzz, merge, power, replay, run,
@@ -14,7 +17,7 @@ use crate::commands::{
 /// A run depends only on the scenario, the seed and the program. So the same command always repeats the same run, and
 /// every failure can be replayed.
 #[derive(Parser)]
-#[command(after_help = "Exit code 64: the command line, or a file that it names, is wrong.")]
+#[command(version, after_help = "Exit code 64: the command line, or a file that it names, is wrong.")]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -45,6 +48,33 @@ enum Command {
     ListScenarios,
 }
 
+/// Adds the nearest name to an error about a command, an option or a value.
+fn suggest(error: &mut clap::Error) {
+    let text = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let all = Args::command();
+    let (wrong, names, kind) = match (error.kind(), error.get(ContextKind::ValidValue)) {
+        (ErrorKind::InvalidValue, Some(ContextValue::Strings(values))) => {
+            (text(ContextKind::InvalidValue), values.clone(), ContextKind::SuggestedValue)
+        }
+        (ErrorKind::InvalidSubcommand, _) => {
+            let names = all.get_subcommands().map(|command| command.get_name().to_owned());
+            (text(ContextKind::InvalidSubcommand), names.collect(), ContextKind::SuggestedSubcommand)
+        }
+        (ErrorKind::UnknownArgument, _) => {
+            let command = std::env::args_os().nth(1).and_then(|name| all.find_subcommand(name)).unwrap_or(&all);
+            let options = command.get_arguments().filter(|option| !option.is_hide_set());
+            let names = options.filter_map(|option| Some(format!("--{}", option.get_long()?)));
+            (text(ContextKind::InvalidArg), names.collect(), ContextKind::SuggestedArg)
+        }
+        _ => return,
+    };
+    if let Some(name) = spelling::nearest(&wrong, names.iter().map(String::as_str)) {
+        error.insert(kind, ContextValue::String(name.to_owned()));
+        error.remove(ContextKind::ValidValue);
+        error.remove(ContextKind::Suggested);
+    }
+}
+
 pub fn main() -> ExitCode {
     // If the reader of a pipe closes it, this process ends silently, as other programs do.
     // SAFETY: no other code handles signals, and no other thread runs yet.
@@ -53,7 +83,8 @@ pub fn main() -> ExitCode {
     let parsed = command.try_get_matches().and_then(|matches| Args::from_arg_matches(&matches));
     let args = match parsed {
         Ok(args) => args,
-        Err(error) => {
+        Err(mut error) => {
+            suggest(&mut error);
             let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
             let _ = error.print(); // the terminal may be gone
             return ExitCode::from(code);

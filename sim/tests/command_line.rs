@@ -54,6 +54,72 @@ fn commands_of_the_readme_print_what_it_shows() {
     }
 }
 
+/// Runs the scenario with this text. Returns the exit code and all that is printed.
+fn run_text(name: &str, scenario: &str) -> (Option<i32>, String) {
+    let file = folder(name).join("scenario.toml");
+    fs::write(&file, format!("claim = 'Any.'\n{scenario}")).expect("it can be written");
+    let output = cargo_sim(&["run", &file.display().to_string(), "--no-save"]);
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn short_kills_of_the_leader_give_a_verdict_in_five_lines() {
+    let kills = "faults = [{ kind = 'kill', on = 'leader', every_ms = 5_000, duration_ms = 500 }]";
+    let (code, text) = run_text("first", &format!("run_ms = 20_000\nworkload.mix.lease = 0\n{kills}"));
+    assert!(code == Some(0) && text.starts_with("verdict   holds") && text.lines().count() == 5, "{text}");
+}
+
+#[test]
+fn an_undecided_run_says_what_to_change() {
+    let (code, text) = run_text(
+        "undecided",
+        "run_ms = 5_000\nfaults = [{ kind = 'kill', on = 'learner', at_ms = [1_000], duration_ms = 500 }]",
+    );
+    assert_eq!(code, Some(2), "{text}");
+    assert!(text.contains("Change its `on`") && text.contains("or expect fewer"), "{text}");
+}
+
+#[test]
+fn a_red_run_begins_with_its_cause_and_the_rest_needs_a_flag() {
+    let run = ["run", "network/isolated-member-reads", "--seed", "8", "--inject-bug", "stale-read", "--no-save"];
+    let [brief, whole] = [&[][..], &["--verbose"]].map(|more| cargo_sim(&[&run[..], more].concat()).stdout);
+    let [brief, whole] = [brief, whole].map(|text| String::from_utf8(text).expect("the report is text"));
+    let story = brief.lines().position(|line| line.ends_with("what led to this:"));
+    assert!(story.is_some_and(|line| line < 10) && brief.lines().count() < 30, "{brief}");
+    assert!(whole.starts_with("verdict ") && whole.contains("\nhash ") && !brief.contains("\nhash "), "{whole}");
+}
+
+#[test]
+fn a_mistyped_name_gets_the_nearest_one() {
+    let (_, text) =
+        run_text("mistyped", "workload.ops_per_sec = 5\nfaults = [{ kind = 'slow-fsync' }, { kind = 'crash' }]");
+    for name in ["ops_per_second", "slow_fsync", "kill"] {
+        assert!(text.contains(&format!("did you mean {name}?")), "{text}");
+    }
+    let cases: [(&[&str], &str); 4] = [
+        (&["run", CALM, "--inject-bug", "stale_read"], "'stale-read'"),
+        (&["run", CALM, "--sed", "1"], "'--seed'"),
+        (&["swep"], "'sweep'"),
+        (&["sweep", "leases"], "the family lease?"),
+    ];
+    for (args, name) in cases {
+        let text = String::from_utf8(cargo_sim(args).stderr).expect("the error is text");
+        assert!(text.contains(name) && text.lines().count() < 10, "{args:?}: {text}");
+    }
+}
+
+#[test]
+fn a_sweep_takes_a_family_or_a_folder() {
+    let output = cargo_sim(&["sweep", "lease", "scenarios/clock", "--seeds", "1..1", "--inject-bug", "panic"]);
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.starts_with("runs       3: "), "{text}");
+}
+
+#[test]
+fn it_tells_its_version() {
+    assert!(String::from_utf8_lossy(&cargo_sim(&["--version"]).stdout).contains(env!("CARGO_PKG_VERSION")));
+}
+
 /// The checkers and `check-history` must agree.
 #[test]
 fn the_saved_calls_of_a_run_that_holds_are_linearizable() {

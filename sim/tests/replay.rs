@@ -53,7 +53,7 @@ fn the_replay_stops_as_the_member_did_and_its_end_is_a_scenario() {
     assert!(events.contains("n2 received: ") && events.contains("is asked for: put"), "{events}");
     assert!(dir.join("runs/replay-m0/page.html").exists());
 
-    let (code, text) = cargo_sim(&["run", "end.toml", "--runs", "runs"], &dir);
+    let (code, text) = cargo_sim(&["run", "end.toml", "--verbose", "--runs", "runs"], &dir);
     assert!(code == Some(0) && text.contains("(kill): 1 planned, 1 injected"), "{text}");
     let (code, text) = cargo_sim(&["shrink", "end.toml", "--inject-bug", "early-durable", "--time", "5s"], &dir);
     assert_eq!(code, Some(0), "{text}");

@@ -28,7 +28,7 @@ impl Server {
     /// The runs of each test are saved in a folder of its own.
     fn start(test: &str, args: &[&str]) -> Server {
         let mut command = Command::new(PROGRAM);
-        command.args(["serve", "--until-stdin-closes", "--runs"]).arg(folder(test)).args(args);
+        command.args(["serve", "--verbose", "--until-stdin-closes", "--runs"]).arg(folder(test)).args(args);
         command.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
         let mut output = BufReader::new(process.stdout.take().expect("it is a pipe"));

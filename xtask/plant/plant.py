@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import resource
 import signal
 import subprocess
@@ -13,6 +14,8 @@ from concurrent.futures import ThreadPoolExecutor
 from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
+
+import guarantees
 
 EXPLAINED = Path(__file__).with_name("plant.toml")
 # A step that needs more processor time than this is a hang, and the bug is found. Time on the clock would depend on the machine's load.
@@ -84,7 +87,17 @@ STEPS = [
     Step("tests of the core", "detcd_core", paths=("node/core/",)),
     Step("tests of the node", "detcd_node"),
 ]
+# Seeds of each scenario that attacks a guarantee.
+ATTACK_SEEDS = 2
+SWARM_SEEDS = 24
 SIMULATOR = {step.name for step in STEPS if step.runs}
+
+
+def attacks(guarantee: guarantees.Guarantee) -> list[Step]:
+    """The swarm comes last, so that a scenario with a claim of its own is named if one fails."""
+    names = [name for name in guarantee.scenarios if name != "mixed/swarm"]
+    steps = [Step(name, "judge", " ".join(f"{name}#{seed}" for seed in range(1, ATTACK_SEEDS + 1))) for name in names]
+    return steps + ([swarm(1, SWARM_SEEDS)] if len(names) < len(guarantee.scenarios) else [])
 
 
 class Build:
@@ -92,6 +105,9 @@ class Build:
         self.out = out
         self.bugs: list[Bug] = []
         self.seconds_max: dict[Step, int] = {}
+        chosen = out / "guarantee"
+        self.guarantee = guarantees.read(chosen.read_text(encoding="utf-8").strip()) if chosen.exists() else None
+        self.steps = attacks(self.guarantee) if self.guarantee else STEPS
         if not (out / "build.json").exists():
             return  # no bug was selected
         build = json.loads((out / "build.json").read_bytes())
@@ -132,7 +148,7 @@ class Build:
     def judge(self, bug: Bug) -> None:
         """The first line of the verdict is the step that has found the bug, or empty. The step's output follows."""
         verdict = "\n"
-        for step in steps_of(bug):
+        for step in self.steps_of(bug):
             passes, _, output = self.run(step, bug.ordinal, self.seconds_max[step])
             if "simulated time stood still" in output:  # a busy machine may look like a hang
                 passes, _, output = self.run(step, bug.ordinal, self.seconds_max[step])
@@ -148,9 +164,8 @@ class Build:
     def finder(self, bug: Bug) -> str:
         return self.verdict(bug).read_text(encoding="utf-8").partition("\n")[0]
 
-
-def steps_of(bug: Bug) -> list[Step]:
-    return [step for step in STEPS if any(path in bug.file for path in step.paths)]
+    def steps_of(self, bug: Bug) -> list[Step]:
+        return [step for step in self.steps if any(path in bug.file for path in step.paths)]
 
 
 def describe(bug: Bug) -> str:
@@ -168,7 +183,26 @@ def part_of(file: str) -> str:
     return file.partition("/src/")[2].partition("/")[0].removesuffix(".rs")
 
 
+def failure(build: Build, bug: Bug) -> str:
+    """The run that has failed and its first checker, or else the step, which has then crashed or taken too long."""
+    found = re.search(r'(\S+, seed \d+): \[\s*"(\w+):', build.verdict(bug).read_text(encoding="utf-8"))
+    return f"{found[1]}: {found[2]}" if found else build.finder(bug) or "**none**"
+
+
+def report_guards(build: Build, title: str) -> int:
+    bugs = sorted(build.bugs, key=lambda bug: (bug.file, bug.line))
+    needed = sum(bool(build.finder(bug)) for bug in bugs)
+    changes = [bug.change.replace("|", "\\|") for bug in bugs]
+    rows = [f"| {bug.file}:{bug.line} | {change} | {failure(build, bug)} |\n" for bug, change in zip(bugs, changes, strict=True)]
+    table = f"{title}: a scenario fails without {needed} of {len(bugs)} guards.\n\n| guard | change | run that fails |\n|---|---|---|\n"
+    (build.out / "table.md").write_text(table + "".join(rows), encoding="utf-8")
+    print(table + "".join(rows), end="")
+    return int(needed == 0)
+
+
 def report(build: Build) -> int:
+    if build.guarantee:
+        return report_guards(build, build.guarantee.title)
     without_effect = tomllib.loads(EXPLAINED.read_text(encoding="utf-8"))["without_effect"]
     by_part: dict[str, Counter[str]] = {}
     missed = []
@@ -205,7 +239,7 @@ def main(out: Path, option: str) -> int:
     left = [bug for bug in build.bugs if not build.verdict(bug).exists()]
     pool = ThreadPoolExecutor(len(os.sched_getaffinity(0)))
     try:
-        list(pool.map(build.measure, [step for step in STEPS if any(step in steps_of(bug) for bug in left)]))
+        list(pool.map(build.measure, [step for step in build.steps if any(step in build.steps_of(bug) for bug in left)]))
         list(pool.map(build.judge, left))
     finally:
         pool.shutdown(cancel_futures=True)

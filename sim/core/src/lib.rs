@@ -4,9 +4,9 @@
 //!
 //! 1. `world`: the executor, disks, network, clocks and processes. It does not know that it is part of a test.
 //! 2. `history`: the events of a run. `model` is what a correct etcd answers, and `describe` puts both into words.
-//! 3. `checkers`: one guarantee each, checked against the history as it grows.
+//! 3. `checkers`: one guarantee each, checked against the history as it grows. `fields` reads TOML tables.
 //! 4. `monitor`: observes a run, keeps its history and hash, and feeds the checkers.
-//! 5. `fields` reads TOML tables. `injected_bugs` proves the checkers. `workload` has the clients and the operator.
+//! 5. `injected_bugs` proves the checkers. `workload` has the clients and the operator.
 //! 6. `programs`: a user's own programs, and their checks. `faults`: what can go wrong.
 //! 7. `scenario`: reads what is to happen, and plans it from the seed.
 //! 8. `engine`: executes a plan.

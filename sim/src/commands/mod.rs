@@ -19,6 +19,7 @@ pub mod real;
 pub mod replay;
 mod repro;
 pub mod run;
+mod run_progress;
 pub mod serve;
 pub mod show;
 pub mod shrink;

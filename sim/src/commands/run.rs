@@ -20,12 +20,12 @@ use detcd_sim_core::{
     scenario::schedule::Schedule,
     world::seed::Seed,
 };
-use indicatif::ProgressBar;
 use tracing_subscriber::{filter::Targets, fmt::time::FormatTime, prelude::*};
 
 use super::{
-    common::{ForkOptions, RUNS, RunOptions, progress_bar, usage_error},
+    common::{ForkOptions, RUNS, RunOptions, usage_error},
     repro,
+    run_progress::RunProgress,
 };
 
 /// Run one scenario with one seed, and report what the checkers found.
@@ -86,6 +86,9 @@ pub struct Results {
     /// Never save the run
     #[arg(long, hide = true)]
     no_save: bool,
+    /// Print the whole report: every violation, the last calls and events before it, each checker and the run's hash
+    #[arg(long, short, conflicts_with = "json")]
+    verbose: bool,
     /// Print one line of JSON instead of the report
     #[arg(long)]
     json: bool,
@@ -116,15 +119,11 @@ pub fn main(args: &Args) -> u8 {
         Err(error) => return usage_error(error),
     };
     let started = Instant::now();
-    let total = plan.scenario.run_ms + plan.scenario.recovery_phase_ms;
-    let bar = if args.results.json { ProgressBar::hidden() } else { progress_bar(total) };
+    let progress = RunProgress::new(&plan, args.results.json);
     // A run that is not saved is one of many trials, as for `shrink`.
     let execute = if args.results.no_save { runner::run } else { repetition::run };
-    let run = execute(&plan, &|now| {
-        bar.set_position(now.as_millis() as u64);
-        bar.set_message(format!("{:.1} s of {:.1} s simulated", now.as_secs_f64(), total as f64 / 1e3));
-    });
-    bar.finish_and_clear();
+    let run = execute(&plan, &|now| progress.show(now));
+    progress.finish();
     let mut summary = Summary::new(&args.run.scenario.display().to_string(), &plan, &run, started.elapsed());
     // With options of its own, a repro file is a scenario as any other.
     let has_options =
@@ -181,7 +180,8 @@ impl Results {
         };
         let text = match self.json {
             true => serde_json::to_string(summary).expect("a summary can be written as JSON") + "\n",
-            false => text + &saved,
+            false if self.verbose => text + &saved,
+            false => report::brief(summary, plan, run) + &saved,
         };
         let _ = io::stdout().write_all(text.as_bytes()); // nobody may read it any more
     }

@@ -120,7 +120,8 @@ fn shrink(args: &Args, plan: &Plan) -> Result<(), String> {
         return Err(error);
     }
     let out = args.out.display();
-    println!("failure   {}", best.found.failure);
+    let failure = best.found.failure.to_string();
+    println!("failure   {failure}{}", if failure.contains('#') { " (# stands for any number or value)" } else { "" });
     println!("faults    {} of {faults} are left{}", best.faults.len(), needs.explain(best.faults.len()));
     if let Some(calls) = &best.calls {
         println!("calls     {} are left", calls.len());

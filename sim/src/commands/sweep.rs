@@ -13,6 +13,7 @@ use detcd_sim_core::{
     history::failure::{Failed, Failure},
     injected_bugs::BugChoice,
     report::{RunResult, Summary, program},
+    scenario::built_in,
     world::seed::Seed,
 };
 use indicatif::ProgressBar;
@@ -30,7 +31,7 @@ const REPEATED: u64 = 20;
 ///
 /// Runs that failed in the same way are listed together, with the command that repeats the smallest one. The three
 /// smallest of them are saved.
-#[derive(clap::Args)]
+#[derive(Clone, clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  all runs hold\n  \
     1  a run violates a guarantee, was aborted, ended without a report, or gave another hash when it was repeated\n  \
@@ -38,7 +39,7 @@ const REPEATED: u64 = 20;
     In GitHub Actions the failures are also shown beside the scenario files and in the summary of the job,\n\
     for shards by `cargo sim merge DIR`.")]
 pub struct Args {
-    /// The scenario files
+    /// Scenario files, folders of them, or families such as crash
     #[arg(required = true)]
     scenarios: Vec<PathBuf>,
     /// The seeds, including the last one. The default is a hundred that are new each day, or with --time all that there is time for
@@ -126,12 +127,31 @@ impl FromStr for Shard {
 type Item = (PathBuf, u64);
 
 pub fn main(args: &Args) -> u8 {
+    let args = &Args { scenarios: args.scenarios.iter().flat_map(|path| scenarios_of(path)).collect(), ..args.clone() };
     for scenario in &args.scenarios {
         if let Err(code) = load_scenario(scenario) {
             return code;
         }
     }
     sweep(args).unwrap_or_else(usage_error)
+}
+
+/// The scenarios in this folder and below it, or those of this family. Anything else stands for itself.
+fn scenarios_of(path: &Path) -> Vec<PathBuf> {
+    let mut files = files_in(path);
+    if files.is_empty() && !path.is_file() {
+        files.extend(built_in::family(&path.to_string_lossy()).into_iter().map(PathBuf::from));
+    }
+    if files.is_empty() { vec![path.to_owned()] } else { files }
+}
+
+fn files_in(folder: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let files = entries.flat_map(|entry| match entry.file_type() {
+        Ok(kind) if kind.is_dir() => files_in(&entry.path()),
+        _ => Vec::from_iter(Some(entry.path()).filter(|path| path.extension().is_some_and(|it| it == "toml"))),
+    });
+    files.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn sweep(args: &Args) -> Result<u8, String> {

@@ -61,7 +61,7 @@ impl Scenario {
 
     /// The report also has all that the programs print.
     fn run(&self) -> Report {
-        self.sim(&["run", "in/scenario.toml", "--log", "programs=info"])
+        self.sim(&["run", "in/scenario.toml", "--verbose", "--log", "programs=info"])
     }
 
     fn hash(&self, seed: u64) -> String {

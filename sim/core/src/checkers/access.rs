@@ -119,7 +119,7 @@ impl Checker for Access {
             Event::Started { node, .. } => {
                 self.members[*node] = Member { forgot_at: event.sequence, index_at_start: self.states.len() - 1 };
             }
-            Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } } => {
+            Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } | NodeEvent::Repairing { .. } } => {
                 self.members[*node].forgot_at = event.sequence;
             }
             _ => {}

@@ -7,7 +7,8 @@
 //!   transfer its leadership, its disk stalls, a member comes back with a later term, or lost packets keep it from the quorum
 //!   for an election timeout.
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
-//! - Within [`CAUGHT_UP`], a healthy member applies what its healthy leader had committed.
+//! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what that had committed. No
+//!   further write may be needed for it.
 //! - Within [`ENDED`], the process of a healthy member ends after the member was removed. After a fault, or
 //!   the end of any process, the member's streams may be dead. It opens new ones after the read timeout, and only these may
 //!   tell it of its removal. A member that has applied nothing is not checked: it may still be asking for its cluster.
@@ -63,6 +64,8 @@ pub struct Availability {
     /// Commit indexes of the leader and when it had them, oldest first: those of the last [`CAUGHT_UP`], and one before.
     committed: VecDeque<(Nanos, u64)>,
     checked_at: Nanos,
+    /// An entry whose commit is awaited, and a time at which the leader had it.
+    awaited: (u64, Nanos),
     /// The member and the time of each open write.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
     /// When a write of each client at each node first returned, since that node is healthy.
@@ -80,6 +83,8 @@ struct Member {
     leads: bool,
     /// The leader that it follows; itself if it leads; 0 if it knows none.
     follows: u64,
+    last: u64,
+    committed: u64,
     applied: u64,
 }
 
@@ -100,6 +105,7 @@ impl Availability {
             may_step_down: false,
             committed: VecDeque::new(),
             checked_at: Nanos(0),
+            awaited: (0, Nanos(0)),
             writes: BTreeMap::new(),
             first_returns: BTreeMap::new(),
             served_at: Nanos(0),
@@ -158,6 +164,11 @@ impl Checker for Availability {
 impl Availability {
     fn node_event(&mut self, at: Nanos, node: NodeNumber, event: &NodeEvent) -> Finding {
         match event {
+            NodeEvent::Appended { index, .. } => self.members[node].last = index.0,
+            NodeEvent::Committed { index } => self.members[node].committed = index.0,
+            _ => {}
+        }
+        match event {
             NodeEvent::RoleChanged { role, term, leader } => {
                 let led = self.healthy.leader().filter(|(leader, _)| *leader == node);
                 let leads = *role == Role::Leader;
@@ -173,6 +184,7 @@ impl Availability {
                 }
                 if leads {
                     self.committed.clear();
+                    self.awaited = (0, at);
                     self.may_step_down = false;
                 }
             }
@@ -287,6 +299,15 @@ impl Availability {
         }
         let Some((leader, led_since)) = self.healthy.leader() else { return Ok(CHECKED) };
         let due = Nanos(now.0.saturating_sub(CAUGHT_UP * self.election_ns));
+        let Member { last, committed, .. } = self.members[leader];
+        let (awaited, since) = self.awaited;
+        if committed >= awaited.min(last) {
+            self.awaited = (last, now);
+        } else if since.max(led_since).max(quorum_since) <= due {
+            let expected = format!("to commit entry {awaited}, which it had by {since}, as a quorum is healthy");
+            let got = format!("it has committed entry {committed}");
+            return Violation::new(format!("the leader {leader}"), expected, got).at_index(awaited).report();
+        }
         let Some((_, target)) = self.committed.iter().rfind(|(at, _)| *at <= due) else { return Ok(CHECKED) };
         // A removed member gets no entries. `check_removed` judges it.
         for node in self.healthy.nodes().filter(|node| self.latest_config.removed_at(*node).is_none()) {

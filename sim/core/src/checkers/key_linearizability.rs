@@ -21,6 +21,7 @@ use super::shared::{
     finding::{Checker, Counts, Finding, NOTHING, Stop, Violation},
     key_model::{KeyModel, KeyOp, Step, Value},
 };
+use crate::describe;
 use crate::history::{
     Auth, Body, Compare, Event, Field, KeyValue, Lease, Maintenance, OpId, Outcome, Range, Relation, Request, Stamped,
     Text, Txn,
@@ -192,6 +193,7 @@ impl KeyLinearizability {
 }
 
 fn check_key(key: &str, history: &[Operation<KeyOp>]) -> Finding {
+    let key = describe::key(key);
     let budget = Budget(CONFIGURATIONS_MIN + CONFIGURATIONS_PER_CALL * history.len() as u64);
     // Dozens of concurrent writes have too many orders. The order of the log is right nearly always.
     let verdict = match check_history(&KeyModel, &in_log_order(history), budget) {

@@ -5,29 +5,43 @@
 //! request. The checker compares this moment with the calls of clients. Which keys a revocation deletes, and that they go in one
 //! revision, is checked by `strict_serializability`.
 //!
-//! Clocks of nodes run fast or slow, so a lease may end earlier or later by a quarter of its time. The same goes for the time
-//! that it is said to have left. No lease ends during the alarm CORRUPT.
+//! Times are those of the members' clocks, with the drift that these had. A leader that has been healthy for [`SETTLED`] election timeouts
+//! beyond a lease's time has revoked it, within the bound for calls. No lease ends during the alarm CORRUPT.
 use std::collections::BTreeMap;
 
-use detcd_core::event::NodeEvent;
+use detcd_core::event::{NodeEvent, Role};
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-    log_replay::LogReplay,
+use super::{
+    CheckerConfig,
+    shared::{
+        clocks::{Clocks, RESOLUTION_NS},
+        finding::{CHECKED, Checker, Finding, NOTHING, Stop, Violation},
+        healthy::{Healthy, SETTLED},
+        latest_config::LatestConfig,
+        log_replay::LogReplay,
+        network_delays::NetworkDelays,
+        per_node::PerNode,
+    },
 };
 use crate::history::{
-    AlarmKind, Answer, Body, Event, Grant, Lease, Nanos, OpId, Outcome, Phase, Request, Stamped, TimeToLive,
+    AlarmKind, Answer, Body, Event, Grant, Lease, LeaseTold, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped,
+    TimeToLive,
 };
-use crate::model::Model;
 
-/// A healthy cluster revokes a lease at most five election timeouts and this after its time to live.
-const LATE_MS: u64 = 3_000;
+const MS: u64 = 1_000_000;
 
 pub struct Leases {
     election_ms: u64,
-    /// Whether the cluster is healthy in the recovery phase.
-    recovers: bool,
+    latency_bound_ms: u64,
     replay: LogReplay,
+    clocks: Clocks,
+    healthy: Healthy,
+    latest_config: LatestConfig,
+    delays: NetworkDelays,
+    /// The last entry that each node has applied.
+    applied: PerNode<u64>,
+    /// When each node last became leader.
+    elected_at: PerNode<Nanos>,
     /// Open questions about the time that a lease has left, with its last renewal before them.
     questions: BTreeMap<OpId, (i64, Stamp)>,
     /// Grants and renewals that have not returned.
@@ -37,8 +51,10 @@ pub struct Leases {
     revocations: BTreeMap<u64, (i64, bool)>,
     /// Clients' revoke calls that no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
-    /// When all faults had ended, or the alarm CORRUPT after them.
-    recovery: Option<Nanos>,
+    /// When the alarm CORRUPT was last seen.
+    alarmed_at: Nanos,
+    /// When it last looked for leases that are overdue.
+    checked_at: Nanos,
     last: Nanos,
 }
 
@@ -58,26 +74,35 @@ struct Stamp {
 
 struct State {
     ttl_ms: u64,
+    /// The entry that has granted it.
+    index: u64,
     /// The last grant or renewal that has succeeded: when it was called.
     renewed: Option<Stamp>,
-    /// When a client last tried to renew the lease, or got an answer.
+    /// When a client last tried to renew the lease or got an answer, or a leader renewed it.
     touched: Nanos,
     /// When it was revoked, and whether because it had expired.
     ended: Option<(Stamp, bool)>,
 }
 
 impl Leases {
-    pub fn new(model: Model, election_ms: u64, recovers: bool) -> Leases {
+    pub fn new(config: &CheckerConfig) -> Leases {
         Leases {
-            election_ms,
-            recovers,
-            replay: LogReplay::new(model),
+            election_ms: config.election_ms,
+            latency_bound_ms: config.latency_bound_ms,
+            replay: LogReplay::new(config.model()),
+            clocks: Clocks::default(),
+            healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
+            latest_config: LatestConfig::default(),
+            delays: NetworkDelays::default(),
+            applied: PerNode::default(),
+            elected_at: PerNode::default(),
             questions: BTreeMap::new(),
             calls: BTreeMap::new(),
             leases: BTreeMap::new(),
             revocations: BTreeMap::new(),
             revoke_calls: BTreeMap::new(),
-            recovery: None,
+            alarmed_at: Nanos(0),
+            checked_at: Nanos(0),
             last: Nanos(0),
         }
     }
@@ -100,8 +125,9 @@ impl Leases {
             }
             Outcome::Ok(_) => {
                 // A leader that was deposed a moment ago may not know of the revocation.
-                let late_ns = 2 * self.election_ms * 1_000_000;
-                if let Some((ended, _)) = state.ended.filter(|(ended, _)| ended.at.0 + late_ns < called.at.0) {
+                let is_late =
+                    |ended: Stamp| self.clocks.shortest(ended.at, called.at) > self.election_ms * MS + RESOLUTION_NS;
+                if let Some((ended, _)) = state.ended.filter(|(ended, _)| is_late(*ended)) {
                     let subject = format!("call {op}: renew lease {lease:x}");
                     let expected = format!("no such lease, as a member had applied its revocation at {}", ended.at);
                     let violation = Violation::new(subject, expected, "a renewal".to_owned());
@@ -110,19 +136,20 @@ impl Leases {
                 if state.renewed.is_none_or(|last| called.at > last.at) {
                     state.renewed = Some(called);
                 }
-                state.check_not_too_early(lease)
+                state.check_not_too_early(lease, &self.clocks)
             }
             Outcome::Failed(_) | Outcome::Unknown(_) => Ok(NOTHING),
         }
     }
 
-    /// A new leader lets each lease live an election timeout longer. Only whole seconds are told.
+    /// A new leader lets each lease live an election timeout longer. A leader's time is that of its last tick, which may be half an election
+    /// timeout ago. Only whole seconds are told.
     fn check_time_left(&self, op: OpId, lease: i64, renewed: Stamp, outcome: &Outcome) -> Finding {
         let &Outcome::Ok(Answer { body: Body::TimeToLive { granted: granted @ 1.., left, .. }, .. }) = outcome else {
             return Ok(NOTHING);
         };
-        let passed_ms = (self.last.0 - renewed.at.0) / 1_000_000;
-        let least = granted - 1 - (passed_ms * 5 / 4 / 1_000) as i64;
+        let passed_ms = (self.clocks.longest(renewed.at, self.last) + RESOLUTION_NS) / MS + self.election_ms / 2;
+        let least = granted - passed_ms.div_ceil(1_000) as i64;
         let most = granted + self.election_ms.div_ceil(1_000) as i64;
         if (least..=most).contains(&left) {
             return Ok(CHECKED);
@@ -133,10 +160,40 @@ impl Leases {
     }
 
     /// Other open calls may be about an earlier lease with this id.
-    fn granted(&mut self, grant: OpId, lease: i64, ttl: i64) {
+    fn granted(&mut self, grant: OpId, index: u64, lease: i64, ttl: i64) {
         self.calls.retain(|op, call| *op == grant || call.lease != lease);
         self.questions.retain(|_, (other, _)| *other != lease);
-        self.leases.insert(lease, State { ttl_ms: ttl as u64 * 1_000, renewed: None, touched: self.last, ended: None });
+        self.leases
+            .insert(lease, State { ttl_ms: ttl as u64 * 1_000, index, renewed: None, touched: self.last, ended: None });
+    }
+
+    /// A new leader gives a lease an election timeout on top of what it has left, which is a second at least. The old one may have renewed
+    /// it for so long.
+    fn check_grace(&self, node: NodeNumber, lease: i64, now: Stamp) -> Finding {
+        let elected_at = self.elected_at[node];
+        let led_ms = (self.clocks.own(node, elected_at, now.at) + RESOLUTION_NS) / MS;
+        let least_ms = 1_000 + self.election_ms;
+        if led_ms >= least_ms || self.leases.get(&lease).is_none_or(|state| state.touched >= elected_at) {
+            return Ok(NOTHING);
+        }
+        let expected = format!("a new leader to let it live for {least_ms} ms at least");
+        let got = format!("{node} finds it expired after it has led for {led_ms} ms");
+        Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease).between(vec![now.event]).report()
+    }
+
+    /// A leader that has applied the grant of a lease knows it until it has applied its revocation.
+    fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, now: Stamp) -> Finding {
+        let Some(state) = self.leases.get_mut(&lease) else { return Ok(NOTHING) };
+        if told == LeaseTold::Renewed {
+            state.touched = now.at;
+        }
+        if told != LeaseTold::Missing || state.ended.is_some() || self.applied[node] < state.index {
+            return Ok(NOTHING);
+        }
+        let expected = "the lease to exist, as no member has applied its revocation";
+        let violation =
+            Violation::new(format!("{node} is asked about lease {lease:x}"), expected, "there is no such lease");
+        violation.about_lease(lease).between(vec![now.event]).report()
     }
 
     fn revoked(&mut self, request: u64, now: Stamp) -> Finding {
@@ -145,16 +202,16 @@ impl Leases {
         if state.ended.is_none() {
             state.ended = Some((now, expired));
         }
-        state.check_not_too_early(lease)
+        state.check_not_too_early(lease, &self.clocks)
     }
 }
 
 impl State {
     /// Checks that the lease has not expired too early.
-    fn check_not_too_early(&self, lease: i64) -> Finding {
+    fn check_not_too_early(&self, lease: i64, clocks: &Clocks) -> Finding {
         let (Some((ended, true)), Some(renewed)) = (self.ended, self.renewed) else { return Ok(NOTHING) };
-        let lived_ms = ended.at.0.saturating_sub(renewed.at.0) / 1_000_000;
-        if ended.at < renewed.at || lived_ms >= self.ttl_ms * 3 / 4 {
+        let lived_ms = (clocks.longest(renewed.at, ended.at) + RESOLUTION_NS) / MS;
+        if ended.at < renewed.at || lived_ms >= self.ttl_ms {
             return Ok(CHECKED);
         }
         let expected = format!("it to live for {} ms after the call of {}", self.ttl_ms, renewed.at);
@@ -168,11 +225,10 @@ impl Checker for Leases {
     fn observe(&mut self, stamped: &Stamped) -> Finding {
         let now = Stamp { at: stamped.at, event: stamped.sequence };
         self.last = now.at;
+        self.check_not_overdue(stamped)?;
+        self.observe_cluster(stamped);
         // `strict_serializability` reports what is wrong with the log.
         let write = self.replay.observe(stamped).ok().flatten().and_then(|entry| entry.write);
-        if self.recovery.is_some() && self.replay.model.state().has_alarm(AlarmKind::Corrupt) {
-            self.recovery = Some(now.at);
-        }
         match &stamped.event {
             Event::Call { op, request: Request::TimeToLive(TimeToLive { lease, .. }), .. } => {
                 let renewed = self.leases.get(lease).and_then(|state| state.renewed);
@@ -197,48 +253,77 @@ impl Checker for Leases {
                     self.revocations.insert(request.0, (lease, false));
                 }
             }
-            Event::Node { event: NodeEvent::LeaseExpired { lease, request }, .. } => {
+            Event::Node { node, event: NodeEvent::RoleChanged { role: Role::Leader, .. } } => {
+                self.elected_at[*node] = now.at
+            }
+            Event::Node { node, event: NodeEvent::LeaseExpired { lease, request } } => {
                 self.revocations.insert(request.0, (lease.0, true));
+                return self.check_grace(*node, lease.0, now);
             }
             Event::Node {
-                event: NodeEvent::Applied { request, .. } | NodeEvent::Previewed { request, .. }, ..
+                event: NodeEvent::Applied { request, index, .. } | NodeEvent::Previewed { request, index, .. },
+                ..
             } if request.0 != 0 => {
                 match write.map(|write| (write.op, write.answer)) {
-                    Some((op, Ok(Body::Grant { lease, ttl }))) => self.granted(op, lease, ttl),
+                    Some((op, Ok(Body::Grant { lease, ttl }))) => self.granted(op, index.0, lease, ttl),
                     Some((_, Err(_))) => drop(self.revocations.remove(&request.0)),
                     _ => {}
                 }
                 return self.revoked(request.0, now);
             }
-            Event::Phase(Phase::Recovery) => self.recovery = Some(now.at),
-            Event::Phase(Phase::Over) => return self.check_not_overdue(),
+            Event::LeaseTold { node, lease, told, .. } => return self.told(*node, *lease, *told, now),
             _ => {}
         }
         Ok(NOTHING)
     }
+
+    /// The leases that have ended in time.
+    fn finish(&mut self) -> Finding {
+        Ok(self.leases.values().filter(|state| state.ended.is_some()).fold(NOTHING, |counts, _| counts + CHECKED))
+    }
 }
 
 impl Leases {
-    /// Checks that a lease has ended if no client renewed it for a long time.
-    fn check_not_overdue(&self) -> Finding {
-        let Some(recovery) = self.recovery.filter(|_| self.recovers) else { return Ok(NOTHING) };
-        let mut counts = NOTHING;
-        for (lease, state) in self.leases.iter().filter(|(_, state)| state.renewed.is_some()) {
-            // Members raise a shorter time to live to 1.5 election timeouts, rounded up to whole seconds.
-            let shortest_ms = 3 * self.election_ms / 2 + 1_000;
-            let bound_ms = state.ttl_ms.max(shortest_ms) * 5 / 4 + 5 * self.election_ms + LATE_MS;
-            let idle_ms = (self.last.0 - state.touched.max(recovery).0) / 1_000_000;
-            if state.ended.is_some() {
-                counts += CHECKED;
-                continue;
-            }
-            if idle_ms <= bound_ms {
-                continue;
-            }
-            let expected = format!("it to end within {bound_ms} ms, as it lives for {} ms", state.ttl_ms);
-            let got = format!("it exists, although no client has renewed it for {idle_ms} ms");
-            return Violation::new(format!("lease {lease:x}"), expected, got).about_lease(*lease).report();
+    fn observe_cluster(&mut self, stamped: &Stamped) {
+        self.clocks.observe(stamped);
+        self.healthy.observe(stamped);
+        self.latest_config.observe(stamped);
+        self.delays.observe(stamped);
+        if self.replay.model.state().has_alarm(AlarmKind::Corrupt) {
+            self.alarmed_at = stamped.at;
         }
-        Ok(counts)
+        if let Event::Node {
+            node,
+            event: NodeEvent::Applied { index, .. } | NodeEvent::Recovered { applied: index, .. },
+        } = &stamped.event
+        {
+            self.applied[*node] = index.0;
+        }
+    }
+
+    /// Checks that a lease has ended if no client renewed it for a long time. Looks once in an election timeout.
+    fn check_not_overdue(&mut self, stamped: &Stamped) -> Result<(), Stop> {
+        let now = stamped.at;
+        if now.0 < self.checked_at.0 + self.election_ms * MS && stamped.event != Event::Phase(Phase::Over) {
+            return Ok(());
+        }
+        self.checked_at = now;
+        let Some((leader, _)) = self.healthy.leader() else { return Ok(()) };
+        let Some(serves_since) = self.healthy.serves_since(leader, &self.latest_config) else { return Ok(()) };
+        let delayed_until = self.delays.end_for_quorum(leader, &self.healthy, &self.latest_config);
+        let is_alarmed = self.replay.model.state().has_alarm(AlarmKind::Corrupt);
+        if is_alarmed || delayed_until.0 + self.latency_bound_ms * MS > now.0 {
+            return Ok(());
+        }
+        for (lease, state) in self.leases.iter().filter(|(_, state)| state.ended.is_none()) {
+            let bound_ms = state.ttl_ms + SETTLED * self.election_ms + self.latency_bound_ms;
+            let idle_ms = self.clocks.own(leader, state.touched.max(serves_since).max(self.alarmed_at), now) / MS;
+            if idle_ms > bound_ms {
+                let expected = format!("it to end within {bound_ms} ms, as it lives for {} ms", state.ttl_ms);
+                let got = format!("it exists, although no client has renewed it for {idle_ms} ms");
+                return Violation::new(format!("lease {lease:x}"), expected, got).about_lease(*lease).report();
+            }
+        }
+        Ok(())
     }
 }

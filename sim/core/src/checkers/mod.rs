@@ -4,9 +4,9 @@
 //! it can find, the replay of the log on the model, the logs of the members, the current membership.
 //!
 //! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
-//!   `contests`, `answers`, `access`.
+//!   `watch_progress`, `contests`, `answers`, `access`.
 //! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
-//!   `log_matching`, `election_safety`, `raft_rules`, `membership`, `own_writes`.
+//!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`.
 //! - Against what other clients were told, if the members are real processes: `revisions`.
 //! - Against what is tried beside the cluster: `trials`, `copies`.
 //! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
@@ -30,6 +30,8 @@ mod leases;
 mod log_matching;
 mod membership;
 mod own_writes;
+mod preconditions;
+mod quorums;
 mod raft_rules;
 mod recovery;
 mod revisions;
@@ -41,6 +43,7 @@ mod strict_serializability;
 mod tests;
 mod trials;
 mod watch;
+mod watch_progress;
 
 use detcd_node::config::Retention;
 
@@ -73,12 +76,17 @@ pub struct CheckerConfig {
     pub peer_connect_timeout_ms: u64,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
+    pub watch_progress_ms: u64,
     /// How much history the leader keeps, if it compacts.
     pub retention: Option<Retention>,
     /// Whether the data may reach the quota.
     pub has_quota: bool,
     /// Whether the scenario makes queues so short that a healthy member rejects requests.
     pub has_short_queues: bool,
+    /// Whether clients grant leases, watch, and make serializable reads.
+    pub has_leases: bool,
+    pub has_watches: bool,
+    pub has_serializable_reads: bool,
     /// Whether clients take locks, or campaign.
     pub has_contests: bool,
     /// Whether the scenario starts copies of members' disks.
@@ -87,6 +95,8 @@ pub struct CheckerConfig {
     pub has_users: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
+    /// Whether some processes are of an earlier release, which reports fewer events.
+    pub has_earlier_release: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
 }
@@ -109,15 +119,15 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 ///
 /// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
 /// correct store returns. Contradictions in the log, which only an expert can judge, come later.
-pub const CHECKERS: [(&str, Make); 22] = [
-    ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
+pub const CHECKERS: [(&str, Make); 25] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
-    ("serializable_reads", |_| make(serializable_reads::SerializableReads::default())),
-    ("leases", |config| {
-        let recovers = config.expected_outcome == ExpectedOutcome::Converges;
-        make(leases::Leases::new(config.model(), config.election_ms, recovers))
+    ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
+    ("serializable_reads", |config| {
+        make(serializable_reads::SerializableReads::default()).filter(|_| config.has_serializable_reads)
     }),
-    ("watch", |config| make(watch::Watch::new(config.latency_bound_ms))),
+    ("leases", |config| make(leases::Leases::new(config)).filter(|_| config.has_leases)),
+    ("watch", |config| make(watch::Watch::new(config)).filter(|_| config.has_watches)),
+    ("watch_progress", |config| make(watch_progress::WatchProgress::new(config))),
     ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
     ("answers", |config| make(answers::Answers::new(config))),
     ("access", |config| make(access::Access::new(config)).filter(|_| config.has_users)),
@@ -128,7 +138,9 @@ pub const CHECKERS: [(&str, Make); 22] = [
     ("state_machine_safety", |_| make(state_machine_safety::StateMachineSafety::default())),
     ("log_matching", |_| make(log_matching::LogMatching::default())),
     ("election_safety", |_| make(election_safety::ElectionSafety::default())),
-    ("raft_rules", |config| make(raft_rules::RaftRules::new(config.election_ms))),
+    ("raft_rules", |config| make(raft_rules::RaftRules::new(config))),
+    ("quorums", |config| make(quorums::Quorums::new(config))),
+    ("preconditions", |_| make(preconditions::Preconditions::default())),
     ("membership", |_| make(membership::Membership::default())),
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
     ("availability", |config| match config.expected_outcome {
@@ -146,9 +158,9 @@ pub const CHECKERS: [(&str, Make); 22] = [
     }),
 ];
 
-/// Checkers that see only what some faults record. Whether these must take effect is up to the scenario, so such a checker is
-/// left out of the results if it had nothing to check.
-const OF_FAULTS: [&str; 2] = ["trials", "copies"];
+/// Checkers that see only what some faults record, or what a member need not send. Whether that must happen is up to the scenario, so such
+/// a checker is left out of the results if it had nothing to check.
+const OPTIONAL: [&str; 4] = ["watch_progress", "trials", "copies", "preconditions"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))
@@ -160,8 +172,17 @@ pub fn all(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
 }
 
 /// Those that need not know what clients call.
-pub const OF_MEMBERS: [&str; 7] =
-    ["trials", "durability", "state_machine_safety", "log_matching", "election_safety", "raft_rules", "membership"];
+pub const OF_MEMBERS: [&str; 9] = [
+    "trials",
+    "durability",
+    "state_machine_safety",
+    "log_matching",
+    "election_safety",
+    "raft_rules",
+    "quorums",
+    "preconditions",
+    "membership",
+];
 
 pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
     all(config).into_iter().filter(|(name, _)| OF_MEMBERS.contains(name)).collect()
@@ -206,7 +227,7 @@ impl Checkers {
     /// What each checker has found until now, by its name.
     pub fn so_far(&self) -> Vec<(&'static str, Verdict)> {
         let is_idle = |(name, verdict): &(&str, Verdict)| {
-            OF_FAULTS.contains(name) && matches!(verdict, Verdict::Holds { checked: 0, .. })
+            OPTIONAL.contains(name) && matches!(verdict, Verdict::Holds { checked: 0, .. })
         };
         self.checkers.iter().map(|running| (running.name, running.verdict())).filter(|row| !is_idle(row)).collect()
     }

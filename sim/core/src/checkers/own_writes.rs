@@ -2,7 +2,7 @@
 //!
 //! How it checks: each entry that is no client's write must have a reason when it is proposed.
 //! - A transaction is a step of a `Lock` or `Campaign` at this member that has not succeeded.
-//! - A compaction keeps as much history as the retention says. Clocks may be off by a quarter. After the faults,
+//! - A compaction keeps as much history as the retention says, on its member's clock. After the faults,
 //!   compactions go on.
 //! - The alarm NOSPACE needs a quota. The alarm CORRUPT is always a violation: it is false, or members differ.
 //!
@@ -14,6 +14,7 @@ use detcd_node::config::Retention;
 use super::{
     CheckerConfig,
     shared::{
+        clocks::Clocks,
         finding::{CHECKED, Checker, Finding, NOTHING, Stop, Violation},
         log_replay::LogReplay,
     },
@@ -35,6 +36,7 @@ const ELECTED: u64 = 8;
 pub struct OwnWrites {
     config: CheckerConfig,
     replay: LogReplay,
+    clocks: Clocks,
     /// Each revision, and when the first member applied it.
     revisions: Vec<(Nanos, i64)>,
     /// Calls of `Lock` and `Campaign` that have not succeeded. A member may work on one after its client has given up.
@@ -46,6 +48,7 @@ pub struct OwnWrites {
 impl Checker for OwnWrites {
     fn observe(&mut self, event: &Stamped) -> Finding {
         let entry = self.replay.observe(event).map_err(Stop::into_undecided)?;
+        self.clocks.observe(event);
         let state = self.replay.model.state();
         if self.may_compact_since.is_some() && state.has_alarm(AlarmKind::Corrupt) {
             self.may_compact_since = Some(event.at);
@@ -83,7 +86,14 @@ impl OwnWrites {
     pub fn new(config: &CheckerConfig) -> OwnWrites {
         let replay = LogReplay::default();
         let revisions = vec![(Nanos(0), replay.model.store.revision())];
-        OwnWrites { config: *config, replay, revisions, entrants: BTreeMap::new(), may_compact_since: None }
+        OwnWrites {
+            config: *config,
+            replay,
+            clocks: Clocks::default(),
+            revisions,
+            entrants: BTreeMap::new(),
+            may_compact_since: None,
+        }
     }
 
     /// The error says what was expected.
@@ -91,7 +101,9 @@ impl OwnWrites {
         match write {
             Request::Compact(compact) => {
                 let newest = match self.config.retention.ok_or("no compaction, as there is no retention")? {
-                    Retention::Time(time) => self.revision_before(now, time.as_nanos() as u64 * 3 / 4),
+                    Retention::Time(time) => {
+                        self.last_revision(|at| self.clocks.own(node, at, now) >= time.as_nanos() as u64)
+                    }
                     Retention::Revisions(kept) => self.replay.model.store.revision() - kept,
                 };
                 if compact.revision > newest {
@@ -115,7 +127,7 @@ impl OwnWrites {
         if self.may_compact_since.is_none_or(|since| now.0 < since.0 + within_ns) {
             return Ok(NOTHING);
         }
-        let due = self.revision_before(now, within_ns);
+        let due = self.last_revision(|at| self.clocks.shortest(at, now) >= within_ns);
         let compacted = self.replay.model.state().compacted;
         if compacted < due {
             let expected =
@@ -126,9 +138,9 @@ impl OwnWrites {
         Ok(CHECKED)
     }
 
-    /// The revision of so many nanoseconds ago; 0 if that is before the run.
-    fn revision_before(&self, now: Nanos, ago_ns: u64) -> i64 {
-        self.revisions.iter().rfind(|(at, _)| at.0 + ago_ns <= now.0).map_or(0, |(_, revision)| *revision)
+    /// The last revision whose time is old enough; 0 if there is none.
+    fn last_revision(&self, is_old: impl Fn(Nanos) -> bool) -> i64 {
+        self.revisions.iter().rfind(|(at, _)| is_old(*at)).map_or(0, |(_, revision)| *revision)
     }
 }
 

@@ -9,13 +9,13 @@
 //! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate. Both
 //!   votes are durable.
 //! - A member that accepts entries has all of them on its disk.
-//! - A candidate has been granted a pre-vote by a majority, and a member that hears from a leader grants no vote. Neither
+//! - A candidate has been granted a pre-vote by a majority, and a member that hears from a leader neither asks for a vote nor grants one. Neither
 //!   holds for the target of a leader transfer. A member may repeat its vote, and does not hear a leader that it knows to be removed.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
 //! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that it
 //!   does not know to be committed.
 //! - No other member and no caller learns that a conf change is committed before this is durable on the member that says
-//!   so.
+//!   so. If it removes that member, it is durable on another one, too.
 //!
 //! What it does not see: whether a disk keeps what it reports as durable (see `durability`).
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,20 +25,24 @@ use detcd_core::{
     types::MemberId,
 };
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-    per_node::PerMember,
+use super::{
+    CheckerConfig,
+    shared::{
+        clocks::Clocks,
+        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+        per_node::PerMember,
+    },
 };
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// A member hears from its leader if the last message is not older than an election timeout divided by this. Members
-/// measure the timeout with their own clocks, which may run fast.
-const HEARS_DIVISOR: u64 = 2;
+/// Members count an election timeout in ticks. So many may come right after a message: one that is due, and one that has waited with it.
+const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
 pub struct RaftRules {
-    /// An election timeout, in simulated nanoseconds.
-    election_ns: u64,
+    /// A member hears from its leader for so long after a message, in nanoseconds on its own clock.
+    hears_ns: u64,
+    clocks: Clocks,
     members: PerMember<Member>,
     /// The members that granted a pre-vote, by the candidate and its term.
     pre_votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
@@ -119,6 +123,7 @@ impl Member {
 
 impl Checker for RaftRules {
     fn observe(&mut self, event: &Stamped) -> Finding {
+        self.clocks.observe(event);
         match &event.event {
             Event::Started { node, member } => self.members.started(*node, *member),
             Event::Node { node, event: what } => return self.node_event(event.at, *node, what),
@@ -139,11 +144,20 @@ fn broken_at(index: u64, node: NodeNumber, does: String, expected: String, got: 
 }
 
 impl RaftRules {
-    pub fn new(election_ms: u64) -> RaftRules {
-        RaftRules { election_ns: election_ms * 1_000_000, ..RaftRules::default() }
+    pub fn new(config: &CheckerConfig) -> RaftRules {
+        let ticks = config.election_ms / config.heartbeat_ms - EARLY_TICKS;
+        RaftRules { hears_ns: ticks * config.heartbeat_ms * 1_000_000, ..RaftRules::default() }
+    }
+
+    fn hears_leader(&self, node: NodeNumber, now: Nanos) -> bool {
+        self.members[node].heard_at.is_some_and(|heard_at| self.clocks.own(node, heard_at, now) < self.hears_ns)
     }
 
     fn node_event(&mut self, at: Nanos, node: NodeNumber, event: &NodeEvent) -> Finding {
+        if matches!(event, NodeEvent::RoleChanged { role: Role::PreCandidate, .. }) && self.hears_leader(node, at) {
+            let expected = "no election while a leader is alive".to_owned();
+            return broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into());
+        }
         let member = &mut self.members[node];
         member.may_have_left_term &= !matches!(event, NodeEvent::PersistStarted { .. } | NodeEvent::Sent { .. });
         match event {
@@ -204,7 +218,7 @@ impl RaftRules {
                 return Ok(counts + if names_later_term { NOTHING } else { self.sent(node, event, kind, term.0)? });
             }
             NodeEvent::Acknowledged { index, .. } if member.conf_changes.contains(&index.0) => {
-                return self.told(node, "answers a caller".into(), index.0);
+                return Ok(self.told(node, "answers a caller".into(), index.0)? + self.may_be_erased(node, index.0)?);
             }
             _ => {}
         }
@@ -229,8 +243,8 @@ impl RaftRules {
     /// The member gets a request for a vote or a pre-vote.
     fn asked(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, at: Nanos) {
         let is_successor = self.successors.contains(&(from, term));
+        let hears = self.hears_leader(node, at);
         let member = &mut self.members[node];
-        let hears = member.heard_at.is_some_and(|heard_at| at.0 < heard_at.0 + self.election_ns / HEARS_DIVISOR);
         let is_repeated = (member.written.term, member.written.vote) == (term, from);
         *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor && !is_repeated;
         if is_successor || kind == "vote" && !hears {
@@ -319,6 +333,16 @@ impl RaftRules {
             }
             _ => Ok(CHECKED),
         }
+    }
+
+    /// The member acknowledges the conf change at this index. If that has removed it, the caller may now erase its disk.
+    fn may_be_erased(&self, node: NodeNumber, index: u64) -> Finding {
+        let is_removed = self.members[node].removed.contains(&MemberId(self.members.id(node)));
+        if !is_removed || self.members.iter().any(|(other, _, it)| other != node && it.durable.commit >= index) {
+            return Ok(NOTHING);
+        }
+        let expected = format!("the disk of another member to know that conf change {index} is committed");
+        broken_at(index, node, "acknowledges its own removal".into(), expected, "only its own does".into())
     }
 
     fn committed(&mut self, node: NodeNumber, index: u64) -> Finding {

@@ -159,7 +159,7 @@ impl Revisions {
             (Watched::Created { revision }, Some(seen)) if seen.next == 0 => {
                 (seen.watch.start, seen.next) = (revision + 1, revision + 1)
             }
-            (Watched::Progress { revision }, Some(seen)) => seen.next = seen.next.max(revision + 1),
+            (Watched::Progress { revision, .. }, Some(seen)) => seen.next = seen.next.max(revision + 1),
             (Watched::Events { events, .. }, Some(seen)) => {
                 let subject = || format!("watch {}", watcher.0);
                 let revisions = || events.iter().map(|event| event.kv.modified);

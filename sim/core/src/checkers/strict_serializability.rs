@@ -40,6 +40,8 @@ pub struct StrictSerializability {
     /// Calls that may still return or take effect, and writes that must not take effect any more.
     calls: BTreeMap<OpId, Call>,
     newest: NewestAnswer,
+    /// The acknowledged write that has made each revision, and the event with which it returned.
+    writes: BTreeMap<i64, (OpId, u64)>,
     /// The last revision of a compaction that has returned.
     compacted: i64,
     /// The id of each node's member.
@@ -51,6 +53,8 @@ pub struct StrictSerializability {
 struct Call {
     node: NodeNumber,
     request: Request,
+    /// The number of its event.
+    called: u64,
     /// The newest answer that returned before this call began.
     newest_before: NewestAnswer,
     /// The last compaction that returned before this call began.
@@ -64,6 +68,8 @@ struct Call {
 struct Applied {
     index: u64,
     revision: i64,
+    /// Whether it has made this revision.
+    is_change: bool,
     /// The right answer.
     answer: Result<Body, Refusal>,
 }
@@ -71,7 +77,9 @@ struct Applied {
 impl Checker for StrictSerializability {
     fn observe(&mut self, event: &Stamped) -> Finding {
         let finding = match self.replay.observe(event) {
-            Ok(Some(entry)) => entry.write.map_or(Ok(NOTHING), |write| self.applied(entry.index, write)),
+            Ok(Some(entry)) => {
+                entry.write.map_or(Ok(NOTHING), |write| self.applied(entry.index, entry.revision_before, write))
+            }
             Ok(None) => self.update(event),
             Err(stop) => Err(stop),
         };
@@ -101,7 +109,9 @@ impl StrictSerializability {
                 if request.writes() || request.reads_keys() && !request.is_serializable() {
                     let (node, request, newest_before) = (*node, request.clone(), self.newest);
                     let compacted_before = self.compacted;
-                    let call = Call { node, request, newest_before, compacted_before, applied: None, failed: None };
+                    let called = event.sequence;
+                    let call =
+                        Call { node, request, called, newest_before, compacted_before, applied: None, failed: None };
                     self.calls.insert(*op, call);
                 }
                 Ok(NOTHING)
@@ -133,11 +143,11 @@ impl StrictSerializability {
     }
 
     /// A write took effect.
-    fn applied(&mut self, index: u64, write: AppliedWrite) -> Finding {
+    fn applied(&mut self, index: u64, revision_before: i64, write: AppliedWrite) -> Finding {
         let AppliedWrite { op, answer, .. } = write;
         let revision = self.replay.model.store.revision();
         let Some(call) = self.calls.get_mut(&op) else { return Ok(NOTHING) };
-        call.applied = Some(Applied { index, revision, answer });
+        call.applied = Some(Applied { index, revision, is_change: revision > revision_before, answer });
         match call.failed.clone() {
             Some(why) => call.check_failure(op, &why),
             None => Ok(NOTHING),
@@ -156,6 +166,9 @@ impl StrictSerializability {
         }
         if call.request.writes() {
             check_write(op, &call, answer)?;
+            if call.applied.as_ref().is_some_and(|applied| applied.is_change) {
+                self.writes.insert(answer.revision, (op, event));
+            }
         } else {
             self.check_read(event, op, &call, answer)?;
         }
@@ -172,6 +185,8 @@ impl StrictSerializability {
         }
         let newest = call.newest_before;
         if answer.revision < newest.revision {
+            let newest = self.missed_write(call, answer).unwrap_or(newest);
+            let violation = |expected, got| violation(expected, got).about_call(op).contradicting(newest.op);
             let since =
                 format!("as call {} had returned revision {} before this call began", newest.op, newest.revision);
             let got = describe::answer(answer);
@@ -209,6 +224,19 @@ impl StrictSerializability {
             }
             Err(refusal) => violation(refusal.to_string(), describe::answer(answer)).report(),
         }
+    }
+
+    /// The last write that had returned before this read began, and that the read does not show.
+    fn missed_write(&self, read: &Call, answer: &Answer) -> Option<NewestAnswer> {
+        let right_at = |revision| self.replay.model.read_keys(&read.request, &State::at(revision));
+        let is_missed = |revision: i64| {
+            let right = right_at(revision);
+            right != right_at(revision - 1) && right.as_ref() != Ok(&answer.body)
+        };
+        let mut later = self.writes.range(answer.revision + 1..);
+        let (revision, (op, _)) =
+            later.rfind(|(revision, (_, returned))| *returned < read.called && is_missed(**revision))?;
+        Some(NewestAnswer { revision: *revision, op: *op })
     }
 
     fn failed(&mut self, op: OpId, error: &str) -> Finding {
@@ -267,7 +295,7 @@ impl StrictSerializability {
 impl Call {
     /// The write failed for certain: it must not be applied, unless the store refuses it for this reason.
     fn check_failure(&self, op: OpId, why: &str) -> Finding {
-        let Some(Applied { index, revision, answer }) = &self.applied else { return Ok(NOTHING) };
+        let Some(Applied { index, revision, answer, .. }) = &self.applied else { return Ok(NOTHING) };
         let expected = match answer {
             Err(refusal) if Refusal::of(why) == Some(*refusal) => return Ok(CHECKED),
             Err(refusal) => refusal.to_string(),

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use detcd_core::event::NodeEvent;
 
+use super::CheckerConfig;
 use super::shared::{
     finding::{CHECKED, Checker, Counts, Finding, NOTHING, Stop, Violation},
     latest_config::LatestConfig,
@@ -37,6 +38,7 @@ const LATE_CHECKS: u64 = 8;
 pub struct Watch {
     /// See [`DELIVERY`], in simulated nanoseconds.
     delivery_ns: u64,
+    has_short_queues: bool,
     replay: LogReplay,
     /// The current stream of each client: its number, and when it was opened.
     streams: BTreeMap<u64, (u64, Nanos)>,
@@ -100,8 +102,9 @@ impl Checker for Watch {
 }
 
 impl Watch {
-    pub fn new(latency_bound_ms: u64) -> Watch {
-        Watch { delivery_ns: DELIVERY * latency_bound_ms * 1_000_000, ..Watch::default() }
+    pub fn new(config: &CheckerConfig) -> Watch {
+        let delivery_ns = DELIVERY * config.latency_bound_ms * 1_000_000;
+        Watch { delivery_ns, has_short_queues: config.has_short_queues, ..Watch::default() }
     }
 
     fn update(&mut self, event: &Stamped) -> Finding {
@@ -160,7 +163,7 @@ impl Watch {
                 watch.check_events(watcher, replay, events)?;
                 Ok(Counts { checked: events.len() as u64, undecided: 0 })
             }
-            Watched::Progress { revision } => {
+            Watched::Progress { revision, .. } => {
                 watch.check_header(watcher, replay, *revision)?;
                 watch.skip_to(watcher, replay, revision + 1)?;
                 Ok(CHECKED)
@@ -195,6 +198,7 @@ impl Watch {
         let since = Nanos(watch.requested_at.0.saturating_sub(self.delivery_ns));
         self.latest_config.is_learners_error(watch.node, since, self.delays.end_for_peers(watch.node), reason)
             || !self.members[watch.node].is_running // clients also try spare machines
+            || self.has_short_queues && !watch.is_created && reason.contains("too many requests")
             || reason == NO_ANSWER && self.delays.end_for_watcher(watcher, watch.node) >= now
     }
 
@@ -314,10 +318,11 @@ impl OpenWatch {
     }
 
     /// The next change to deliver, if its revision is before this one.
-    fn next_change<'a>(&self, replay: &'a LogReplay, before: i64) -> Option<(i64, &'a str)> {
+    fn next_change(&self, replay: &LogReplay, before: i64) -> Option<(i64, String)> {
         if self.next == 0 {
             return None;
         }
-        (self.next..before).find_map(|revision| Some((revision, &*replay.model.first_due(&self.asked, revision)?.key)))
+        (self.next..before)
+            .find_map(|revision| Some((revision, describe::key(&replay.model.first_due(&self.asked, revision)?.key))))
     }
 }

@@ -10,6 +10,7 @@ use crate::{
 
 /// Longer values are cut off.
 const VALUE_SHOWN: usize = 40;
+const PADDING_MIN: usize = 8;
 
 /// A request, in the style of `etcdctl`.
 pub fn request(request: &Request) -> String {
@@ -17,7 +18,12 @@ pub fn request(request: &Request) -> String {
         Request::Put(Put { key, value, lease, keeps_lease, previous }) => {
             let value = value.as_ref().map_or("ignore-value".into(), self::value);
             let lease = if *lease == 0 { String::new() } else { format!(" lease={lease:x}") };
-            format!("put {key} {value}{lease}{}{}", flag(*keeps_lease, "ignore-lease"), flag(*previous, "prev-kv"))
+            format!(
+                "put {} {value}{lease}{}{}",
+                self::key(key),
+                flag(*keeps_lease, "ignore-lease"),
+                flag(*previous, "prev-kv")
+            )
         }
         Request::Range(range) => self::range(range),
         Request::Delete(Delete { keys, previous }) => {
@@ -26,7 +32,7 @@ pub fn request(request: &Request) -> String {
         Request::Txn(txn) => match txn.as_compare_and_set() {
             Some((key, expected, new)) => {
                 let expected = expected.map_or("no value".into(), value);
-                format!("compare-and-set {key} from {expected} to {}", value(new))
+                format!("compare-and-set {} from {expected} to {}", self::key(key), value(new))
             }
             None => self::txn(txn),
         },
@@ -161,12 +167,18 @@ fn txn(txn: &Txn) -> String {
     format!("txn [{compares}] then {{{}}} else {{{}}}", branch(&txn.success), branch(&txn.failure))
 }
 
-/// In quotes. The end of a long value is left out.
-fn value(value: &Text) -> String {
-    match value.char_indices().nth(VALUE_SHOWN) {
-        Some((end, _)) => format!("{:?} and {} bytes more", &value[..end], value.len() - end),
+/// In quotes. The end of a long value is left out, and so is the padding of the simulated clients.
+pub fn value(value: &Text) -> String {
+    let padding = Some(value.trim_end_matches('x').len()).filter(|end| *end > 0 && value.len() - end >= PADDING_MIN);
+    match padding.into_iter().chain(value.char_indices().nth(VALUE_SHOWN).map(|(end, _)| end)).min() {
+        Some(end) => format!("{:?} and {} bytes more", &value[..end], value.len() - end),
         None => format!("{value:?}"),
     }
+}
+
+/// As it is, but with escapes for what cannot be printed.
+pub fn key(key: &str) -> String {
+    key.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }
 
 fn flag(is_set: bool, name: &str) -> String {
@@ -176,10 +188,10 @@ fn flag(is_set: bool, name: &str) -> String {
 /// `k1`, `k1..k5` for a range without its end, or `k1 and later`.
 pub fn keys(keys: &Keys) -> String {
     match keys.end.as_deref() {
-        None => keys.start.to_string(),
+        None => key(&keys.start),
         Some(NO_END) if &*keys.start == NO_END => "all keys".into(),
-        Some(NO_END) => format!("{} and later", keys.start),
-        Some(end) => format!("{}..{end}", keys.start),
+        Some(NO_END) => format!("{} and later", key(&keys.start)),
+        Some(end) => format!("{}..{}", key(&keys.start), key(end)),
     }
 }
 
@@ -262,13 +274,17 @@ fn key_values(kvs: &[KeyValue]) -> String {
 fn key_value(kv: &KeyValue) -> String {
     let KeyValue { key, created, modified, version, lease, .. } = kv;
     let lease = if *lease == 0 { String::new() } else { format!(", lease {lease:x}") };
-    format!("{key}={} (created {created}, modified {modified}, version {version}{lease})", value(&kv.value))
+    format!(
+        "{}={} (created {created}, modified {modified}, version {version}{lease})",
+        self::key(key),
+        value(&kv.value)
+    )
 }
 
 pub fn watched(event: &WatchedEvent) -> String {
     let WatchedEvent { kv, deleted, previous } = event;
     let what = if *deleted {
-        format!("delete {} (modified {})", kv.key, kv.modified)
+        format!("delete {} (modified {})", key(&kv.key), kv.modified)
     } else {
         format!("put {}", key_value(kv))
     };

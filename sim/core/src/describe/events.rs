@@ -11,8 +11,8 @@ use detcd_core::{
 
 use super::calls;
 use crate::history::{
-    CHANGE_TRACE, Damage, Event, Host, NodeNumber, OpId, OperatorRequest, Outcome, Phase, ProgramEvent, Text, Watched,
-    WatcherId,
+    CHANGE_TRACE, Damage, Event, Host, LeaseTold, Nanos, NodeNumber, OpId, OperatorRequest, Outcome, Phase,
+    ProgramEvent, Text, Watched, WatcherId,
 };
 
 /// So much is shown of what a program prints or sends.
@@ -62,6 +62,17 @@ pub fn event(event: &Event) -> (Subject, String) {
             Subject::Node(*node),
             format!("has request {request:x} in the name of {}", calls::identity(Some(identity))),
         ),
+        Event::ProgressAsked { client, .. } => {
+            (Subject::Client(*client), "asks for the progress of its watches".into())
+        }
+        Event::LeaseTold { node, lease, told, .. } => (Subject::Node(*node), lease_told(*lease, *told)),
+        Event::Accepted { node, change, .. } => {
+            (Subject::Node(*node), format!("agrees to {}", operator_request(change)))
+        }
+        Event::WrongDirectory { node, .. } => {
+            (Subject::Node(*node), "has another data directory than in its last run".into())
+        }
+        Event::Drift { node, ppm } => (Subject::Node(*node), format!("has a clock that gains {ppm} µs a second")),
         Event::Started { node, member } => (Subject::Node(*node), format!("starts as member {member:x}")),
         Event::Killed { node, power_loss: true } => (Subject::Node(*node), "loses power".into()),
         Event::Killed { node, power_loss: false } => (Subject::Node(*node), "is killed".into()),
@@ -94,16 +105,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Silent { nodes: [from, to], .. } => {
             (Subject::Network, format!("a connection from {from} to {to} is silent"))
         }
-        Event::Delayed { from, to, until } => {
-            let host = |host: &Host| match host {
-                Host::Node(node) => node.to_string(),
-                Host::Client(client) => format!("c{client}"),
-            };
-            (
-                Subject::Network,
-                format!("loses a packet from {} to {}; it is sent again and arrives at {until}", host(from), host(to)),
-            )
-        }
+        Event::Delayed { from, to, until } => (Subject::Network, lost_packet(*from, *to, *until)),
         Event::Phase(Phase::Safety) => (Subject::Run, "the run begins; faults may occur".into()),
         Event::Phase(Phase::Recovery) => (Subject::Run, "the faults are over; the cluster must recover".into()),
         Event::Phase(Phase::Over) => (Subject::Run, "the run is over".into()),
@@ -113,6 +115,22 @@ pub fn event(event: &Event) -> (Subject, String) {
         }
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
         Event::Program { program, what } => (Subject::Program(program.clone()), program_event(what)),
+    }
+}
+
+fn lost_packet(from: Host, to: Host, until: Nanos) -> String {
+    let [from, to] = [from, to].map(|host| match host {
+        Host::Node(node) => node.to_string(),
+        Host::Client(client) => format!("c{client}"),
+    });
+    format!("loses a packet from {from} to {to}; it is sent again and arrives at {until}")
+}
+
+fn lease_told(lease: i64, told: LeaseTold) -> String {
+    match told {
+        LeaseTold::Renewed => format!("renews lease {lease:x}"),
+        LeaseTold::TimeLeft => format!("tells how long lease {lease:x} has left"),
+        LeaseTold::Missing => format!("tells that there is no lease {lease:x}"),
     }
 }
 
@@ -356,7 +374,7 @@ fn watch(WatcherId(watcher): WatcherId, what: &Watched) -> String {
             let events = events.iter().map(calls::watched).collect::<Vec<_>>().join("; ");
             format!("watch {watcher} gets, at revision {revision}: {events}")
         }
-        Watched::Progress { revision } => format!("watch {watcher} has got everything up to revision {revision}"),
+        Watched::Progress { revision, .. } => format!("watch {watcher} has got everything up to revision {revision}"),
         Watched::Ended { reason, wanted: true, .. } => format!("watch {watcher} was cancelled: {reason}"),
         Watched::Ended { reason, .. } => format!("watch {watcher} has ended: {reason}"),
     }

@@ -6,6 +6,6 @@ mod events;
 pub mod names;
 
 pub use self::{
-    calls::{answer, body, difference, identity, keys, request, result, token, watched},
+    calls::{answer, body, difference, identity, key, keys, request, result, token, value, watched},
     events::{Subject, entries, event, id_of_fault, nodes_of_fault, targets_of_fault, trace},
 };

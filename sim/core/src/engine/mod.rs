@@ -5,6 +5,7 @@ pub mod batch_disk;
 pub mod earlier_release;
 mod fast;
 pub mod injector;
+mod ops;
 mod options;
 pub mod repetition;
 pub mod runner;

@@ -3,6 +3,7 @@ use std::time::Duration;
 
 use detcd_core::limits::Limits;
 
+use super::earlier_release;
 use crate::{
     checkers::CheckerConfig,
     history::Request,
@@ -17,6 +18,7 @@ use crate::{
 };
 
 pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
+    let mix = scenario.workload.mix;
     CheckerConfig {
         nodes: scenario.cluster.nodes,
         recovery_bound_ms: scenario.bounds.recovery_ms,
@@ -27,16 +29,22 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
+        watch_progress_ms: scenario.cluster.watch_progress_ms,
         retention: scenario.cluster.upkeep.retention,
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
         has_short_queues: has_short_queues(&scenario.cluster.limits),
+        has_leases: scenario.calls.is_some() || mix.lease + mix.contest > 0,
+        has_watches: scenario.workload.watchers > 0,
+        has_serializable_reads: scenario.workload.serializable_percent > 0 && mix.get + mix.range > 0
+            || scenario.calls.is_some(),
         has_contests: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
-            None => scenario.workload.mix.contest > 0,
+            None => mix.contest > 0,
         },
         has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
         has_users: has_users(scenario),
         signs_tokens: scenario.cluster.signs_tokens,
+        has_earlier_release: earlier_release::LINKED.get().is_some(),
         expected_outcome: scenario.expect.outcome,
     }
 }

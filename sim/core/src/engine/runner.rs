@@ -5,18 +5,21 @@ use std::{collections::BTreeSet, fs::File, net::IpAddr, path::PathBuf, pin::pin,
 use futures::future::{LocalBoxFuture, select};
 use parking_lot::Mutex;
 
-pub use super::options::{checker_config, cluster_options, link, net_params};
 use super::{
     earlier_release, fast, injector,
     injector::{FaultStats, FaultStatsMap, Injector, InjectorOptions},
     options::has_users,
 };
+pub use super::{
+    ops::Ops,
+    options::{checker_config, cluster_options, link, net_params},
+};
 use crate::{
     checkers,
     checkers::{Checkers, Verdict},
-    history::{Event, NodeNumber, Outcome, Phase, ProgramEvent, Stamped, WATCH_CLIENTS_FROM},
+    faults,
+    history::{Event, NodeNumber, Phase, Stamped, WATCH_CLIENTS_FROM},
     injected_bugs::InjectedBug,
-    model::is_refusal,
     monitor::{
         coverage::Coverage,
         recorder::{GuestCall, Recorder},
@@ -174,47 +177,6 @@ impl Run {
     }
 }
 
-/// The clients' calls by outcome. Of the calls of programs only those count that a member has answered.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Ops {
-    pub acknowledged: u64,
-    /// Those of `acknowledged` that returned while a fault was active.
-    pub under_fault: u64,
-    /// Requests that every store refuses, such as reads of a future revision.
-    #[serde(default)]
-    pub refused: u64,
-    pub failed: u64,
-    pub unknown: u64,
-}
-
-impl Ops {
-    fn count(history: &[Stamped]) -> Ops {
-        let mut ops = Ops::default();
-        let mut active_faults = 0u64;
-        // A stream of a program is one call with many answers.
-        let mut answered = BTreeSet::new();
-        for stamped in history {
-            match &stamped.event {
-                Event::Fault { is_harmless: true, .. } => {}
-                Event::Fault { on: true, .. } => active_faults += 1,
-                Event::Fault { on: false, .. } => active_faults = active_faults.saturating_sub(1),
-                Event::Program { program, what: ProgramEvent::Answer { number, .. } }
-                    if !answered.insert((program, number)) => {}
-                Event::Return { outcome: Outcome::Ok(_), .. }
-                | Event::Program { what: ProgramEvent::Answer { .. }, .. } => {
-                    ops.acknowledged += 1;
-                    ops.under_fault += u64::from(active_faults > 0);
-                }
-                Event::Return { outcome: Outcome::Failed(error), .. } if is_refusal(error) => ops.refused += 1,
-                Event::Return { outcome: Outcome::Failed(_), .. } => ops.failed += 1,
-                Event::Return { outcome: Outcome::Unknown(_), .. } => ops.unknown += 1,
-                _ => {}
-            }
-        }
-        ops
-    }
-}
-
 /// What the simulation's thread shares, so that it is available even if the thread does not end.
 #[derive(Default)]
 pub struct Shared {
@@ -247,10 +209,10 @@ pub fn execute<F: Future<Output = ()>>(
     let shared = Arc::new(Mutex::new(Shared::default()));
     let (simulated, own) = (plan.clone(), shared.clone());
     let ended = watchdog::simulate(plan.executor_seed(), move || simulate(simulated, own), progress);
-    collect(&shared.lock(), ended)
+    collect(&shared.lock(), ended, plan.scenario.cluster.election_ms)
 }
 
-fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
+fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: u64) -> Run {
     let recorder = shared.recorder.as_ref();
     abort = abort.or(shared.failure.clone());
     if abort.is_none()
@@ -276,7 +238,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended) -> Run {
         hash,
         events,
         simulated,
-        ops: Ops::count(&history),
+        ops: Ops::count(&history, election_ms),
         coverage: Coverage::of(&history),
         history,
         faults: injector::fault_stats(&shared.faults),
@@ -431,6 +393,7 @@ fn start_cluster(plan: &Plan, recorder: &Recorder) -> Cluster {
     let witnesses = store_observer::witnesses(recorder, !plan.has_programs(), has_users(&plan.scenario));
     let wrap = store_observer::wrap(witnesses.clone(), plan.wrap());
     let cluster = Cluster::start(&cluster_options(&plan.scenario), Seed(plan.seed), Arc::new(recorder.clone()), wrap);
+    cluster.nodes.iter().for_each(|node| faults::record_drift(recorder, &node.machine));
     if let Some(run) = earlier_release::LINKED.get() {
         cluster.alternate_with(Arc::new(move |node, config, host, stop| run(config, host, stop, witnesses(node))));
     }
@@ -539,7 +502,7 @@ mod tests {
         let shared = Shared { recorder: Some(recorder), ..Shared::default() };
         let abort = Abort { kind: "hang", text: String::new() };
         let ended = Ended { simulated: Duration::ZERO, abort: Some(abort.clone()) };
-        assert_eq!(collect(&shared, ended).abort, Some(abort));
+        assert_eq!(collect(&shared, ended, 1_000).abort, Some(abort));
         unlock.send(()).unwrap();
         holder.join().unwrap();
     }

@@ -5,10 +5,21 @@ use super::{
     Effect, Fault, FaultFields, Injection, Properties,
     fields::{HOUR_MS, REQUIRED},
 };
-use crate::{fields::Span, programs::Guest, world::clock::SimClock};
+use crate::{
+    fields::Span,
+    history::Event,
+    monitor::recorder::Recorder,
+    programs::Guest,
+    world::{clock::SimClock, host::Machine},
+};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(ClockDrift { ppm: REQUIRED }), Box::new(ClockJump { ms: REQUIRED })]
+}
+
+/// Tells the checkers how fast this machine's clock runs from now on.
+pub fn record_drift(recorder: &Recorder, machine: &Machine) {
+    recorder.record(Event::Drift { node: machine.number, ppm: machine.clock.drift_ppm().into() });
 }
 
 #[derive(Debug, Clone)]
@@ -85,12 +96,16 @@ impl Injection<'_> {
         restore: impl Fn(&SimClock),
         reads: impl Fn(&SimClock) -> u64,
     ) -> u64 {
-        let of_nodes = self.targets.iter().map(|target| &self.context.cluster.node(*target).machine.clock);
-        let clocks: Vec<_> = of_nodes.chain(self.guest.map(Guest::clock)).collect();
+        let machines: Vec<_> = self.targets.iter().map(|target| &self.context.cluster.node(*target).machine).collect();
+        let record = || machines.iter().for_each(|machine| record_drift(&self.context.recorder, machine));
+        let clocks: Vec<_> =
+            machines.iter().map(|machine| &machine.clock).chain(self.guest.map(Guest::clock)).collect();
         let before: Vec<_> = clocks.iter().map(|clock| reads(clock)).collect();
         clocks.iter().for_each(|clock| distort(clock));
+        record();
         self.wait_for_end().await;
         clocks.iter().for_each(|clock| restore(clock));
+        record();
         clocks.iter().zip(before).filter(|(clock, before)| reads(clock) > *before).count() as u64
     }
 }

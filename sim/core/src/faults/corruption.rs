@@ -12,7 +12,7 @@ use super::{
 use crate::{
     fields::Span,
     history::{Damage, Event, ExitKind, NodeNumber},
-    monitor::target::Order,
+    monitor::{recorder::cluster_view::Members, target::Order},
     world::{disk, disk::Paths},
 };
 
@@ -21,7 +21,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
         Box::new(BitRot { sectors: Span::just(1), files: LOG }),
         Box::new(LatentSectorErrors { sectors: Span::just(1), files: LOG }),
         Box::new(MisdirectedWrite),
-        Box::new(DiskRollback),
+        Box::new(DiskRollback { restarts: false }),
     ]
 }
 
@@ -150,7 +150,9 @@ impl Fault for MisdirectedWrite {
 }
 
 #[derive(Debug, Clone)]
-struct DiskRollback;
+struct DiskRollback {
+    restarts: bool,
+}
 
 #[async_trait]
 impl Fault for DiskRollback {
@@ -162,24 +164,39 @@ impl Fault for DiskRollback {
         "the machine restarts with its disk as it was when the fault began"
     }
 
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "whether the member also restarts when the fault begins, so that it must refuse the old disk";
+        fields.flag("restarts", doc, &mut self.restarts);
+    }
+
     fn properties(&self) -> Properties {
         DESTRUCTIVE
     }
 
-    /// The disk is restored only when the other members hold everything that was acknowledged, and when a vote that is
-    /// forgotten cannot decide an election any more. Returns 1 if the restored disk differs from the one it replaces.
+    /// Without a restart the member cannot tell the old disk from its own. So that is restored only when the other members hold everything
+    /// that was acknowledged, and when a vote that is forgotten cannot decide an election any more. After a restart it is restored once all
+    /// others have met the new run, whatever is lost with it. Returns 1 if the restored disk differs from the one it replaces.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
         let image = disk.image();
+        if self.restarts {
+            cluster.kill(target, injection.seed);
+            cluster.restart(target);
+        }
+        let is_due =
+            || if self.restarts { injection.context.is_known_to_all(target) } else { recorder.is_dispensable(target) };
         let third = injection.time_left() / 3;
         injection.context.sleep(third).await;
         let latest = injection.end.saturating_sub(third);
-        while !recorder.is_dispensable(target) || !cluster.is_running(target) {
+        while !is_due() || !cluster.is_running(target) {
             if time.now() >= latest {
                 return 0;
             }
             injection.context.sleep(Duration::from_millis(10)).await;
+        }
+        if self.restarts {
+            injection.context.record_wrong_directory(target);
         }
         let mut differs = false;
         let restore = || {
@@ -229,6 +246,19 @@ impl Injection<'_> {
 }
 
 impl Context {
+    /// Whether this machine runs a member, and all others have met its process.
+    fn is_known_to_all(&self, number: NodeNumber) -> bool {
+        let Members { voters, learners } = self.recorder.members();
+        let own = self.cluster.member(number);
+        let have_met = self.recorder.have_met(number);
+        self.is_member(number) && voters.iter().chain(&learners).all(|id| *id == own || have_met.contains(id))
+    }
+
+    /// To be called right before the machine gets a directory that lacks its present run.
+    pub fn record_wrong_directory(&self, node: NodeNumber) {
+        self.recorder.record(Event::WrongDirectory { node, known_to: self.recorder.have_met(node).into() });
+    }
+
     /// Earlier damage of this machine's disk does not count any more, because the disk is another one now or is about
     /// to be damaged again.
     pub fn forget_damage(&self, number: NodeNumber) {

@@ -15,7 +15,6 @@ use super::{
 use crate::{
     fields::Span,
     history::{ExitKind, NodeNumber, OperatorRequest, Text},
-    monitor::target::Order,
     world::addresses::{node_ip, peer_url},
 };
 
@@ -561,16 +560,6 @@ impl Fault for RefusedRemoval {
 }
 
 impl Context {
-    /// Working voters without which there is still a quorum. This one is not among them.
-    fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
-        let voters = self.voters();
-        let works =
-            |voter: &NodeNumber| self.is_working_machine(*voter) && !self.state.lock().disabled.contains_key(voter);
-        let working: Vec<_> = voters.iter().copied().filter(works).collect();
-        let count = working.len().saturating_sub(majority(voters.len()));
-        order.of(&working).into_iter().filter(|voter| *voter != except).take(count).collect()
-    }
-
     /// Whether no quorum would be left after the removal of this member.
     fn needs(&self, target: NodeNumber) -> bool {
         let others = self.voters().into_iter().filter(|voter| *voter != target);

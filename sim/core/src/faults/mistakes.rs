@@ -32,6 +32,7 @@ impl Fault for Reprovision {
         if !cluster.has_initial_flags(target) {
             return 0;
         }
+        injection.context.record_wrong_directory(target);
         injection.change_disk_while_off(Damage::Replaced, || cluster.erase_disk(target)).await;
         1
     }
@@ -59,6 +60,7 @@ impl Fault for ForeignDirectory {
         let (context, target) = (injection.context, injection.target());
         let mut others = context.cluster.numbers().filter(|number| *number != target && context.works(*number));
         let Some(other) = others.next() else { return 0 };
+        context.record_wrong_directory(target);
         injection
             .change_disk_while_off(Damage::Replaced, || context.disk(target).restore(&context.disk(other).image()))
             .await;

@@ -36,8 +36,8 @@ use std::fmt::Debug;
 
 use tonic::async_trait;
 
+pub use self::{clock::record_drift, effect::Effect, fields::FaultFields};
 use self::{context::Injection, partition::Cut};
-pub use self::{effect::Effect, fields::FaultFields};
 use crate::world::seed::Seed;
 
 /// A template of every kind of fault. Its values are the defaults.

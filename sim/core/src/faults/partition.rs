@@ -19,6 +19,8 @@ pub enum Shape {
     Isolate,
     /// The target and a minority of the others are cut off from the rest.
     Halves,
+    /// The same, but of an even number of nodes each side has half, so that neither has a quorum.
+    Even,
     /// The target receives nothing. What it sends arrives.
     OneWayIn,
     /// Nothing that the target sends arrives. It receives what the rest sends.
@@ -29,9 +31,10 @@ pub enum Shape {
     Majorities,
 }
 
-const SHAPES: [(&str, Shape); 6] = [
+const SHAPES: [(&str, Shape); 7] = [
     ("isolate", Shape::Isolate),
     ("halves", Shape::Halves),
+    ("even", Shape::Even),
     ("one_way_in", Shape::OneWayIn),
     ("one_way_out", Shape::OneWayOut),
     ("bridge", Shape::Bridge),
@@ -87,7 +90,7 @@ impl Shape {
     /// The smallest cluster that can be divided like this.
     pub fn nodes_min(self) -> usize {
         match self {
-            Shape::Isolate | Shape::Halves | Shape::OneWayIn | Shape::OneWayOut => 2,
+            Shape::Isolate | Shape::Halves | Shape::Even | Shape::OneWayIn | Shape::OneWayOut => 2,
             Shape::Bridge => 3,
             Shape::Majorities => 4,
         }
@@ -105,8 +108,8 @@ impl Shape {
             Shape::Isolate => both_ways(&[target], others),
             Shape::OneWayIn => others.iter().map(|&other| (other, target)).collect(),
             Shape::OneWayOut => others.iter().map(|&other| (target, other)).collect(),
-            Shape::Halves => {
-                let minority = (nodes - majority(nodes)).max(1);
+            Shape::Halves | Shape::Even => {
+                let minority = if self == Shape::Even { nodes / 2 } else { (nodes - majority(nodes)).max(1) };
                 let (few, many) = others.split_at(minority - 1);
                 both_ways(&[&[target], few].concat(), many)
             }
@@ -153,6 +156,7 @@ mod tests {
         check(Shape::Halves, 2, "12 21"); // neither side has a majority
         check(Shape::Halves, 4, "12 13 14 21 31 41");
         check(Shape::Halves, 5, "13 14 15 23 24 25 31 32 41 42 51 52");
+        check(Shape::Even, 4, "13 14 23 24 31 32 41 42");
         check(Shape::Bridge, 3, "23 32");
         check(Shape::Bridge, 5, "24 25 34 35 42 43 52 53");
         check(Shape::Majorities, 4, "13 24 31 42");
@@ -175,8 +179,8 @@ mod tests {
 
     /// From three nodes on: of two nodes neither has a majority.
     #[test]
-    fn every_shape_leaves_a_quorum_and_majorities_leave_one_to_each_node() {
-        for (name, shape) in SHAPES {
+    fn every_uneven_shape_leaves_a_quorum_and_majorities_leave_one_to_each_node() {
+        for (name, shape) in SHAPES.into_iter().filter(|(_, shape)| *shape != Shape::Even) {
             for nodes in shape.nodes_min().max(3)..=NODES_MAX {
                 let others: Vec<_> = (2..=nodes).map(NodeNumber).collect();
                 let cuts: BTreeSet<_> = shape.cuts(NodeNumber(1), &others).into_iter().collect();

@@ -84,6 +84,17 @@ impl Context {
         self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
     }
 
+    /// Working voters without which there is still a quorum, as long as this one is part of it.
+    pub fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
+        let voters = self.voters();
+        let works = |voter: &NodeNumber| {
+            *voter == except || self.is_working_machine(*voter) && !self.state.lock().disabled.contains_key(voter)
+        };
+        let working: Vec<_> = voters.iter().copied().filter(works).collect();
+        let count = working.len().saturating_sub(majority(voters.len()));
+        order.of(&working).into_iter().filter(|voter| *voter != except).take(count).collect()
+    }
+
     pub fn is_working_machine(&self, number: NodeNumber) -> bool {
         number != NO_MACHINE && self.works(number)
     }

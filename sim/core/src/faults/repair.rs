@@ -1,14 +1,16 @@
 //! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
 use tonic::async_trait;
 
-use super::{Fault, Injection, Properties, Targets};
+use super::{Fault, FaultFields, Injection, Properties, Targets};
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
-    vec![Box::new(Repair)]
+    vec![Box::new(Repair { without_quorum: false })]
 }
 
 #[derive(Debug, Clone)]
-struct Repair;
+struct Repair {
+    without_quorum: bool,
+}
 
 #[async_trait]
 impl Fault for Repair {
@@ -18,6 +20,11 @@ impl Fault for Repair {
 
     fn description(&self) -> &'static str {
         "the member is ordered to start again with the data of its peers; the cluster refuses that unless a quorum of the others runs"
+    }
+
+    fn fields(&mut self, fields: &mut FaultFields) {
+        let doc = "whether others are stopped after the order until half time, so that too few can confirm the data";
+        fields.flag("without_quorum", doc, &mut self.without_quorum);
     }
 
     fn properties(&self) -> Properties {
@@ -34,6 +41,12 @@ impl Fault for Repair {
         }
         let asked = injection.seed.child("asked", 0).draws().one_of(&running);
         let is_ordered = context.operator.repair(asked, cluster.member(target), injection.time_left()).await;
+        if is_ordered && self.without_quorum {
+            let stopped = context.beyond_quorum(target, injection.order);
+            context.stop(&stopped);
+            injection.sleep_until(context.time.now() + injection.time_left() / 2).await;
+            context.start(&stopped);
+        }
         injection.wait_for_end().await;
         u64::from(is_ordered && cluster.incarnation(target) > incarnation)
     }

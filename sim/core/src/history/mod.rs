@@ -16,6 +16,7 @@ pub(crate) mod outcome;
 mod program;
 mod request;
 pub(crate) mod store_digest;
+mod watch;
 
 use std::{fmt, sync::Arc};
 
@@ -31,6 +32,7 @@ pub use self::{
         Compact, Compare, Delete, Field, Grant, Lease, Put, Range, Relation, Request, Sort, SortBy, SortOrder,
         TimeToLive, Txn,
     },
+    watch::{Watch, Watched, WatchedEvent, WatcherId},
 };
 pub use crate::world::{
     addresses::{Host, NodeNumber},
@@ -269,58 +271,11 @@ impl Outcome {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WatchedEvent {
-    /// A deletion has an empty value, and 0 for `created` and `version`.
-    pub kv: KeyValue,
-    pub deleted: bool,
-    pub previous: Option<KeyValue>,
-}
-
-/// A watcher outlives its watches: when one ends, the watcher creates the next where the last one stopped, at any
-/// member. Several watchers share one stream.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct WatcherId(pub u64);
-
-impl WatcherId {
-    /// The most watchers of one stream.
-    pub const PER_STREAM: u64 = 4;
-
-    /// The number of the client that has the stream.
-    pub fn client(self) -> u64 {
-        WATCH_CLIENTS_FROM + self.0 / WatcherId::PER_STREAM
-    }
-}
-
-/// What a watcher asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Watch {
-    pub keys: Keys,
-    /// The first revision; 0 for the next one. It may lie in the future.
-    pub start: i64,
-    /// Whether events have the previous version.
-    pub previous: bool,
-    pub no_puts: bool,
-    pub no_deletes: bool,
-    /// The watcher reads so slowly that its events may be late.
-    pub is_slow: bool,
-    /// That of its stream.
-    pub token: Option<Token>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Watched {
-    /// The watcher asks `node` for a watch, over the client's stream with this number.
-    Asked { node: NodeNumber, stream: u64, watch: Watch },
-    /// The server has created the watch at this revision.
-    Created { revision: i64 },
-    /// One response: all events of one or more revisions. `revision` is the one in the response's header.
-    Events { revision: i64, events: Vec<WatchedEvent> },
-    /// The server has sent all events up to this revision.
-    Progress { revision: i64 },
-    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied. `compacted` is the
-    /// compact revision if the server says that the watch's next revision was compacted, and otherwise 0.
-    Ended { reason: String, wanted: bool, compacted: i64 },
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseTold {
+    Renewed,
+    TimeLeft,
+    Missing,
 }
 
 /// What operators ask for. Members are named by their ids.
@@ -379,6 +334,11 @@ pub enum Event {
         watcher: WatcherId,
         what: Watched,
     },
+    /// A client asks for the progress of its stream with this number.
+    ProgressAsked {
+        client: u64,
+        stream: u64,
+    },
     Node {
         node: NodeNumber,
         event: NodeEvent,
@@ -395,6 +355,19 @@ pub enum Event {
         node: NodeNumber,
         request: u64,
         identity: Identity,
+    },
+    /// A leader has answered the request about a lease that it got at `asked_at`.
+    LeaseTold {
+        node: NodeNumber,
+        lease: i64,
+        asked_at: Nanos,
+        told: LeaseTold,
+    },
+    /// A member has checked a conf change, and goes on with it. It takes these members for connected.
+    Accepted {
+        node: NodeNumber,
+        change: OperatorRequest,
+        connected: Box<[u64]>,
     },
     /// A node's process was started, as the member with this id.
     Started {
@@ -419,6 +392,16 @@ pub enum Event {
     Tampered {
         node: NodeNumber,
         damage: Damage,
+    },
+    /// This node's data directory is not that of its last run any more. These members have met it in that run.
+    WrongDirectory {
+        node: NodeNumber,
+        known_to: Box<[u64]>,
+    },
+    /// From now on this machine's clock gains so many microseconds a second.
+    Drift {
+        node: NodeNumber,
+        ppm: i64,
     },
     /// This node reports a batch as persisted, although a power loss could still take a part of its log.
     Unsynced {
@@ -518,6 +501,11 @@ impl Event {
             Event::Node { event, .. } => event.name(),
             Event::OwnWrite { .. } => "own_write",
             Event::OnBehalf { .. } => "on_behalf",
+            Event::ProgressAsked { .. } => "progress_asked",
+            Event::LeaseTold { .. } => "lease_told",
+            Event::Accepted { .. } => "accepted",
+            Event::WrongDirectory { .. } => "wrong_directory",
+            Event::Drift { .. } => "drift",
             Event::Started { .. } => "started",
             Event::Killed { .. } => "killed",
             Event::Exited { .. } => "exited",

@@ -14,7 +14,7 @@ use detcd_core::{
         command::{Command, Op, Txn},
         membership::{ConfChange, Member},
     },
-    types::{Millis, Revision, WatchId},
+    types::{MemberId, Millis, Revision, WatchId},
     watch::{Canceled, Create, Filter, Payload, Request, WatchUpdate},
 };
 use detcd_node::driver::Step;
@@ -50,6 +50,10 @@ impl<R: Step> Broken<R> {
                         out.push(Output::Notify(WatchUpdate { stream, watch, revision, payload }));
                         return None;
                     }
+                    Request::Progress if self.bug == Bug::UnaskedProgress => {
+                        self.replica.step(Input::Watch { stream, request: Request::Progress }, out);
+                        Request::Progress
+                    }
                     request => request,
                 };
                 Some(Input::Watch { stream, request })
@@ -64,6 +68,18 @@ impl<R: Step> Broken<R> {
         let voter = membership.voters().find(|voter| voter.id != message.to())?;
         let is_counted = message.kind() == "append_response" && membership.get(message.from())?.is_learner;
         is_counted.then(|| altered(message, |message| message.from = Some(voter.id.0)))
+    }
+
+    /// That of all committed entries.
+    fn acknowledgement_of(&self, member: MemberId) -> Message {
+        let status = self.replica.status();
+        altered(&Message::keep_alive(), |message| {
+            message.set_type(raftpb::MessageType::MsgAppResp);
+            message.from = Some(member.0);
+            message.to = Some(status.leader.0);
+            message.term = Some(status.term.0);
+            message.index = Some(status.committed.0);
+        })
     }
 
     fn revision(&self) -> Revision {
@@ -105,6 +121,10 @@ impl<R: Step> Broken<R> {
             (Bug::LearnerAsVoter, Input::ConfChange { ticket, trace, change: ConfChange::Add(member), peers }) => {
                 let change = ConfChange::Add(Member { is_learner: false, ..member });
                 Some(Input::ConfChange { ticket, trace, change, peers })
+            }
+            (Bug::EarlyPromotion, input @ Input::ConfChange { change: ConfChange::Promote(learner), .. }) => {
+                self.replica.step(Input::Message(self.acknowledgement_of(learner)), out);
+                Some(input)
             }
             (Bug::EarlyConfChange, Input::ConfChange { ticket, trace, change, peers }) => {
                 let response = Response::Members(self.replica.state_machine().membership.clone());

@@ -63,6 +63,8 @@ pub enum InjectedBug {
     MissedWakeup,
     /// A member that is to be added as a learner is added as a voter.
     LearnerAsVoter,
+    /// A leader takes a learner that is to be promoted for one that has caught up.
+    EarlyPromotion,
     /// One member applies the addition of a learner as that of a voter.
     AlteredConfChange,
     /// Members answer a conf change before they propose it.
@@ -133,6 +135,8 @@ pub enum InjectedBug {
     IgnoredFutureStart,
     /// A progress notification does not wait for watches that are behind.
     EarlyProgress,
+    /// A request for progress is answered twice.
+    UnaskedProgress,
     /// A watch goes on after it was cancelled.
     UncancelledWatch,
     /// A watch update has a part of a revision's events.
@@ -271,7 +275,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 46] = [
+pub const DETECTIONS: [Detection; 50] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -280,6 +284,10 @@ pub const DETECTIONS: [Detection; 46] = [
     checker(InjectedBug::StaleRead, "strict_serializability", "", ISOLATED),
     checker(InjectedBug::StaleRead, "key_linearizability", "", ISOLATED),
     checker(InjectedBug::StaleRead, "expected_outage", "", OUTAGE),
+    checker(InjectedBug::StaleRead, "quorums", "a quorum to confirm", &[CALM]),
+    checker(InjectedBug::UnaskedProgress, "watch_progress", "no more answers", SWARM),
+    checker(InjectedBug::EarlyPromotion, "preconditions", "the learner has", SWARM),
+    checker(InjectedBug::AbruptStop, "failed_calls", "", SWARM),
     checker(InjectedBug::StaleView, "serializable_reads", "", &[CALM]),
     checker(InjectedBug::MiscountedVotes, "election_safety", "", &[ALL_LOSE_POWER, BRIDGE, PAUSE]),
     checker(InjectedBug::ForgottenVote, "election_safety", "", POWER_LOSS),

@@ -173,6 +173,7 @@ fn a_watch_may_miss_only_what_a_compaction_at_its_revision_has_removed() {
         previous: false,
         no_puts: false,
         no_deletes: false,
+        progress: false,
         is_slow: false,
         token: None,
     };

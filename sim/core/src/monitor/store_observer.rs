@@ -1,17 +1,22 @@
 //! Records the whole content of a node's store when it did not result from applied entries: after a start, and after
 //! the installation of a snapshot. The checkers compare it with what the applied entries should have led to.
 //!
-//! Also records what a member writes by itself, because the model must execute that, too, and in whose name each entry is.
-use std::{collections::BTreeSet, sync::Arc};
+//! Also records what a member writes by itself, because the model must execute that, too, and in whose name each entry is. And the
+//! decisions of which the node has no event of its own: about leases and conf changes.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use detcd_core::{
     consensus::Entry,
+    error::RequestError,
     event::NodeEvent,
     mvcc::Store,
     proto::etcdserverpb::InternalRaftRequest,
-    replica::{Input, Output, Status, Work},
-    state_machine::{StateMachine, command::Command},
-    types::TraceId,
+    replica::{Answer, Input, LeaseRequest, Output, Status, Work},
+    state_machine::{StateMachine, command::Command, membership::ConfChange},
+    types::{Ticket, TraceId},
 };
 use detcd_node::driver::Step;
 use parking_lot::Mutex;
@@ -19,7 +24,7 @@ use prost::Message;
 
 use super::{recorder::Recorder, watchdog};
 use crate::{
-    history::{Event, Identity, NodeNumber, from_command, store_digest},
+    history::{Event, Identity, LeaseTold, Nanos, NodeNumber, OperatorRequest, from_command, store_digest},
     world::cluster::Wrap,
 };
 
@@ -63,6 +68,31 @@ impl Witness {
         }
     }
 
+    /// The step that has answered may also have applied the lease's revocation, so its own events come first.
+    fn lease(&self, request: LeaseRequest, asked_at: Nanos, answer: &Answer) {
+        let told = match answer.result {
+            Ok(_) if request.renews => LeaseTold::Renewed,
+            Ok(_) => LeaseTold::TimeLeft,
+            Err(RequestError::LeaseNotFound) => LeaseTold::Missing,
+            Err(_) => return,
+        };
+        self.recorder.record_last(Event::LeaseTold { node: self.node, lease: request.id.0, asked_at, told });
+    }
+
+    /// The event for this input, if it is a conf change that has a condition.
+    fn acceptance(&self, input: &Input) -> Option<Event> {
+        let Input::ConfChange { change, peers, .. } = input else { return None };
+        let change = match change {
+            ConfChange::Add(member) => {
+                OperatorRequest::Add { url: member.peer_urls.join(",").into(), learner: member.is_learner }
+            }
+            ConfChange::Promote(id) => OperatorRequest::Promote { member: id.0 },
+            ConfChange::Remove(id) => OperatorRequest::Remove { member: id.0 },
+            ConfChange::UpdatePeers(..) => return None,
+        };
+        Some(Event::Accepted { node: self.node, change, connected: peers.connected.iter().map(|id| id.0).collect() })
+    }
+
     fn store(&self, store: &Store) {
         self.recorder.record(Event::Store {
             node: self.node,
@@ -76,6 +106,8 @@ impl Witness {
 struct StoreObserver {
     replica: Box<dyn Step>,
     witness: Witness,
+    /// Requests about leases without an answer, and when they came.
+    leases: BTreeMap<Ticket, (LeaseRequest, Nanos)>,
 }
 
 /// Wraps each replica that `inner` returns.
@@ -83,7 +115,7 @@ pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, i
     Arc::new(move |node, replica| {
         let (replica, witness) = (inner(node, replica), witnesses(node));
         witness.store(&replica.state_machine().store);
-        Box::new(StoreObserver { replica, witness })
+        Box::new(StoreObserver { replica, witness, leases: BTreeMap::new() })
     })
 }
 
@@ -94,6 +126,10 @@ impl Step for StoreObserver {
             Input::Propose(proposal) if proposal.trace == TraceId(0) => Some(proposal.command.decode()),
             _ => None,
         };
+        let mut acceptance = self.witness.acceptance(&input);
+        if let Input::Lease(request) = input {
+            self.leases.insert(request.ticket, (request, self.witness.recorder.now()));
+        }
         watchdog::step(self.witness.node, || self.replica.step(input, out));
         for output in &out[before..] {
             match (output, &untraced) {
@@ -101,9 +137,16 @@ impl Step for StoreObserver {
                     self.witness.untraced(request.0, command)
                 }
                 (Output::Persist(persist), _) => self.witness.entries(&persist.entries),
+                (Output::Note(NodeEvent::Rejected { .. }), _) => acceptance = None,
+                (Output::Respond { ticket, answer }, _) => {
+                    if let Some((request, asked_at)) = self.leases.remove(ticket) {
+                        self.witness.lease(request, asked_at, answer);
+                    }
+                }
                 _ => {}
             }
         }
+        acceptance.into_iter().for_each(|event| self.witness.recorder.record(event));
         let installs = |output: &Output| matches!(output, Output::Note(NodeEvent::SnapshotInstalled { .. }));
         if out[before..].iter().any(installs) {
             self.witness.store(&self.replica.state_machine().store);

@@ -3,6 +3,7 @@
 //! The format is `[before|after] EVENT [COUNT] [after EVENT]`. An event is the name of a node event, or `fsync`, of
 //! which `before` is the call and `after` the completion. For example, `before fsync 2 after conf_change_appended` is
 //! the second fsync that a node calls after it has appended a conf change.
+use crate::fields::spelling;
 use std::fmt;
 
 /// The names of all node events.
@@ -44,6 +45,7 @@ pub const NODE_EVENTS: &[&str] = &[
     "segment_removed",
     "leader_transfer_started",
     "removed",
+    "hash_received",
     "repairing",
 ];
 
@@ -77,8 +79,8 @@ impl Point {
             _ => match NODE_EVENTS.iter().find(|name| **name == word) {
                 Some(name) => Ok(Point::Event(name)),
                 None => {
-                    let names = NODE_EVENTS.join(", ");
-                    Err(format!("there is no event {word:?}; expected fsync or one of {names}"))
+                    let names = [&["fsync"], NODE_EVENTS].concat();
+                    Err(format!("there is no event {word:?}; {}", spelling::advice(word, &names)))
                 }
             },
         }

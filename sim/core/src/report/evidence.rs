@@ -9,7 +9,7 @@ use detcd_core::event::{NodeEvent, Role};
 
 use super::{
     story,
-    symptom::{Symptom, What, at_first_moment, symptoms},
+    symptom::{Symptom, What, at_first_moment, convinces_most, symptoms},
 };
 use crate::{
     checkers::Violation,
@@ -32,21 +32,35 @@ const LINES_SHOWN: usize = 8;
 pub fn render(run: &Run) -> String {
     let names = Names::new(&run.history);
     let symptoms = symptoms(run);
-    let convinces_most = (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run));
+    let convinces_most = convinces_most(&symptoms, run);
     let (mut out, first) = (String::new(), at_first_moment(&symptoms));
     for (at, symptom) in symptoms.iter().enumerate() {
         if at == first {
             out += "\nLater, perhaps as consequences:\n";
         }
         describe_symptom(&mut out, symptom);
-        if at == 0 || Some(at) == convinces_most {
-            lead_up(&mut out, symptom, run);
+        if at == 0 || at == convinces_most {
+            lead_up(&mut out, symptom, run, true);
         }
     }
     match symptoms.iter().all(|symptom| symptom.is_of_program(run)) {
         true => names.apply(&out),
         false => format!("\nmembers   {}\n{}", names.legend(), names.apply(&out)),
     }
+}
+
+/// Only the symptom that convinces most, with what led to it, and the first one if that came earlier.
+pub fn briefly(run: &Run) -> String {
+    let symptoms = symptoms(run);
+    let headline = convinces_most(&symptoms, run);
+    let mut out = String::new();
+    describe_symptom(&mut out, &symptoms[headline]);
+    lead_up(&mut out, &symptoms[headline], run, false);
+    if headline >= at_first_moment(&symptoms) {
+        out += "\nEarlier, and so closer to the cause:";
+        describe_symptom(&mut out, &symptoms[0]);
+    }
+    Names::new(&run.history).apply(&out)
 }
 
 /// What the programs did last, for a run that proves nothing.
@@ -72,8 +86,8 @@ fn describe_symptom(out: &mut String, symptom: &Symptom) {
     }
 }
 
-/// What led to the symptom, and what was going on then.
-fn lead_up(out: &mut String, symptom: &Symptom, run: &Run) {
+/// What led to the symptom, and what was going on then. That has the last calls and events only `with_details`.
+fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
     let history = &run.history;
     let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
     if symptom.is_of_program(run) {
@@ -91,9 +105,12 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run) {
         let story = story::of_violation(history, violation);
         if !story.is_empty() {
             list(out, "what led to this", &shorten(story.into_iter().map(describe_event).collect()));
+            if !with_details {
+                return;
+            }
         }
     }
-    context(out, &history[..end]);
+    context(out, &history[..end], with_details);
 }
 
 fn describe_violation(out: &mut String, violation: &Violation) {
@@ -110,7 +127,7 @@ fn describe_violation(out: &mut String, violation: &Violation) {
 }
 
 /// Shows the leader, the active faults, and the latest calls and events at the end of `history`.
-fn context(out: &mut String, history: &[Stamped]) {
+fn context(out: &mut String, history: &[Stamped], with_details: bool) {
     if history.is_empty() {
         return;
     }
@@ -118,6 +135,9 @@ fn context(out: &mut String, history: &[Stamped]) {
     let faults: Vec<_> =
         active_faults(history).iter().map(|(fault, since)| format!("{fault}, active since {since}")).collect();
     let _ = writeln!(out, "  faults    {}", if faults.is_empty() { "none active".into() } else { faults.join("; ") });
+    if !with_details {
+        return;
+    }
     match latest_notes(history) {
         notes if notes.is_empty() => list(out, "the last calls that returned", &latest_calls(history)),
         notes => list(out, "the last events of programs", &notes),

@@ -18,5 +18,5 @@ mod terminal;
 pub use self::{
     save::{event_lines, folder, save, save_events},
     summary::{CheckerRow, RunResult, Summary},
-    terminal::print,
+    terminal::{brief, print},
 };

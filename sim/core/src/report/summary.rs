@@ -206,24 +206,39 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     for (name, verdict) in &run.checkers {
         match verdict {
             Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
-            Verdict::Holds { checked: 0, .. } => missing.push(format!("{name} had nothing to check")),
+            Verdict::Holds { checked: 0, .. } => {
+                missing.push(format!("{name} had nothing to check{}", to_give_work(name)))
+            }
             _ => {}
         }
     }
     let expect = &scenario.expect;
-    let mut at_least = |what: &str, got: u64, field: &str, min: u64| {
+    let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
         if got < min {
-            missing.push(format!("{got} calls were {what}; expected at least {min} (expect.{field})"));
+            missing.push(format!(
+                "{got} calls were {what}; expected at least {min} (expect.{field}). {advice}, or expect fewer"
+            ));
         }
     };
     let acknowledged = if scenario.programs.is_empty() { "acknowledged" } else { "answered by a member" };
-    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min);
-    at_least("acknowledged while a fault was active", run.ops.under_fault, "under_fault_min", expect.under_fault_min);
+    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min, MORE_CALLS);
+    let disturbed = run.ops.under_fault + run.ops.recovering;
+    let advice = if run.ops.acknowledged < expect.acknowledged_min { MORE_CALLS } else { MORE_FAULTS };
+    at_least(
+        "acknowledged during a fault or the recovery from it",
+        disturbed,
+        "under_fault_min",
+        expect.under_fault_min,
+        advice,
+    );
     for name in &expect.must_take_effect {
         let mut stats = run.faults.iter().filter(|stats| stats.name == *name);
         if !stats.clone().any(|stats| stats.effective > 0) {
             let why = stats.next().map_or(String::new(), |stats| why_idle(stats, &run.history));
-            missing.push(format!("no fault of {name} took effect{why}"));
+            missing.push(format!(
+                "no fault of {name} took effect{why}. {}, or leave it out of expect.must_take_effect",
+                to_take_effect(run, name)
+            ));
         }
     }
     let is_told = |stats: &FaultStats| expect.must_take_effect.contains(&stats.name);
@@ -241,9 +256,36 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         run.history.iter().any(is_it)
     };
     for name in expect.must_observe.iter().filter(|name| !is_reported(name)) {
-        missing.push(format!("no node reported the event {name}, which the scenario expects"));
+        missing.push(format!("no node reported the event {name}, which the scenario expects. Add a fault or a limit that causes it, or leave it out of expect.must_observe"));
     }
     missing
+}
+
+const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
+const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
+
+/// What a scenario must change so that this checker has something to check.
+fn to_give_work(checker: &str) -> &'static str {
+    match checker {
+        "leases" => ". Raise workload.mix.lease, or set it to 0",
+        "watch" => ". Raise workload.watchers or workload.ops_per_second, or set the first to 0",
+        "serializable_reads" => ". Raise workload.serializable_percent, or set it to 0",
+        "contests" => ". Raise workload.mix.contest, or set it to 0",
+        "bounded_latency" | "availability" => ". Raise recovery_phase_ms, so that members are healthy for long enough",
+        "expected_outage" => ". Let the faults last longer (duration_ms), or expect another outcome",
+        _ => ". Raise run_ms or workload.ops_per_second",
+    }
+}
+
+/// What a scenario must change so that a fault of this entry takes effect.
+fn to_take_effect(run: &Run, name: &str) -> &'static str {
+    let obstacles = || run.faults.iter().filter(|stats| stats.name == name).flat_map(|stats| stats.obstacles.keys());
+    match obstacles().next().map(String::as_str) {
+        Some(why) if why.contains("quorum") => "Add nodes, set keep_quorum = false",
+        Some(why) if why.contains("waits for") => "Change its `when`, add a fault that causes the event",
+        Some(_) => "Change its `on` or its time",
+        None => "Let it last longer (duration_ms)",
+    }
 }
 
 /// Why no fault of an entry took effect, as far as the run tells: ` (3 planned; 2 not injected, because ...)`.

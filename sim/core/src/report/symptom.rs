@@ -45,6 +45,11 @@ pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
     symptoms.iter().take_while(|symptom| at(symptom) == at(&symptoms[0])).count()
 }
 
+/// The place of the one that a report begins with, such as a wrong value that a client read.
+pub fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
+    (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run)).unwrap_or(0)
+}
+
 /// The last event before a panic, a hang or too much memory, or that of the process that ended by itself.
 fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
     match abort.kind {

@@ -1,4 +1,4 @@
-//! The report on the terminal: the numbers of the run, its verdict, and the evidence for each violation.
+//! The report on the terminal: the verdict of the run, the evidence for it, and its numbers.
 use std::{collections::BTreeMap, fmt::Write};
 
 use super::{
@@ -18,31 +18,61 @@ use crate::{
     programs::PROGRAMS,
 };
 
+/// The whole report.
 pub fn print(summary: &Summary, plan: &Plan, run: &Run) -> String {
     let mut out = String::new();
-    // The author of a program wants to know first what it did wrong.
-    let written = if plan.has_programs() && summary.result != RunResult::Holds {
-        verdict(&mut out, summary, plan, run)
-            .and_then(|()| writeln!(out))
-            .and_then(|()| facts(&mut out, summary, plan, run))
-    } else {
-        facts(&mut out, summary, plan, run).and_then(|()| verdict(&mut out, summary, plan, run))
-    };
+    let written = verdict(&mut out, summary, plan, run, false).and_then(|()| facts(&mut out, summary, plan, run));
     written.expect("writing to a String cannot fail");
     out
 }
 
-fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
-    let simulated = summary.simulated_ms as f64 / 1e3;
+/// The verdict, what went wrong, and a few numbers. It has five lines if the run holds.
+pub fn brief(summary: &Summary, plan: &Plan, run: &Run) -> String {
+    let mut out = String::new();
+    let written = verdict(&mut out, summary, plan, run, true).and_then(|()| few_facts(&mut out, summary, plan, run));
+    written.expect("writing to a String cannot fail");
+    out
+}
+
+fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
+    writeln!(out, "claim     {}", plan.scenario.claim)?;
+    if summary.result != RunResult::Violated {
+        let faults = summary.faults.iter().map(|it| format!("{} of {} {}", it.effective, it.planned, it.kind));
+        match faults.collect::<Vec<_>>().join(", ") {
+            faults if faults.is_empty() => writeln!(out, "faults    none")?,
+            faults => writeln!(out, "faults    {faults} took effect")?,
+        }
+        let checks: u64 = summary.checkers.iter().map(|row| row.checked).sum();
+        let calls = summary.ops.acknowledged;
+        writeln!(
+            out,
+            "checked   {checks} facts by {} checkers; {calls} calls succeeded; {}",
+            summary.checkers.len(),
+            time(summary)
+        )?;
+    }
+    if run.checkers.iter().any(|(name, verdict)| *name == REPETITION && matches!(verdict, Verdict::Holds { .. })) {
+        writeln!(out, "repeated  a second run was the same")?;
+    }
+    writeln!(out, "{} {}", if summary.is_real { "try again" } else { "replay   " }, summary.replay())
+}
+
+fn time(summary: &Summary) -> String {
     let real = (summary.wall_ms as f64 / 1e3).max(1e-3);
+    match summary.is_real {
+        true => format!("{real:.1} s"),
+        false => format!("{:.1} s simulated in {real:.1} s", summary.simulated_ms as f64 / 1e3),
+    }
+}
+
+fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
     writeln!(out, "claim     {}", plan.scenario.claim)?;
     writeln!(out, "scenario  {}, seed {}", summary.scenario, summary.seed)?;
     if let Some(bug) = &summary.bug {
         let by = if summary.is_bug_of_file { "as the file says" } else { "by --inject-bug" };
         writeln!(out, "bug       {bug}, injected {by}")?;
     }
-    let simulated = if summary.is_real { String::new() } else { format!("{simulated:.1} s simulated in ") };
-    writeln!(out, "time      {simulated}{real:.1} s")?;
+    writeln!(out, "time      {}", time(summary))?;
     let active = if plan.has_programs() { evidence::active_faults(&run.history) } else { BTreeMap::new() };
     for FaultStats { name, kind, planned, injected, effective, .. } in &summary.faults {
         let kind = if name == kind { String::new() } else { format!(" ({kind})") };
@@ -82,11 +112,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
             Verdict::Holds { checked, undecided } => {
                 writeln!(out, "checker   {name}: holds ({checked} checks, {undecided} undecided)")?;
             }
-            Verdict::Violated(_) => writeln!(
-                out,
-                "checker   {name}: VIOLATED, see {}",
-                if plan.has_programs() { "above" } else { "below" }
-            )?,
+            Verdict::Violated(_) => writeln!(out, "checker   {name}: VIOLATED, see above")?,
             Verdict::Undecided { why } => writeln!(out, "checker   {name}: UNDECIDED: {why}")?,
         }
     }
@@ -100,9 +126,9 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
     Ok(())
 }
 
-fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fmt::Result {
+fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run, is_brief: bool) -> std::fmt::Result {
     match summary.result {
-        RunResult::Holds => writeln!(out, "verdict   holds: no checker found a violation")?,
+        RunResult::Holds => return writeln!(out, "verdict   holds: no checker found a violation"),
         RunResult::Undecided => {
             writeln!(out, "verdict   UNDECIDED: everything that was checked holds, but this run proves too little")?;
             summary.why.iter().try_for_each(|why| writeln!(out, "          {why}"))?;
@@ -111,16 +137,19 @@ fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::
             }
         }
         RunResult::Violated => {
-            let symptoms = symptoms(run);
-            let (first, later) = symptoms.split_at(at_first_moment(&symptoms));
+            let mut symptoms = symptoms(run);
+            if is_brief {
+                symptoms.sort_by_key(|symptom| symptom.rank(run));
+            }
+            let (first, later) = symptoms.split_at(if is_brief { symptoms.len() } else { at_first_moment(&symptoms) });
             let names = |symptoms: &[Symptom]| symptoms.iter().map(Symptom::name).collect::<Vec<_>>().join(", ");
             writeln!(out, "verdict   VIOLATED: {}", names(first))?;
             if !later.is_empty() {
                 writeln!(out, "          later, perhaps as consequences: {}", names(later))?;
             }
             run.undecided(REPETITION).iter().try_for_each(|why| writeln!(out, "          {why}"))?;
-            out.push_str(&evidence::render(run));
+            out.push_str(&if is_brief { evidence::briefly(run) } else { evidence::render(run) });
         }
     }
-    Ok(())
+    writeln!(out)
 }

@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, fs, path::Path};
 
 use super::Scenario;
+use crate::fields::spelling::{self, distance};
 
 /// Names and texts, in the order of the names.
 pub const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -24,8 +25,7 @@ fn name(file: &str) -> &str {
 
 /// A line for each scenario, also for new files in `scenarios`: its name and its claim.
 pub fn list() -> String {
-    let mut names: BTreeSet<_> = ALL.iter().map(|(name, _)| (*name).to_owned()).collect();
-    names.extend(on_disk());
+    let names = names();
     let width = names.iter().map(String::len).max().unwrap_or(0);
     let line = |name: &String| {
         let scenario = read(name).map(|text| Scenario::parse(name, &text));
@@ -33,6 +33,21 @@ pub fn list() -> String {
         format!("{name:width$}  {}\n", claim.unwrap_or_default())
     };
     names.iter().map(line).collect()
+}
+
+fn names() -> BTreeSet<String> {
+    ALL.iter().map(|(name, _)| (*name).to_owned()).chain(on_disk()).collect()
+}
+
+/// The files of a family, such as `crash` or `scenarios/crash/`. Empty if there is no such family.
+pub fn family(family: &str) -> Vec<String> {
+    let prefix = format!("{}/", name(family).trim_end_matches('/'));
+    names().iter().filter(|name| name.starts_with(&prefix)).map(|name| format!("scenarios/{name}.toml")).collect()
+}
+
+/// The family that may have been meant.
+pub fn similar_family(file: &str) -> Option<&'static str> {
+    spelling::nearest(name(file), ALL.iter().filter_map(|(name, _)| Some(name.split_once('/')?.0)))
 }
 
 fn on_disk() -> impl Iterator<Item = String> {
@@ -54,27 +69,12 @@ pub fn similar(file: &str) -> Vec<&'static str> {
     names.into_iter().map(|(_, name)| name).take(SIMILAR_MAX).collect()
 }
 
-/// How many characters must be added, removed or changed to make one text of the other (Levenshtein).
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.chars().count()).collect();
-    for (i, from) in a.chars().enumerate() {
-        let mut before = std::mem::replace(&mut row[0], i + 1);
-        for (j, to) in b.chars().enumerate() {
-            let changed = before + usize::from(from != to);
-            before = row[j + 1];
-            row[j + 1] = changed.min(before + 1).min(row[j] + 1);
-        }
-    }
-    row[b.chars().count()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_name_with_a_mistake_is_similar_to_the_right_one() {
-        assert_eq!([distance("kitten", "sitting"), distance("", "abc"), distance("a", "a")], [3, 3, 0]);
         assert_eq!(similar("crash/leader-powerloss").first(), Some(&"crash/leader-power-loss"));
         assert_eq!(similar("scenarios/leader-power-loss.toml").first(), Some(&"crash/leader-power-loss"));
         assert!(similar("x.toml").is_empty());

@@ -1,6 +1,10 @@
 //! What a run must show, and the bounds that it must keep.
 use super::{COUNT_MAX, DAY_MS, fault_entry::FaultEntry};
-use crate::{fields::Fields, history::outcome::ExpectedOutcome, monitor::trigger::NODE_EVENTS};
+use crate::{
+    fields::{Fields, spelling},
+    history::outcome::ExpectedOutcome,
+    monitor::trigger::NODE_EVENTS,
+};
 
 /// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
 /// disks and links of the scenarios, and half of the time that clients wait.
@@ -18,7 +22,7 @@ pub struct Expect {
     pub outcome: ExpectedOutcome,
     /// The least number of acknowledged operations.
     pub acknowledged_min: u64,
-    /// The least number of operations that are acknowledged while a fault is on.
+    /// The least number of operations that are acknowledged while a fault is on, or while the cluster recovers from it.
     pub under_fault_min: u64,
     /// Names of faults that must have had an effect at least once.
     pub must_take_effect: Vec<String>,
@@ -53,8 +57,8 @@ impl Expect {
             fields.wrong("acknowledged_min", expected);
         }
         let under_default = if is_harmed { (operations / 60).max(1).min(operations) } else { 0 };
-        let doc = "operations that must be acknowledged while a fault is on; by default a sixtieth of all that clients \
-                   call, or 0 if there is no fault";
+        let doc = "operations that must be acknowledged while a fault is on or the cluster recovers from it; by default a \
+                   sixtieth of all that clients call, or 0 if there is no fault";
         let under_fault_min =
             fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
         if !is_harmed && under_fault_min > 0 {
@@ -63,12 +67,12 @@ impl Expect {
         let must_take_effect =
             fields.texts("must_take_effect", "names of faults that must have an effect; by default all");
         for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
-            let some = if faults.is_empty() { "nothing".into() } else { format!("some of {}", faults.join(", ")) };
-            fields.wrong("must_take_effect", format!("there is no fault {name:?}; expected {some}"));
+            let some = if faults.is_empty() { "expected nothing".into() } else { spelling::advice(name, &faults) };
+            fields.wrong("must_take_effect", format!("there is no fault {name:?}; {some}"));
         }
         let must_observe = fields.texts("must_observe", "names of node events that must happen").unwrap_or_default();
         for name in must_observe.iter().filter(|name| !NODE_EVENTS.contains(&name.as_str())) {
-            let expected = format!("there is no event {name:?}; expected some of {}", NODE_EVENTS.join(", "));
+            let expected = format!("there is no event {name:?}; {}", spelling::advice(name, NODE_EVENTS));
             fields.wrong("must_observe", expected);
         }
         Expect {

@@ -164,6 +164,10 @@ fn lines(file: &str, mistakes: &[Mistake]) -> String {
 /// Adds the built-in scenarios that may have been meant.
 fn with_similar(file: &str, error: &io::Error) -> io::Error {
     let help = match built_in::similar(file).join(", ") {
+        _ if !built_in::family(file).is_empty() => {
+            "that is a family, which only `sweep` takes; `list-scenarios` lists its scenarios".to_owned()
+        }
+        _ if let Some(family) = built_in::similar_family(file) => format!("did you mean the family {family}?"),
         names if names.is_empty() => "expected a file, or a name from `list-scenarios`".to_owned(),
         names => format!("did you mean {names}?"),
     };

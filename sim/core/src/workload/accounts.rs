@@ -4,7 +4,7 @@
 //! so that operators can always log in.
 use std::collections::BTreeMap;
 
-use super::{WorkloadOptions, key, keys_end};
+use super::{WorkloadOptions, keys_end};
 use crate::{
     history::{Auth, Body, Keys, OpId, Outcome, Permission, ROOT, Request, Text, Token},
     model::Refusal,
@@ -40,7 +40,7 @@ pub fn role(number: u64) -> Text {
 }
 
 /// The calls that turn access control on. User n may read and write the keys from number n - 1 on. Even users may read all
-/// keys, and odd users may take locks. Each call may be repeated.
+/// keys, and odd users may take locks. With edges, users have [`patchwork`] in place of the first right. Each call may be repeated.
 pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     let mut calls = Vec::new();
     for number in 0..=options.users {
@@ -53,17 +53,41 @@ pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
                 Permission { keys: Keys { start, end: Some(end) }, reads: true, writes },
             )
         };
-        if number > 0 {
-            calls.push(grant(key((number - 1) % options.keys), keys_end(), true));
-            calls.push(if number % 2 == 1 {
-                grant("a".into(), key(0), true)
-            } else {
-                grant(key(0), keys_end(), false)
-            });
+        if number == 0 {
+            continue;
         }
+        if options.has_edges {
+            calls.extend(patchwork(number, options).map(|permission| Auth::GrantPermission(role.clone(), permission)));
+        } else {
+            calls.push(grant(options.key((number - 1) % options.keys), keys_end(), true));
+        }
+        calls.push(if number % 2 == 1 {
+            grant("a".into(), options.key(0), true)
+        } else {
+            grant(options.key(0), keys_end(), false)
+        });
     }
     calls.push(Auth::Enable);
     calls
+}
+
+/// Rights of this user that touch, overlap, lie inside each other, and leave gaps.
+fn patchwork(user: u64, options: &WorkloadOptions) -> impl Iterator<Item = Permission> {
+    // The first key, the end, and whether it may read and write.
+    let rights = [
+        (0, Some(2), true, true),
+        (1, None, true, true),
+        (2, Some(3), true, false),
+        (3, Some(6), false, true),
+        (3, None, true, false),
+        (5, Some(9), true, true),
+    ];
+    let key = move |number| options.key(number + user - 1);
+    rights.into_iter().map(move |(start, end, reads, writes)| Permission {
+        keys: Keys { start: key(start), end: end.map(key) },
+        reads,
+        writes,
+    })
 }
 
 impl Accounts {

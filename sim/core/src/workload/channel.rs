@@ -10,14 +10,14 @@ use std::{
 
 use detcd_node::{
     config::KeepAlive,
-    runtime::host::{ConnectionKind, Net},
+    runtime::host::{ConnectionKind, Io, Net},
 };
 use http::{Request, Response};
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioIo;
 use tonic::body::Body;
 
-use super::gateway::Route;
+use super::{gateway::Route, greeting};
 use crate::{
     history::{NO_ANSWER, NO_CONNECTION, NodeNumber, Text},
     world::{
@@ -60,23 +60,30 @@ impl Channel {
         Channel::open(net, &client_url(node), keep_alive).await
     }
 
+    /// As [`Channel::connect_with`], but it waits for the member's first frame.
+    pub async fn connect_greeted(net: &dyn Net, node: NodeNumber, keep_alive: KeepAlive) -> Result<Channel, String> {
+        let io = net.connect(ConnectionKind::Client, &client_url(node)).await.map_err(not_connected)?;
+        let (io, greeting) = greeting::listen(io);
+        let channel = Channel::over(io, keep_alive).await?;
+        greeting.await.map_err(|_| format!("{NO_CONNECTION}: it was closed before the member said anything"))?;
+        Ok(channel)
+    }
+
     /// For a member that is on no machine of the cluster.
     pub async fn connect_to(net: &dyn Net, url: &str) -> Result<Channel, String> {
         Channel::open(net, url, KEEP_ALIVE).await
     }
 
     async fn open(net: &dyn Net, url: &str, keep_alive: KeepAlive) -> Result<Channel, String> {
-        let connect = async {
-            let io = net.connect(ConnectionKind::Client, url).await?;
-            let mut builder = http2::Builder::new(Spawner);
-            builder.timer(SimTime::current()).keep_alive_interval(keep_alive.interval);
-            builder.keep_alive_timeout(keep_alive.timeout);
-            builder.handshake(TokioIo::new(io)).await.map_err(io::Error::other)
-        };
-        let (sender, connection) = connect.await.map_err(|error| match error.kind() {
-            io::ErrorKind::TimedOut => NO_ANSWER.to_owned(),
-            _ => format!("{NO_CONNECTION}: {error}"),
-        })?;
+        Channel::over(net.connect(ConnectionKind::Client, url).await.map_err(not_connected)?, keep_alive).await
+    }
+
+    async fn over(io: Io, keep_alive: KeepAlive) -> Result<Channel, String> {
+        let mut builder = http2::Builder::new(Spawner);
+        builder.timer(SimTime::current()).keep_alive_interval(keep_alive.interval);
+        builder.keep_alive_timeout(keep_alive.timeout);
+        let handshake = builder.handshake(TokioIo::new(io)).await;
+        let (sender, connection) = handshake.map_err(|error| format!("{NO_CONNECTION}: {error}"))?;
         executor::spawn(async move {
             let _ = connection.await; // calls fail when it ends
         });
@@ -121,6 +128,13 @@ impl tower::Service<Request<Body>> for Channel {
             let error = error.into_error();
             if was_sent { Err(error.into()) } else { Err(not_sent(error)) }
         })
+    }
+}
+
+fn not_connected(error: io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::TimedOut => NO_ANSWER.to_owned(),
+        _ => format!("{NO_CONNECTION}: {error}"),
     }
 }
 

@@ -195,6 +195,7 @@ impl Client {
         let (connection, net, recorder) = (self.connection.clone(), self.net.clone(), self.common.recorder.clone());
         let (keep_alive, bug) = (self.common.options.keep_alive(), self.common.bug);
         let (timeout, known) = (Duration::from_millis(self.common.options.timeout_ms), self.common.known.clone());
+        let awaits_greeting = self.common.options.awaits_greeting;
         let mut draw = self.seed.child("way", op.call()).draws();
         let uses_gateway = draw.chance(self.common.options.gateway_percent);
         let requires_leader = draw.chance(self.common.options.require_leader_percent);
@@ -209,7 +210,7 @@ impl Client {
             let node = connection.node;
             recorder.record(Event::Call { op, client, node, request: request.clone(), token: token.clone() });
             let send = async {
-                let mut channel = match connection.channel(&*net, keep_alive).await {
+                let mut channel = match connection.channel(&*net, keep_alive, awaits_greeting).await {
                     Ok(channel) => channel,
                     Err(error) => return Outcome::Failed(error), // nothing was sent
                 };
@@ -279,7 +280,13 @@ impl Connection {
         Arc::new(Connection { node, channel: OnceCell::new() })
     }
 
-    async fn channel(&self, net: &dyn Net, keep_alive: KeepAlive) -> Result<Channel, String> {
-        self.channel.get_or_try_init(|| Channel::connect_with(net, self.node, keep_alive)).await.cloned()
+    async fn channel(&self, net: &dyn Net, keep_alive: KeepAlive, awaits_greeting: bool) -> Result<Channel, String> {
+        let connect = || async {
+            match awaits_greeting {
+                true => Channel::connect_greeted(net, self.node, keep_alive).await,
+                false => Channel::connect_with(net, self.node, keep_alive).await,
+            }
+        };
+        self.channel.get_or_try_init(connect).await.cloned()
     }
 }

@@ -164,6 +164,7 @@ pub fn watch(watch: &Watch) -> pb::WatchCreateRequest {
         range_end: end(&watch.keys),
         start_revision: watch.start,
         prev_kv: watch.previous,
+        progress_notify: watch.progress,
         filters: filters.into_iter().filter(|(is_set, _)| *is_set).map(|(_, filter)| filter as i32).collect(),
         ..Default::default()
     }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::accounts::Accounts;
 use crate::{
-    history::{Alarm, Body, Contender, Contest, Maintenance, Outcome, Put, Request, Text},
+    history::{Alarm, Body, Contender, Contest, KeyValue, Maintenance, Outcome, Put, Request, Text},
     model::Refusal,
 };
 
@@ -23,6 +23,8 @@ pub struct Known {
     pub(super) revision: i64,
     pub(super) compacted: i64,
     pub(super) values: BTreeMap<Text, Text>,
+    /// The version of each key that was last read.
+    pub(super) versions: BTreeMap<Text, KeyValue>,
     /// The last leases that were granted.
     pub(super) leases: VecDeque<i64>,
     /// The contender that has its turn in each contest. Of a leader also when its key was created.
@@ -56,6 +58,7 @@ impl Known {
             }
             (Request::Range(range), Body::Range { kvs, .. }) if range.revision == 0 && !range.keys_only => {
                 self.values.extend(kvs.iter().map(|kv| (kv.key.clone(), kv.value.clone())));
+                self.versions.extend(kvs.iter().map(|kv| (kv.key.clone(), kv.clone())));
             }
             (Request::Txn(txn), Body::Txn { succeeded, responses }) => {
                 let operations = if *succeeded { &txn.success } else { &txn.failure };

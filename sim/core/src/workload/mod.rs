@@ -5,7 +5,9 @@ pub mod accounts;
 mod channel;
 mod client;
 pub mod convert;
+mod edges;
 mod gateway;
+mod greeting;
 mod known;
 mod operator;
 mod options;
@@ -86,10 +88,6 @@ impl End {
     fn has_come(&self, time: Duration) -> bool {
         self.0.lock().at.is_some_and(|end| end <= time)
     }
-}
-
-fn key(number: u64) -> Text {
-    Arc::from(format!("k{number}"))
 }
 
 /// The end of a range with all keys.

@@ -3,7 +3,11 @@ use std::time::Duration;
 
 use detcd_node::config::KeepAlive;
 
-use crate::{fields::Fields, history::WatcherId};
+use super::edges;
+use crate::{
+    fields::Fields,
+    history::{Text, WatcherId},
+};
 
 /// The most clients that read and write.
 pub const CLIENTS_MAX: u64 = 64;
@@ -21,10 +25,15 @@ pub struct WorkloadOptions {
     pub timeout_ms: u64,
     /// The silence after which a client with an open call asks its member for a sign of life.
     pub keep_alive_ms: u64,
+    /// Whether a client sends no call before the member has greeted it.
+    pub awaits_greeting: bool,
     /// How many calls a client may have open at the same time, all over one connection.
     pub calls_at_once: u64,
-    /// The load comes for so long, and then rests for as long. 0 means that it never rests.
+    /// The load comes for `load_ms`, and then rests for `rest_ms`. 0 means that it never rests.
     pub rest_ms: u64,
+    pub load_ms: u64,
+    /// Whether keys, values, operands and rights are empty, equal, prefixes of each other or one byte apart.
+    pub has_edges: bool,
     /// The rate in the last two thirds of the recovery phase, as a share of `ops_per_second`.
     pub late_rate_percent: u64,
     /// The length of the longest values, in bytes.
@@ -64,6 +73,10 @@ pub struct Mix {
 
 impl WorkloadOptions {
     pub fn read(fields: &mut Fields) -> WorkloadOptions {
+        let rest_doc = "the load comes, and then rests for so long, again and again; 0 for no rest";
+        let rest_ms = fields.number("rest_ms", rest_doc, 0..=60_000, 0);
+        let load_doc = "how long the load comes between two rests; by default rest_ms";
+        let load_ms = fields.optional_number("load_ms", load_doc, 1..=60_000, None).unwrap_or(rest_ms);
         let options = WorkloadOptions {
             clients: fields.number("clients", "how many clients read and write", 1..=CLIENTS_MAX, 6),
             watchers: fields.number("watchers", "how many clients watch", 0..=16, 2),
@@ -72,24 +85,12 @@ impl WorkloadOptions {
             ops_per_second: fields.number("ops_per_second", "calls a second of all clients together", 1..=10_000, 100),
             timeout_ms: fields.number("timeout_ms", "how long a client waits for an answer", 100..=60_000, 3_000),
             keep_alive_ms: fields.number("keep_alive_ms", KEEP_ALIVE_DOC, 100..=7_200_000, 10_000),
-            calls_at_once: fields.number(
-                "calls_at_once",
-                "how many calls a client may have open at the same time",
-                1..=1_000,
-                1,
-            ),
-            late_rate_percent: fields.number(
-                "late_rate_percent",
-                "the rate of calls in the last two thirds of the recovery phase, in percent of `ops_per_second`",
-                1..=100,
-                100,
-            ),
-            rest_ms: fields.number(
-                "rest_ms",
-                "the load comes for so long, then rests for as long, again and again; 0 for no rest",
-                0..=60_000,
-                0,
-            ),
+            awaits_greeting: fields.flag("awaits_greeting", GREETING_DOC, false),
+            calls_at_once: fields.number("calls_at_once", AT_ONCE_DOC, 1..=1_000, 1),
+            late_rate_percent: fields.number("late_rate_percent", LATE_RATE_DOC, 1..=100, 100),
+            rest_ms,
+            load_ms,
+            has_edges: fields.flag("edges", EDGES_DOC, false),
             value_bytes_max: fields.number("value_bytes_max", "the length of the longest values", 0..=2_000_000, 100),
             watches: fields.number(
                 "watches",
@@ -133,6 +134,17 @@ fn share(fields: &mut Fields, name: &'static str, doc: &str) -> u64 {
     fields.number(name, doc, 0..=100, 0)
 }
 
+const GREETING_DOC: &str =
+    "whether a client sends no call before the first frame of its member has arrived, as etcd's clients in Go";
+
+const AT_ONCE_DOC: &str = "how many calls a client may have open at the same time";
+
+const LATE_RATE_DOC: &str =
+    "the rate of calls in the last two thirds of the recovery phase, in percent of `ops_per_second`";
+
+const EDGES_DOC: &str =
+    "whether keys, values, operands and rights are often empty, equal, prefixes of each other or one byte apart";
+
 const KEEP_ALIVE_DOC: &str = "the silence after which a client that waits for something sends its member a ping; without an \
                               answer in timeout_ms it gives up the connection";
 
@@ -144,9 +156,15 @@ impl WorkloadOptions {
 
     /// The first time from `time` on at which the load does not rest.
     pub fn skip_rest(&self, time: Duration) -> Duration {
-        let rest = Duration::from_millis(self.rest_ms);
-        let into_cycle = Duration::from_nanos((time.as_nanos() % (2 * rest).as_nanos().max(1)) as u64);
-        if into_cycle >= rest { time + (2 * rest).saturating_sub(into_cycle) } else { time }
+        let [load, cycle] = [self.load_ms, self.load_ms + self.rest_ms].map(Duration::from_millis);
+        let into_cycle = Duration::from_nanos((time.as_nanos() % cycle.as_nanos().max(1)) as u64);
+        if into_cycle >= load { time + cycle.saturating_sub(into_cycle) } else { time }
+    }
+
+    /// The key with this number. Key 0 is the lowest, and all are below `l`.
+    pub fn key(&self, number: u64) -> Text {
+        let edge = edges::KEYS.get(number as usize).filter(|_| self.has_edges);
+        edge.map_or_else(|| format!("k{number}").into(), |key| Text::from(*key))
     }
 }
 

@@ -16,7 +16,7 @@ use futures::{
 use pb::watch_request::RequestUnion;
 use tonic::Streaming;
 
-use super::{Channel, Common, Endpoints, SharedKnown, WorkloadOptions, accounts, convert, key, keys_end};
+use super::{Channel, Common, Endpoints, SharedKnown, WorkloadOptions, accounts, convert, edges, keys_end};
 use crate::{
     history::{Event, Keys, NO_ANSWER, Text, Token, Watch, Watched, WatcherId},
     injected_bugs::InjectedBug,
@@ -50,6 +50,8 @@ pub struct WatchClient {
     is_slow: bool,
     /// Whether it asks for the events of a large revision in fragments.
     takes_fragments: bool,
+    /// Whether some watches begin at the last compaction, or near the newest revision.
+    has_edges: bool,
     watchers: Vec<Watcher>,
     /// The streams so far.
     streams: u64,
@@ -111,7 +113,12 @@ struct Stream {
 
 pub fn draw_watched_keys(seed: Seed, options: &WorkloadOptions) -> Keys {
     let mut draw = seed.draws();
-    Keys { start: key(draw.below(options.keys)), end: (draw.below(3) != 0).then(keys_end) }
+    if options.has_edges && draw.chance(60) {
+        let keys = edges::span(&mut draw, options);
+        // A watch of an empty range is refused.
+        return if keys.contains(&keys.start) { keys } else { Keys::one(keys.start) };
+    }
+    Keys { start: options.key(draw.below(options.keys)), end: (draw.below(3) != 0).then(keys_end) }
 }
 
 impl WatchClient {
@@ -140,6 +147,7 @@ impl WatchClient {
             keep_alive: options.keep_alive(),
             is_slow: seed.child("slow", 0).draws().below(SLOW) == 0,
             takes_fragments: seed.child("fragments", 0).draws().chance(options.fragment_percent),
+            has_edges: options.has_edges,
             watchers: (0..options.watches).map(watcher).collect(),
             streams: 0,
             known: common.known.clone(),
@@ -206,6 +214,8 @@ impl WatchClient {
             }
             if now >= progress_at {
                 progress_at = now + Duration::from_millis(draw.between(1, PROGRESS_MS));
+                self.recorder
+                    .record(Event::ProgressAsked { client: self.watchers[0].id.client(), stream: self.streams });
                 stream.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}))?;
             }
             for at in (0..self.watchers.len()).filter(|at| now >= self.watchers[*at].acts_at).collect::<Vec<_>>() {
@@ -265,24 +275,27 @@ impl WatchClient {
         watcher.watches += 1;
         let mut draw = watcher.seed.child("watch", watcher.watches).draws();
         let is_later = watcher.next > 0 && draw.chance(15);
-        let watch = Watch {
+        let mut watch = Watch {
             keys: watcher.keys.clone(),
             start: watcher.next + if is_later { draw.between(1, 10) as i64 } else { 0 },
             previous: draw.chance(50),
             no_puts: draw.chance(10),
             no_deletes: draw.chance(10),
+            progress: false,
             is_slow: self.is_slow,
             token: self.token.as_ref().map(|(token, _)| token.clone()),
         };
         // The server chooses an id if the client does not.
         let large_id = (watcher.id.0 + 1) * 1_000 + watcher.watches;
         let own_id = if small_ids.is_empty() { large_id as i64 } else { draw.one_of(&small_ids) };
-        let create = pb::WatchCreateRequest {
-            watch_id: if draw.chance(30) { own_id } else { 0 },
-            progress_notify: draw.chance(50),
-            fragment: self.takes_fragments,
-            ..convert::watch(&watch)
-        };
+        let watch_id = if draw.chance(30) { own_id } else { 0 };
+        watch.progress = draw.chance(50);
+        if self.has_edges && draw.chance(30) {
+            let known = self.known.lock();
+            let start = draw.one_of(&[known.compacted, known.revision - 20, known.revision]);
+            watch.start = edges::near(&mut draw, start).max(1);
+        }
+        let create = pb::WatchCreateRequest { watch_id, fragment: self.takes_fragments, ..convert::watch(&watch) };
         (watcher.next, watcher.state) = (watch.start, State::Asked);
         watcher.acts_at = self.time.now() + Duration::from_millis(draw.one_of(&DURATIONS_MS));
         stream.asked.push_back(at);
@@ -334,7 +347,7 @@ impl WatchClient {
             for at in concerned {
                 let watcher = &mut self.watchers[at];
                 watcher.next = watcher.next.max(revision + 1);
-                self.record(at, Watched::Progress { revision });
+                self.record(at, Watched::Progress { revision, is_answer: response.watch_id == ALL_WATCHES });
             }
             return Ok(());
         }

@@ -49,6 +49,7 @@ fn draw_watch(draw: &mut Draw, model: &Model) -> Watch {
         previous: draw.chance(50),
         no_puts: draw.chance(20),
         no_deletes: draw.chance(20),
+        progress: false,
         is_slow: false,
         token: None,
     }

@@ -75,6 +75,7 @@ impl Edges {
             previous: self.draw.chance(50),
             no_puts: self.draw.chance(13),
             no_deletes: self.draw.chance(13),
+            progress: false,
             is_slow: false,
             token: None,
         }

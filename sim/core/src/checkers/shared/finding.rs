@@ -89,6 +89,8 @@ pub struct Violation {
     pub vote_of: Option<NodeNumber>,
     /// The client's call that it is about.
     pub call: Option<OpId>,
+    /// An earlier call that this one contradicts.
+    pub contradicted: Option<OpId>,
     /// The lease that it is about.
     pub lease: Option<i64>,
 }
@@ -106,6 +108,7 @@ impl Violation {
             events: Vec::new(),
             vote_of: None,
             call: None,
+            contradicted: None,
             lease: None,
         }
     }
@@ -128,6 +131,10 @@ impl Violation {
 
     pub fn about_call(self, call: OpId) -> Violation {
         Violation { call: Some(call), ..self }
+    }
+
+    pub fn contradicting(self, earlier: OpId) -> Violation {
+        Violation { contradicted: Some(earlier), ..self }
     }
 
     pub fn about_lease(self, lease: i64) -> Violation {

@@ -6,7 +6,7 @@ use std::fmt;
 
 use detcd_linearizability::Model;
 
-use crate::history::Text;
+use crate::{describe, history::Text};
 
 /// The value of a key and its version; `None` if the key does not exist.
 pub type Value = Option<(Text, i64)>;
@@ -104,14 +104,14 @@ impl fmt::Display for KeyOp {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let show_text = |text: &Option<Text>| text.as_ref().map_or("no value".into(), |text| format!("{text:?}"));
+        let show_text = |text: &Option<Text>| text.as_ref().map_or("no value".into(), describe::value);
         match self {
             Step::Read(read) => write!(f, "get -> {}", show(read)),
             Step::Is(expected) => write!(f, "it holds {}", show_text(expected)),
             Step::IsNot(expected) => write!(f, "it does not hold {}", show_text(expected)),
             Step::Put { value, previous } => {
                 match value {
-                    Some(value) => write!(f, "put {value:?}")?,
+                    Some(value) => write!(f, "put {}", describe::value(value))?,
                     None => f.write_str("put the same value")?,
                 }
                 previous.as_ref().map_or(Ok(()), |value| write!(f, " -> done, before it {}", show(value)))
@@ -126,7 +126,9 @@ impl fmt::Display for Step {
 }
 
 fn show(value: &Value) -> String {
-    value.as_ref().map_or("no value".into(), |(value, version)| format!("{value:?} (version {version})"))
+    value
+        .as_ref()
+        .map_or("no value".into(), |(value, version)| format!("{} (version {version})", describe::value(value)))
 }
 
 #[cfg(test)]

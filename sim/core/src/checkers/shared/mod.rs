@@ -1,4 +1,5 @@
 //! What several checkers need.
+pub mod clocks;
 pub mod finding;
 pub mod healthy;
 pub mod key_model;
@@ -8,4 +9,5 @@ pub mod member_log;
 pub mod member_pasts;
 pub mod network_delays;
 pub mod newest_answer;
+pub mod own_view;
 pub mod per_node;

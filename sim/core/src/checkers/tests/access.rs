@@ -19,8 +19,16 @@ pub(super) const OTHER: NodeNumber = NodeNumber(2);
 #[test]
 fn a_restarted_member_gives_no_events_by_rights_that_had_ended() {
     let keys = Keys::all();
-    let watch =
-        Watch { keys, start: 0, previous: false, no_puts: false, no_deletes: false, is_slow: false, token: None };
+    let watch = Watch {
+        keys,
+        start: 0,
+        previous: false,
+        no_puts: false,
+        no_deletes: false,
+        progress: false,
+        is_slow: false,
+        token: None,
+    };
     let put = WatchedEvent { kv: KeyValue { modified: 2, ..KeyValue::default() }, deleted: false, previous: None };
     let watching = [
         Watched::Asked { node: LAGGING, stream: 1, watch },

@@ -331,6 +331,7 @@ impl World {
             return;
         }
         let held = common(&leader.log, &self.members[from].durable.0);
+        self.pass(from, to, "append_response", held);
         let leader = &mut self.members[to];
         leader.matched[from] = leader.matched[from].max(held);
         let mut matched = leader.matched.clone();
@@ -339,6 +340,25 @@ impl World {
         if agreed > leader.commit && leader.log[agreed - 1].term == term {
             self.commit(to, agreed);
             self.spread(to, term);
+        }
+    }
+
+    /// A message that arrives at once.
+    fn pass(&mut self, from: usize, to: usize, kind: &'static str, index: usize) {
+        let term = Term(self.members[to].term);
+        let index = Index(index as u64);
+        self.note(to, NodeEvent::Received { from: MemberId(id(from)), kind, term, index, rejects: false });
+    }
+
+    /// All others confirm the leader for a read at this member.
+    pub fn confirm(&mut self, leader: usize, reader: usize) {
+        let others = (0..self.members.len()).filter(|other| *other != leader);
+        let answers = others.map(|other| (other, leader, "heartbeat_response"));
+        for (from, to, kind) in answers.chain([(leader, reader, "read_index_response")]) {
+            // Without a term, so that no other checker takes the sender's disk for behind.
+            let (term, index, commit) = Default::default();
+            self.note(from, NodeEvent::Sent { to: MemberId(id(to)), kind, term, index, commit, rejects: false });
+            self.pass(from, to, kind, 0);
         }
     }
 

@@ -12,9 +12,13 @@ mod latency;
 mod leases;
 mod members;
 mod nodes;
+mod preconditions;
+mod quorums;
 mod raft_rules;
+mod story;
 mod time;
 mod traffic;
+mod watch_progress;
 mod watches;
 
 use std::{collections::BTreeSet, sync::LazyLock};
@@ -35,13 +39,18 @@ const CONFIG: CheckerConfig = CheckerConfig {
     peer_connect_timeout_ms: 400,
     election_ms: 400,
     heartbeat_ms: 40,
+    watch_progress_ms: 1_000,
     retention: None,
     has_quota: false,
     has_short_queues: false,
+    has_leases: true,
+    has_watches: true,
+    has_serializable_reads: true,
     has_contests: false,
     has_copies: false,
     has_users: false,
     signs_tokens: false,
+    has_earlier_release: false,
     expected_outcome: ExpectedOutcome::Converges,
 };
 

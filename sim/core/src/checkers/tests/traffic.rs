@@ -270,6 +270,8 @@ impl World {
             None => self.later(20, Act::AskIndex { op: number }),
             Some(leader) => {
                 let index = self.members[leader].commit;
+                let reader = op.at;
+                self.confirm(leader, reader);
                 self.hop(Act::Serve { op: number, index });
             }
         }
@@ -347,7 +349,16 @@ impl World {
         let state = &mut self.watchers[watcher];
         (state.at, state.start) = (at, state.next);
         let (keys, start, previous, epoch) = (state.keys.clone(), state.next, state.previous, state.epoch);
-        let watch = Watch { keys, start, previous, no_puts: false, no_deletes: false, is_slow: false, token: None };
+        let watch = Watch {
+            keys,
+            start,
+            previous,
+            no_puts: false,
+            no_deletes: false,
+            progress: false,
+            is_slow: false,
+            token: None,
+        };
         self.heard(watcher, Watched::Asked { node: NodeNumber(at + 1), stream: epoch, watch });
         self.hop(Act::Make { watcher, epoch });
         self.later(1_500, Act::Progress { watcher });
@@ -416,7 +427,7 @@ impl World {
         state.next = match &what {
             Watched::Created { revision } if state.next == 0 => revision + 1,
             Watched::Events { events, .. } => events.last().expect("never empty").kv.modified + 1,
-            Watched::Progress { revision } => state.next.max(revision + 1),
+            Watched::Progress { revision, .. } => state.next.max(revision + 1),
             _ => state.next,
         };
         self.heard(watcher, what);
@@ -433,7 +444,9 @@ impl World {
             return self.end(watcher, CANCELLED);
         }
         if cursor == revision + 1 {
-            self.send(watcher, Watched::Progress { revision });
+            let client = WatcherId(watcher as u64).client();
+            self.emit(Event::ProgressAsked { client, stream: self.watchers[watcher].epoch });
+            self.send(watcher, Watched::Progress { revision, is_answer: true });
         }
         self.later(1_500, Act::Progress { watcher });
     }

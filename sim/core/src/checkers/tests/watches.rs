@@ -189,7 +189,7 @@ fn wrong_headers_and_progress_break_watch() {
     breaks(WATCH, |history| {
         let (at, watcher, events) = history.responses()[9].clone();
         let revision = events[0].kv.modified;
-        history.insert(at, Event::Watch { watcher, what: Watched::Progress { revision } });
+        history.insert(at, Event::Watch { watcher, what: Watched::Progress { revision, is_answer: true } });
         true
     });
     breaks(WATCH, |history| {
@@ -337,8 +337,16 @@ fn only_a_new_member_that_has_known_a_leader_may_create_watches_late() {
         let follows = NodeEvent::RoleChanged { role: Role::Follower, term: Term(2), leader: MemberId(leader) };
         let own = [recovered, follows, NodeEvent::Serving].into_iter().take(2 + usize::from(serves));
         let keys = Keys::all();
-        let watch =
-            Watch { keys, start: 0, previous: false, no_puts: false, no_deletes: false, is_slow: false, token: None };
+        let watch = Watch {
+            keys,
+            start: 0,
+            previous: false,
+            no_puts: false,
+            no_deletes: false,
+            progress: false,
+            is_slow: false,
+            token: None,
+        };
         let asked = Event::Watch { watcher: WatcherId(0), what: Watched::Asked { node, stream: 1, watch } };
         let start =
             [Event::Started { node, member: 1 }].into_iter().chain(own.map(|event| Event::Node { node, event }));

@@ -142,7 +142,7 @@ impl World {
             Effect::Pause => count(&mut machine.pauses, 1),
             Effect::Stall => count(&mut machine.stalls, 1),
             Effect::SlowSync(extra) => delay(&mut machine.sync_delay, extra),
-            Effect::Drift { ppm } => machine.drift_ppm += if begins { ppm } else { -ppm },
+            Effect::Drift { ppm } => self.add_drift(node, if begins { ppm } else { -ppm }),
             Effect::Latency(extra) => delay(&mut network.latency[node.0], extra),
             Effect::Loss { ppm } => count(&mut network.loss_ppm[node.0], ppm),
             Effect::Cut

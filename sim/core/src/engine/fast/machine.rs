@@ -302,6 +302,19 @@ impl World {
         Millis(local.as_millis() as u64)
     }
 
+    /// The time so far still counts at the old rate.
+    pub(super) fn add_drift(&mut self, node: NodeNumber, ppm: i64) {
+        if let Some(process) = self.process(node) {
+            self.clock(process);
+        }
+        self.machine(node).drift_ppm += ppm;
+        self.record_drift(node);
+    }
+
+    pub(super) fn record_drift(&self, node: NodeNumber) {
+        self.recorder.record(Event::Drift { node, ppm: self.machines[node.0 - 1].rate_ppm() - MILLION });
+    }
+
     fn step_tick(&mut self, process: Process) {
         self.checkpoint(process);
         let now = self.clock(process);

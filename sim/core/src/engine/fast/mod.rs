@@ -168,6 +168,7 @@ impl World {
             scenario,
         };
         world.recorder.record(Event::Phase(Phase::Safety));
+        world.nodes().for_each(|node| world.record_drift(node));
         world.nodes().for_each(|node| world.start(node));
         world.plan_faults();
         world.plan_calls();

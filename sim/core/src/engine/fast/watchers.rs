@@ -67,7 +67,11 @@ impl World {
                 self.tell(at, Request::Cancel(id));
             }
             (_, 1) => self.close_stream(at, "the client changes to another node", true),
-            (State::Open(_), 2..=5) => self.tell(at, Request::Progress),
+            (State::Open(_), 2..=5) => {
+                let watcher = &self.watchers[at];
+                self.recorder.record(Event::ProgressAsked { client: watcher.id.client(), stream: watcher.stream().0 });
+                self.tell(at, Request::Progress);
+            }
             _ => {}
         }
     }
@@ -95,7 +99,7 @@ impl World {
         let (keys, start) = (watcher.keys.clone(), watcher.next);
         let range = watch::range_of_watch(convert::bytes(&keys.start), convert::end(&keys));
         let filter = Filter { no_puts, no_deletes };
-        let watch = Watch { keys, start, previous, no_puts, no_deletes, is_slow: false, token: None };
+        let watch = Watch { keys, start, previous, no_puts, no_deletes, progress, is_slow: false, token: None };
         let stream = watcher.stream().0;
         self.record_watched(at, Watched::Asked { node, stream, watch });
         self.tell(
@@ -146,7 +150,7 @@ impl World {
             }
             Payload::Progress if is_own => {
                 watcher.next = watcher.next.max(revision + 1);
-                self.record_watched(at, Watched::Progress { revision });
+                self.record_watched(at, Watched::Progress { revision, is_answer: update.watch == WatchId(-1) });
             }
             Payload::Events(events) if is_own => self.take_events(at, revision, &events),
             Payload::Canceled(why) if is_own => {

@@ -1,5 +1,5 @@
 //! What the nodes' events tell about the cluster: its leader, its members, and what each node has on its disk.
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use detcd_core::{
     event::{NodeEvent, Role},
@@ -36,11 +36,16 @@ struct Node {
     durable: u64,
     /// Batches that are being written to disk, each with the log's last index at its start.
     writing: VecDeque<(u64, u64)>,
+    /// The members whose present runs have opened a stream to this node, which it has not lost since.
+    peers: BTreeSet<u64>,
 }
 
 impl ClusterView {
     pub fn started(&mut self, number: NodeNumber, member: u64) {
         *self.node(number) = Node { member, ..Node::default() };
+        for node in &mut self.nodes {
+            node.peers.remove(&member);
+        }
     }
 
     pub fn observe(&mut self, number: NodeNumber, event: &NodeEvent) {
@@ -59,6 +64,8 @@ impl ClusterView {
                 let node = self.node(number);
                 (node.term, node.before, node.last, node.durable) = (term.0, before.0, last.0, last.0);
             }
+            NodeEvent::PeerConnected { peer } => drop(self.node(number).peers.insert(peer.0)),
+            NodeEvent::PeerLost { peer } => drop(self.node(number).peers.remove(&peer.0)),
             NodeEvent::LogCompacted { before } => self.node(number).before = before.0,
             NodeEvent::Appended { index, .. } => self.node(number).last = index.0,
             NodeEvent::LogRestarted { index, .. } => {
@@ -99,6 +106,12 @@ impl ClusterView {
 
     pub fn is_learner(&self, number: NodeNumber) -> bool {
         self.nodes.get(number.0).is_some_and(|node| self.latest_config.1.learners.contains(&node.member))
+    }
+
+    /// The members that are connected to this node's process, and so remember its run.
+    pub fn have_met(&self, number: NodeNumber) -> Vec<u64> {
+        let own = self.nodes.get(number.0).map_or(0, |node| node.member);
+        self.nodes.iter().filter(|node| node.peers.contains(&own)).map(|node| node.member).collect()
     }
 
     /// Whether the cluster loses nothing if this node loses its disk.

@@ -59,6 +59,8 @@ pub struct Record {
     closed: bool,
     /// The history is not kept, and no checker runs.
     without_history: bool,
+    /// Events that go into the history once their moment has passed.
+    postponed: Vec<(Nanos, Event)>,
     pub history: Vec<Stamped>,
     pub checkers: Checkers,
     /// Too many for the history. They show where a second run begins to differ.
@@ -99,6 +101,7 @@ impl Recorder {
             names: Names::default(),
             closed: false,
             without_history: history.is_none(),
+            postponed: Vec::new(),
             history: history.unwrap_or_default(),
             checkers,
             guest_calls: Vec::new(),
@@ -108,6 +111,19 @@ impl Recorder {
     /// Adds an event to the history.
     pub fn record(&self, event: Event) {
         self.0.lock().record(event);
+    }
+
+    /// Adds an event to the history after all others of this moment. Neither the hash nor the triggers get it.
+    pub fn record_last(&self, event: Event) {
+        let mut record = self.0.lock();
+        if !record.closed && !record.without_history {
+            let now = record.now();
+            record.postponed.push((now, event));
+        }
+    }
+
+    pub fn now(&self) -> Nanos {
+        self.0.lock().now()
     }
 
     /// A system call of the guest with this number and name has returned.
@@ -133,6 +149,11 @@ impl Recorder {
     /// See [`ClusterView::is_dispensable`].
     pub fn is_dispensable(&self, node: NodeNumber) -> bool {
         self.0.lock().cluster_view.is_dispensable(node)
+    }
+
+    /// See [`ClusterView::have_met`].
+    pub fn have_met(&self, node: NodeNumber) -> Vec<u64> {
+        self.0.lock().cluster_view.have_met(node)
     }
 
     /// See [`ClusterView::tail`].
@@ -190,6 +211,14 @@ impl Record {
         if self.without_history {
             return;
         }
+        let passed = self.postponed.partition_point(|(then, _)| *then < at);
+        for (then, event) in self.postponed.drain(..passed).collect::<Vec<_>>() {
+            self.append(then, event);
+        }
+        self.append(at, event);
+    }
+
+    fn append(&mut self, at: Nanos, event: Event) {
         let sequence = self.history.len() as u64;
         let stamped = Stamped { at, sequence, event };
         self.checkers.observe(&stamped);
@@ -228,7 +257,14 @@ impl Record {
             Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
             Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
             Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
-            Event::Healthy { .. } | Event::Silent { .. } => {} // they follow from the faults
+            // These follow from the faults, and from what the nodes send and receive.
+            Event::Healthy { .. }
+            | Event::Silent { .. }
+            | Event::Drift { .. }
+            | Event::WrongDirectory { .. }
+            | Event::ProgressAsked { .. }
+            | Event::LeaseTold { .. }
+            | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),
             Event::Trial { got, .. } => self.add("trial", 0, &**got),

@@ -19,7 +19,7 @@ use super::{
     moment::Moment,
     story,
     summary::Summary,
-    symptom::{Symptom, What, symptoms},
+    symptom::{Symptom, What, convinces_most, symptoms},
 };
 use crate::{
     describe,
@@ -47,6 +47,8 @@ struct Data<'a> {
     violations: Vec<Violation>,
     /// `n1 is 3ebc01aec68d6d70`, and so on.
     members: String,
+    /// The violation at which the page opens: the one that convinces most.
+    headline: usize,
     /// Whether heartbeats are left out.
     is_cut: bool,
     timeline: Timeline,
@@ -67,6 +69,8 @@ struct Violation {
     backtrace: String,
     /// The events that led to it.
     story: Vec<usize>,
+    /// The events with which the calls that it is about begin and return. If there are several calls, they contradict each other.
+    calls: Vec<usize>,
 }
 
 #[derive(Serialize)]
@@ -161,6 +165,7 @@ pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Re
         report,
         violations: violations(run, &events, &names),
         members: names.legend(),
+        headline: convinces_most(&symptoms(run), run),
         is_cut,
         timeline: Timeline::new(&events, &names, &run.faults),
     };
@@ -193,7 +198,9 @@ fn violations(run: &Run, events: &[&Stamped], names: &Names) -> Vec<Violation> {
                 let [subject, expected, got] =
                     [&violation.subject, &violation.expected, &violation.got].map(|text| names.apply(text));
                 let story = story.iter().map(|event| place_of(events, event.sequence)).collect();
-                Violation { checker, event, subject, expected, got, story, ..Violation::default() }
+                let calls = story::contradiction(&run.history, violation);
+                let calls = calls.into_iter().map(|sequence| place_of(events, sequence)).collect();
+                Violation { checker, event, subject, expected, got, story, calls, ..Violation::default() }
             }
         }
     };

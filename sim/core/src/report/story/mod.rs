@@ -26,6 +26,9 @@ use crate::{
 pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'a Stamped> {
     let end = violation.event.map_or(history.len(), |event| history.partition_point(|it| it.sequence <= event));
     let before = &history[..end];
+    if violation.contradicted.is_some() {
+        return of_calls(before, &contradiction(before, violation), None);
+    }
     let index = violation.index.or_else(|| index_of_revision(history, violation.revision?));
     let story = match (index, violation.vote_of, violation.call) {
         (Some(index), ..) => of_entry(before, index),
@@ -43,6 +46,17 @@ pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'
     let faults = touched::faults(before, begin, Some(&members.collect()));
     numbers.extend(touched::leases(before, &numbers, None, violation.revision.is_some()).into_iter().chain(faults));
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
+}
+
+/// The numbers of the events with which the calls begin and return that contradict each other.
+pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
+    let is_part = |stamped: &&Stamped| match stamped.event {
+        Event::Call { op, .. } | Event::Return { op, .. } => {
+            [violation.call, violation.contradicted].contains(&Some(op)) || violation.events.contains(&stamped.sequence)
+        }
+        _ => false,
+    };
+    history.iter().filter(is_part).map(|stamped| stamped.sequence).collect()
 }
 
 /// The numbers of the events of a call: at its client, and what members say of its request.

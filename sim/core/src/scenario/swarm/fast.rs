@@ -1,5 +1,5 @@
 //! The swarm of the fast world. Its runs are longer, and have more faults.
-use super::{Election, SMALL_LIMITS, scaled};
+use super::{Election, scaled, settings::SMALL_LIMITS};
 use crate::world::seed::{Draw, Seed};
 
 const FAULTS: [&str; 18] = [

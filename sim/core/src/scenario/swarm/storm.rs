@@ -1,11 +1,11 @@
 //! Storms: runs of the swarm in which one election follows another, and short faults hit each of them.
 //!
 //! Their clients do little, so that the time goes into elections. The checkers of time can judge only once the storm is over.
-use super::{Election, files, limits, retransmissions, scaled};
+use super::{
+    Election, scaled,
+    settings::{LOG_TAILS, files, limits, retransmissions},
+};
 use crate::world::seed::Seed;
-
-/// Of the runs that have at least three nodes and are not quick.
-pub const PERCENT: u64 = 40;
 
 /// Faults that end a leader's term. Each comes once in two election timeouts.
 const DEPOSING: [&str; 4] =
@@ -20,8 +20,12 @@ const SHORT: [&str; 6] = [
     "kind = 'partition', shape = 'one_way_out'",
 ];
 
-pub fn draw(seed: u64, nodes: u64, election: Election) -> String {
-    let (mut draw, Election(ms)) = (Seed(seed).child("storm", 1).draws(), election);
+pub fn draw(seed: u64) -> String {
+    let mut draw = Seed(seed).child("storm", 1).draws();
+    let nodes = draw.one_of(&[3, 3, 3, 4, 5, 5]);
+    let ms = draw.one_of(&[100, 100, 200, 200, 500]);
+    let election = Election(ms);
+    let log_tail_bytes = draw.one_of(&LOG_TAILS);
     let run_ms = draw.between(100, 160) * ms;
     let fault = |name: &str, fault: &str, on: &str, every_ms: u64| {
         let (fault, times) =
@@ -34,7 +38,7 @@ pub fn draw(seed: u64, nodes: u64, election: Election) -> String {
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
             files(&mut draw, false).join(", "),
-            limits(&mut draw, election, false).join(", ")
+            limits(&mut draw, election, log_tail_bytes, 25).join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
         format!(

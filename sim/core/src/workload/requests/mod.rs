@@ -7,7 +7,7 @@ mod contest;
 mod maintenance;
 mod rare;
 
-use super::{Known, Mix, WorkloadOptions, key, keys_end};
+use super::{Known, Mix, WorkloadOptions, edges, keys_end};
 use crate::{
     history::{
         Compact, Compare, Delete, Field, Grant, Keys, Lease, NO_END, Put, Range, Relation, Request, Sort, SortBy,
@@ -64,7 +64,7 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         Kind::Get => Request::Range(drawing.range(one)),
         Kind::Range => Request::Range(drawing.range_of_span()),
         Kind::Delete => {
-            let keys = if drawing.draw.chance(25) { drawing.span() } else { one };
+            let keys = if drawing.draw.chance(25) || drawing.is_at_edge(40) { drawing.span() } else { one };
             Request::Delete(Delete { keys, previous: drawing.draw.chance(50) })
         }
         Kind::CompareAndSet => {
@@ -122,11 +122,19 @@ struct Drawing<'a> {
 
 impl Drawing<'_> {
     fn draw_key(&mut self) -> Text {
-        key(self.draw.below(self.options.keys))
+        self.options.key(self.draw.below(self.options.keys))
+    }
+
+    /// True with this probability, if the scenario has edges.
+    fn is_at_edge(&mut self, percent: u64) -> bool {
+        self.options.has_edges && self.draw.chance(percent)
     }
 
     /// Several keys, or by chance none.
     fn span(&mut self) -> Keys {
+        if self.is_at_edge(80) {
+            return edges::span(&mut self.draw, self.options);
+        }
         let (start, end) = (self.draw_key(), self.draw_key());
         let end = match self.draw.below(4) {
             0 => NO_END.into(),
@@ -136,8 +144,11 @@ impl Drawing<'_> {
         Keys { start, end: Some(end) }
     }
 
-    /// A value that no other write has. Most are short; some are longer, up to the scenario's limit.
+    /// A value that no other write has, unless it is one of the edges. Most are short; some are longer, up to the scenario's limit.
     fn value(&mut self) -> Text {
+        if self.is_at_edge(60) {
+            return self.draw.one_of(&edges::VALUES).into();
+        }
         self.values += 1;
         let mut value = format!("{}.{}", self.name, self.values);
         if self.draw.below(LONG_VALUES) == 0 {
@@ -156,7 +167,7 @@ impl Drawing<'_> {
 
     fn put(&mut self, key: Text) -> Request {
         let value = if self.draw.chance(5) { None } else { Some(self.value()) };
-        let lease = if self.draw.chance(25) { self.lease().unwrap_or_default() } else { 0 };
+        let lease = if self.draw.chance(25) || self.is_at_edge(30) { self.lease().unwrap_or_default() } else { 0 };
         Request::Put(Put { key, value, lease, keeps_lease: false, previous: self.draw.chance(25) })
     }
 
@@ -171,6 +182,9 @@ impl Drawing<'_> {
         match (self.draw.below(8), self.lease()) {
             (0..4, Some(lease)) => Request::Renew(Lease { lease }),
             (4, Some(lease)) => Request::Revoke(Lease { lease }),
+            (_, Some(lease)) if self.is_at_edge(30) => {
+                Request::Grant(Grant { lease, ttl: self.draw.one_of(&LEASE_TTLS) })
+            }
             _ => {
                 let lease = self.draw.between(1, i64::MAX as u64) as i64;
                 Request::Grant(Grant { lease, ttl: self.draw.one_of(&LEASE_TTLS) })
@@ -202,17 +216,28 @@ impl Drawing<'_> {
             let orders = [SortOrder::Unspecified, SortOrder::Ascending, SortOrder::Descending];
             range.sort = Sort { by: self.draw.one_of(&fields), order: self.draw.one_of(&orders) };
         }
-        if self.draw.chance(15) {
-            let bounds = [(); 2].map(|()| self.draw.below(self.known.revision.max(1) as u64) as i64);
+        if self.draw.chance(15) || self.is_at_edge(20) {
+            let bounds = [(); 2].map(|()| self.bound());
             let bounds = if self.draw.chance(50) { bounds } else { [bounds[0], 0] };
             *(if self.draw.chance(50) { &mut range.modified } else { &mut range.created }) = bounds;
         }
         range
     }
 
+    /// A bound for the revisions of the keys in a range.
+    fn bound(&mut self) -> i64 {
+        if self.is_at_edge(80)
+            && let Some(version) = self.known.versions.get(&self.draw_key())
+        {
+            let revision = self.draw.one_of(&[version.created, version.modified]);
+            return edges::near(&mut self.draw, revision);
+        }
+        self.draw.below(self.known.revision.max(1) as u64) as i64
+    }
+
     /// Keys that one branch of a transaction may write, in random order. It may write each of them once.
     fn keys_to_write(&mut self, only_reads: bool) -> Vec<Text> {
-        let mut left: Vec<_> = (0..self.options.keys).map(key).collect();
+        let mut left: Vec<_> = (0..self.options.keys).map(|number| self.options.key(number)).collect();
         let mut keys = Vec::new();
         while !only_reads && !left.is_empty() && keys.len() < 2 * TXN_OPERATIONS as usize {
             keys.push(left.swap_remove(self.draw.below(left.len() as u64) as usize));
@@ -241,7 +266,8 @@ impl Drawing<'_> {
                         self.put(key)
                     } else {
                         // Of several keys, some may be written by the transaction, too, so that it is rejected.
-                        let keys = if self.draw.chance(25) { self.span() } else { Keys { start: key, end: None } };
+                        let keys =
+                            if self.draw.chance(25) || self.is_at_edge(40) { self.span() } else { Keys::one(key) };
                         Request::Delete(Delete { keys, previous: self.draw.chance(50) })
                     }
                 }
@@ -267,8 +293,20 @@ impl Drawing<'_> {
             _ => self.guess(&key).map_or(Field::Version(0), Field::Value),
         };
         let relations = [Relation::Equal, Relation::Equal, Relation::NotEqual, Relation::Less, Relation::Greater];
-        let keys = if self.draw.chance(10) { self.span() } else { Keys { start: key, end: None } };
+        let field = if self.is_at_edge(70) { self.operand_at_edge(&key) } else { field };
+        let keys = if self.draw.chance(10) || self.is_at_edge(40) { self.span() } else { Keys::one(key) };
         Compare { keys, relation: self.draw.one_of(&relations), field }
+    }
+
+    /// What the key had when it was last read, or nearly that.
+    fn operand_at_edge(&mut self, key: &Text) -> Field {
+        let known = self.known.versions.get(key).cloned().unwrap_or_default();
+        match self.draw.below(6) {
+            0 => Field::Version(edges::near(&mut self.draw, known.version)),
+            1 => Field::Created(edges::near(&mut self.draw, known.created)),
+            2 => Field::Modified(edges::near(&mut self.draw, known.modified)),
+            _ => Field::Value(self.draw.one_of(&edges::VALUES).into()),
+        }
     }
 }
 

@@ -3,6 +3,8 @@
 //! A field is described where it is read: its name, its meaning, its values. The same description reads the value,
 //! words the error message and makes the entry of the JSON Schema, so that the three cannot differ. After a mistake,
 //! reading goes on with another value within the bounds, so that all mistakes of a file are reported together.
+pub mod spelling;
+
 use std::{
     cell::RefCell,
     collections::BTreeMap,
@@ -168,9 +170,13 @@ impl Form {
     }
 
     /// The error message for a value of another form.
-    fn problem(&self) -> String {
-        let problem = if matches!(self, Form::Choice(_) | Form::ChoiceOrName(_)) { "unknown;" } else { "expected" };
-        format!("{problem} {}", self.expected())
+    fn problem(&self, value: &DeValue) -> String {
+        let found = value.as_str().unwrap_or_default();
+        match self {
+            Form::Choice(names) => format!("unknown; {}", spelling::advice(found, names)),
+            Form::ChoiceOrName(names) => format!("unknown; {}", spelling::advice(found, names)),
+            _ => format!("expected {}", self.expected()),
+        }
     }
 
     /// The JSON Schema. For tables, the caller adds their fields.
@@ -518,7 +524,7 @@ impl<'a> Fields<'a> {
             _ => convert(value.get_ref()),
         };
         if converted.is_none() {
-            self.wrong(name, form.problem());
+            self.wrong(name, form.problem(value.get_ref()));
         }
         converted
     }
@@ -536,7 +542,12 @@ impl<'a> Fields<'a> {
         for key in self.table.keys().filter(|_| !self.open) {
             if !names.contains(&key.get_ref().as_ref()) {
                 let field = format!("{}{}", self.path, key.get_ref());
-                self.source.note(key.span(), field, None, format!("unknown field; one of {}", names.join(", ")));
+                self.source.note(
+                    key.span(),
+                    field,
+                    None,
+                    format!("unknown field; {}", spelling::advice(key.get_ref(), &names)),
+                );
             }
         }
         let required: Vec<_> = self.known.iter().filter(|known| known.required).map(|known| known.name).collect();

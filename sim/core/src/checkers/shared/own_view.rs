@@ -1,0 +1,56 @@
+//! What a member knows of its cluster, by its own events: the voters, and as a leader how much the others have acknowledged.
+use std::collections::BTreeMap;
+
+use detcd_core::{
+    event::{NodeEvent, Role},
+    types::MemberId,
+};
+
+#[derive(Default)]
+pub struct OwnView {
+    /// As far as it has applied its log.
+    pub voters: Vec<MemberId>,
+    pub leads_in: Option<u64>,
+    /// The last entry that each member has acknowledged to it in the term in which it leads.
+    acknowledged: BTreeMap<MemberId, u64>,
+}
+
+impl OwnView {
+    pub fn observe(&mut self, event: &NodeEvent) {
+        match event {
+            NodeEvent::Recovered { members, .. } => {
+                *self = OwnView { voters: members.voters.clone(), ..OwnView::default() };
+            }
+            NodeEvent::SnapshotInstalled { members, .. } => self.voters.clone_from(&members.voters),
+            NodeEvent::ConfChangeApplied { voters, .. } => self.voters.clone_from(voters),
+            NodeEvent::RoleChanged { role, term, .. } => {
+                self.leads_in = (*role == Role::Leader).then_some(term.0);
+                self.acknowledged.clear();
+            }
+            NodeEvent::Received { from, kind: "append_response", term, index, rejects: false }
+                if self.leads_in == Some(term.0) =>
+            {
+                let known = self.acknowledged.entry(*from).or_default();
+                *known = index.0.max(*known);
+            }
+            _ => {}
+        }
+    }
+
+    pub fn acknowledged(&self, member: MemberId) -> u64 {
+        self.acknowledged.get(&member).copied().unwrap_or(0)
+    }
+
+    /// The highest value that a majority of the voters has reached.
+    pub fn of_quorum<T: Ord + Copy>(&self, value: impl Fn(MemberId) -> T) -> Option<T> {
+        let mut values: Vec<_> = self.voters.iter().copied().map(value).collect();
+        values.sort_unstable();
+        values.into_iter().rev().nth(self.voters.len() / 2)
+    }
+}
+
+/// `3e 5f`, which reports replace by the names of the nodes.
+pub fn show(members: impl IntoIterator<Item = MemberId>) -> String {
+    let ids: Vec<_> = members.into_iter().map(|id| format!("{:x}", id.0)).collect();
+    if ids.is_empty() { "none".into() } else { ids.join(" ") }
+}

@@ -1,0 +1,127 @@
+//! A progress notification comes only when it is due.
+//!
+//! How it checks:
+//! - A stream gets no more answers about its progress than its client has asked for.
+//! - Any other notification is for a watch that wants them. It gets one in each interval at most, on its member's clock, and none within an
+//!   interval after events.
+//! - No notification has a revision from before the start of its watch. A client that went on from there would get changes twice.
+//!
+//! What it does not see: whether all changes before a notification were delivered (see `watch`).
+use std::collections::BTreeMap;
+
+use detcd_core::event::NodeEvent;
+
+use super::{
+    CheckerConfig,
+    shared::{
+        clocks::{Clocks, RESOLUTION_NS},
+        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+    },
+};
+use crate::history::{Event, Nanos, NodeNumber, Stamped, Watched, WatcherId};
+
+#[derive(Default)]
+pub struct WatchProgress {
+    interval_ns: u64,
+    heartbeat_ns: u64,
+    clocks: Clocks,
+    /// When the first member applied each revision.
+    applied: BTreeMap<i64, Nanos>,
+    /// The requests for progress on each stream, by its client and its number.
+    requests: BTreeMap<(u64, u64), u64>,
+    /// The answers that each watcher has got, by the number of the stream.
+    answers: BTreeMap<(WatcherId, u64), u64>,
+    watches: BTreeMap<WatcherId, Watch>,
+}
+
+struct Watch {
+    node: NodeNumber,
+    stream: u64,
+    start: i64,
+    wants_progress: bool,
+    asked_at: Nanos,
+    /// Those that it has got without a request.
+    notifications: u64,
+    /// The revision of its last event.
+    last_event: Option<i64>,
+}
+
+impl Checker for WatchProgress {
+    fn observe(&mut self, event: &Stamped) -> Finding {
+        self.clocks.observe(event);
+        match &event.event {
+            Event::Node { event: NodeEvent::Applied { revision, .. }, .. } => {
+                self.applied.entry(revision.0).or_insert(event.at);
+            }
+            Event::ProgressAsked { client, stream } => *self.requests.entry((*client, *stream)).or_default() += 1,
+            Event::Watch { watcher, what: Watched::Asked { node, stream, watch } } => {
+                let watch = Watch {
+                    node: *node,
+                    stream: *stream,
+                    start: watch.start,
+                    wants_progress: watch.progress,
+                    asked_at: event.at,
+                    notifications: 0,
+                    last_event: None,
+                };
+                self.watches.insert(*watcher, watch);
+            }
+            Event::Watch { watcher, what: Watched::Events { events, .. } } => {
+                let last = events.last().map(|event| event.kv.modified);
+                self.watches.entry(*watcher).and_modify(|watch| watch.last_event = last);
+            }
+            Event::Watch { watcher, what: Watched::Progress { revision, is_answer } } => {
+                let Some(node) = self.watches.get(watcher).map(|watch| watch.node) else { return Ok(NOTHING) };
+                let Err(expected) = self.check(event.at, *watcher, *revision, *is_answer) else { return Ok(CHECKED) };
+                let got = format!("a progress notification with revision {revision}");
+                return Violation::new(format!("watch {} at {node}", watcher.0), expected, got).report();
+            }
+            _ => {}
+        }
+        Ok(NOTHING)
+    }
+}
+
+impl WatchProgress {
+    pub fn new(config: &CheckerConfig) -> WatchProgress {
+        WatchProgress {
+            interval_ns: config.watch_progress_ms * 1_000_000,
+            heartbeat_ns: config.heartbeat_ms * 1_000_000,
+            ..WatchProgress::default()
+        }
+    }
+
+    /// The error says what was expected.
+    fn check(&mut self, now: Nanos, watcher: WatcherId, revision: i64, is_answer: bool) -> Result<(), String> {
+        let watch = self.watches.get_mut(&watcher).expect("the caller has found it");
+        if revision + 1 < watch.start {
+            return Err(format!("none before its member has reached the watch's start, revision {}", watch.start));
+        }
+        if is_answer {
+            let requests = self.requests.get(&(watcher.client(), watch.stream)).copied().unwrap_or(0);
+            let answers = self.answers.entry((watcher, watch.stream)).or_default();
+            *answers += 1;
+            return if *answers <= requests {
+                Ok(())
+            } else {
+                Err(format!("no more answers than its {requests} requests"))
+            };
+        }
+        if !watch.wants_progress {
+            return Err("none, as it has not asked for them".into());
+        }
+        // A member looks at its clock once in a heartbeat interval, and may take as long to notify all of its watches.
+        let since = |then| self.clocks.own(watch.node, then, now) + self.heartbeat_ns + RESOLUTION_NS;
+        let intervals = since(watch.asked_at) / (self.interval_ns - RESOLUTION_NS);
+        if watch.notifications > intervals {
+            return Err(format!("at most {} since {}", intervals + 1, watch.asked_at));
+        }
+        if let Some((last, applied_at)) = watch.last_event.and_then(|last| self.applied.get_key_value(&last))
+            && since(*applied_at) < self.interval_ns
+        {
+            return Err(format!("none within an interval after its event of revision {last}, applied at {applied_at}"));
+        }
+        watch.notifications += 1;
+        Ok(())
+    }
+}

@@ -1,0 +1,75 @@
+//! Finds the name that was meant by one with a mistake.
+
+/// Words that other tools, or other parts of this one, have for a name.
+const SYNONYMS: [(&str, &str); 6] = [
+    ("crash", "kill"),
+    ("restart", "kill"),
+    ("members", "nodes"),
+    ("type", "kind"),
+    ("target", "on"),
+    ("interval_ms", "every_ms"),
+];
+/// A shorter beginning fits too many names.
+const PREFIX_CHARS_MIN: usize = 4;
+
+/// The most similar of these names. Letter case and the kind of dash do not count. `None` if none is similar.
+pub fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let plain = |name: &str| name.to_lowercase().replace(['-', ' '], "_");
+    let wrong = plain(wrong);
+    let is_synonym = |name| SYNONYMS.contains(&(&wrong, name));
+    let rate = |name: &'a str| {
+        let right = plain(name);
+        // The length of a text that is far too long tells as much, and takes no time.
+        let distance = if wrong.len() > 2 * right.len() { wrong.len() } else { distance(&wrong, &right) };
+        let is_prefix = wrong.len() >= PREFIX_CHARS_MIN && right.starts_with(&wrong);
+        let is_near = 3 * distance <= right.len().max(wrong.len()) || is_prefix;
+        if is_synonym(name) { Some((0, name)) } else { is_near.then_some((distance, name)) }
+    };
+    names.into_iter().filter_map(rate).min_by_key(|(distance, _)| *distance).map(|(_, name)| name)
+}
+
+/// `did you mean kill?`, or else `one of kill, pause`.
+pub fn advice(wrong: &str, names: &[impl AsRef<str>]) -> String {
+    let names = names.iter().map(AsRef::as_ref);
+    match nearest(wrong, names.clone()) {
+        Some(name) => format!("did you mean {name}?"),
+        None => format!("one of {}", names.collect::<Vec<_>>().join(", ")),
+    }
+}
+
+/// How many characters must be added, removed or changed to make one text of the other (Levenshtein).
+pub fn distance(a: &str, b: &str) -> usize {
+    let mut row: Vec<usize> = (0..=b.chars().count()).collect();
+    for (i, from) in a.chars().enumerate() {
+        let mut before = std::mem::replace(&mut row[0], i + 1);
+        for (j, to) in b.chars().enumerate() {
+            let changed = before + usize::from(from != to);
+            before = row[j + 1];
+            row[j + 1] = changed.min(before + 1).min(row[j] + 1);
+        }
+    }
+    row[b.chars().count()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_with_a_mistake_gets_the_nearest_one() {
+        assert_eq!([distance("kitten", "sitting"), distance("", "abc"), distance("a", "a")], [3, 3, 0]);
+        let names = ["kill", "slow_fsync", "ops_per_second", "duration_ms", "nodes", "stale-read", "n1"];
+        for (wrong, right) in [
+            ("slow-fsync", Some("slow_fsync")),
+            ("Stale_Read", Some("stale-read")),
+            ("ops_per_sec", Some("ops_per_second")),
+            ("duration", Some("duration_ms")),
+            ("crash", Some("kill")),
+            ("members", Some("nodes")),
+            ("n9", None),
+            ("", None),
+        ] {
+            assert_eq!(nearest(wrong, names), right, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! What watchers ask for, and what they are told.
+use super::{KeyValue, Keys, NodeNumber, Token, WATCH_CLIENTS_FROM};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WatchedEvent {
+    /// A deletion has an empty value, and 0 for `created` and `version`.
+    pub kv: KeyValue,
+    pub deleted: bool,
+    pub previous: Option<KeyValue>,
+}
+
+/// A watcher outlives its watches: when one ends, the watcher creates the next where the last one stopped, at any
+/// member. Several watchers share one stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WatcherId(pub u64);
+
+impl WatcherId {
+    /// The most watchers of one stream.
+    pub const PER_STREAM: u64 = 4;
+
+    /// The number of the client that has the stream.
+    pub fn client(self) -> u64 {
+        WATCH_CLIENTS_FROM + self.0 / WatcherId::PER_STREAM
+    }
+}
+
+/// What a watcher asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Watch {
+    pub keys: Keys,
+    /// The first revision; 0 for the next one. It may lie in the future.
+    pub start: i64,
+    /// Whether events have the previous version.
+    pub previous: bool,
+    pub no_puts: bool,
+    pub no_deletes: bool,
+    /// Whether it wants progress notifications while it has no events.
+    pub progress: bool,
+    /// The watcher reads so slowly that its events may be late.
+    pub is_slow: bool,
+    /// That of its stream.
+    pub token: Option<Token>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Watched {
+    /// The watcher asks `node` for a watch, over the client's stream with this number.
+    Asked { node: NodeNumber, stream: u64, watch: Watch },
+    /// The server has created the watch at this revision.
+    Created { revision: i64 },
+    /// One response: all events of one or more revisions. `revision` is the one in the response's header.
+    Events { revision: i64, events: Vec<WatchedEvent> },
+    /// The server has sent all events up to this revision. `is_answer`: it says so of the whole stream, as it does on request.
+    Progress { revision: i64, is_answer: bool },
+    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied. `compacted` is the
+    /// compact revision if the server says that the watch's next revision was compacted, and otherwise 0.
+    Ended { reason: String, wanted: bool, compacted: i64 },
+}

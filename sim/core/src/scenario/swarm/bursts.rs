@@ -1,0 +1,85 @@
+//! Runs whose load comes in bursts, with a fault at a chosen moment of each. A steady, moderate load hides two kinds of bugs: few calls
+//! meet a short window, and the next call heals a stall.
+use super::{
+    Election, fault_list, scaled,
+    settings::{LOG_TAILS, files, limits},
+};
+use crate::world::seed::{Draw, Seed};
+
+/// Each lets the messages get lost that are on their way when the load ends.
+const LOSING: [&str; 5] = [
+    "kind = 'reset_connections', period_ms = [1, 3]",
+    "kind = 'reset_connections', period_ms = [1, 3]",
+    "kind = 'half_open', period_ms = [1, 5]",
+    "kind = 'power_loss'",
+    "kind = 'kill'",
+];
+
+/// Members are stopped during hundreds of calls a second, and no call may fail.
+pub fn orderly(seed: u64) -> String {
+    let mut draw = Seed(seed).child("orderly", 0).draws();
+    let election = Election(draw.one_of(&[100, 200]));
+    let Election(ms) = election;
+    let load_ms = 200;
+    let cycle_ms = 10 * ms;
+    let bursts = 7;
+    let starts = (1..bursts).map(|burst| burst * cycle_ms + draw.between(20, load_ms - 50)).collect::<Vec<_>>();
+    let on = draw.one_of(&["leader", "rolling"]);
+    // A client that is told to log in by many calls at once would seem to be locked out.
+    let clients = if draw.chance(25) { "clients = 30, users = 2" } else { "clients = 10, calls_at_once = 20" };
+    let lines = [
+        frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5]),
+        format!(
+            "workload = {{ {clients}, awaits_greeting = true, ops_per_second = {}, load_ms = {load_ms}, rest_ms = {}, \
+             late_rate_percent = 10, timeout_ms = {}, mix = {{ rare = 5 }} }}",
+            draw.between(400, 900),
+            cycle_ms - load_ms,
+            12 * ms
+        ),
+        fault_list(&[format!("kind = 'stop', on = '{on}', at_ms = {starts:?}, duration_ms = {}", 5 * ms)]),
+        "bounds.failed_calls = 0\nexpect = { acknowledged_min = 100, under_fault_min = 1 }\n".into(),
+    ];
+    lines.join("\n")
+}
+
+/// The last messages of a few calls are lost, and then no call comes for longer than members may take to agree. There are no leases, because
+/// their ends would be further writes.
+pub fn quiet(seed: u64) -> String {
+    let mut draw = Seed(seed).child("quiet", 0).draws();
+    let election = Election(100);
+    let load_ms = 200;
+    let cycle_ms = 28 * election.0;
+    let bursts = 6;
+    let starts = (1..bursts).map(|burst| burst * cycle_ms + load_ms - draw.between(0, 12)).collect::<Vec<_>>();
+    let fault = scaled(draw.one_of(&LOSING), election);
+    let on = draw.one_of(&["leader", "leader", "follower"]);
+    let lines = [
+        frame(&mut draw, election, bursts * cycle_ms, &[2, 3, 3, 3, 4, 5]),
+        format!(
+            "workload = {{ calls_at_once = 4, ops_per_second = 400, load_ms = {load_ms}, rest_ms = {}, timeout_ms = 1_200, edges = true, \
+             mix = {{ lease = 0, txn = 30 }} }}",
+            cycle_ms - load_ms
+        ),
+        fault_list(&[format!("{fault}, on = '{on}', at_ms = {starts:?}, duration_ms = [15, 40], keep_quorum = false")]),
+        "expect = { acknowledged_min = 100, under_fault_min = 0 }\n".into(),
+    ];
+    lines.join("\n")
+}
+
+/// The times, the members and their links. No limit is small, because a burst would then take longer than a call may.
+fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
+    let Election(ms) = election;
+    let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);
+    format!(
+        "run_ms = {run_ms}\nrecovery_phase_ms = {}\n\
+         cluster = {{ nodes = {}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}\n\
+         network = {{ retransmission_ms = {}, latency_us_mean = {} }}",
+        30 * ms,
+        draw.one_of(nodes),
+        ms / 5,
+        files(draw, true).join(", "),
+        limits(draw, election, log_tail_bytes, 0).join(", "),
+        ms / 5,
+        draw.one_of(&[400, 1_000, 20 * ms])
+    )
+}

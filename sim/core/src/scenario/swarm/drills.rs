@@ -1,0 +1,22 @@
+//! Runs that are all about scripts. Beside a single idle member these take little time, so a run can have many of them.
+use super::fault_list;
+use crate::world::seed::Seed;
+
+/// Each with the milliseconds that it may take.
+const DRILLS: [(&str, u64); 5] = [
+    ("kind = 'rehearsal', scripts = 60", 150_000),
+    ("kind = 'rehearsal', scripts = 60", 150_000),
+    ("kind = 'rehearsal', scripts = 60", 150_000),
+    ("kind = 'odd_requests'", 20_000),
+    ("kind = 'takeover_drill', rounds = 8", 20_000),
+];
+
+pub fn draw(seed: u64) -> String {
+    let (drill, duration_ms) = Seed(seed).child("drill", 0).draws().one_of(&DRILLS);
+    let lines = [
+        format!("run_ms = {}\nrecovery_phase_ms = 6_000\ncluster.nodes = 1", duration_ms + 2_000),
+        "workload = { ops_per_second = 2, watchers = 0, serializable_percent = 0, mix = { lease = 0 } }".into(),
+        fault_list(&[format!("{drill}, on = 'any', at_ms = [2_000], duration_ms = {duration_ms}")]),
+    ];
+    lines.join("\n") + "\n"
+}

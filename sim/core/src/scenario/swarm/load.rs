@@ -1,0 +1,117 @@
+//! What the clients of a mixed run do. A feature that is on is used often, so that its rare cases come, too.
+use super::Election;
+use crate::world::seed::Draw;
+
+/// Access control is off in most runs.
+#[derive(Clone, Copy, Default)]
+pub struct Users {
+    pub count: u64,
+    pub has_jwts: bool,
+    /// The weight of calls about users and roles.
+    weight: u64,
+}
+
+impl Users {
+    pub fn draw(draw: &mut Draw, is_quick: bool) -> Users {
+        if is_quick || !draw.chance(25) {
+            return Users::default();
+        }
+        // Each change makes all JWTs old, so that log-ins could take the place of all other calls.
+        let has_jwts = draw.chance(30);
+        Users { count: draw.between(1, 3), has_jwts, weight: if has_jwts { 6 } else { draw.one_of(&[6, 20, 60]) } }
+    }
+}
+
+/// What the rest of the scenario means for its load.
+pub struct Load {
+    pub election: Election,
+    pub run_ms: u64,
+    pub nodes: u64,
+    pub users: Users,
+    pub is_quick: bool,
+    /// There are so many faults that some come while the clients do not rest.
+    pub may_rest: bool,
+    /// The data must be small.
+    pub has_quota: bool,
+    /// Many clients on few keys give up soon, so that each side of a partition has some.
+    pub is_busy: bool,
+}
+
+impl Load {
+    pub fn draw(&self, draw: &mut Draw) -> Vec<String> {
+        let Load { election: Election(ms), run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy } = *self;
+        let at_once = if is_quick { 1 } else { draw.one_of(if is_busy { &[20] } else { &[1, 1, 4, 20] }) };
+        let bytes = if is_quick || has_quota { 100 } else { draw.one_of(&[0, 100, 2_000, 20_000]) };
+        let rests = draw.chance(20);
+        let has_edges = draw.chance(60);
+        let keys = match (is_busy || has_quota, has_edges) {
+            (true, _) => draw.between(1, 4),
+            (false, true) => draw.one_of(&[4, 7, 10, 16]),
+            (false, false) => draw.one_of(&[1, 3, 6, 10, 50]),
+        };
+        // A run with a focus, as one with users, has the most calls, so that enough are left for the other checkers.
+        let has_focus = draw.chance(35);
+        // So does a small cluster whose clients rest, because it is down for half of the other time.
+        let calls =
+            if has_focus || is_busy || users.count > 0 || rests && nodes < 3 { 1_000 } else { draw.between(400, 600) };
+        let often: &[&str] = if users.count > 0 {
+            &WITH_USERS
+        } else if is_busy {
+            &["lease", "rare"]
+        } else {
+            &[]
+        };
+        vec![
+            // So many that some of them use another member than one that a fault affects to the end.
+            format!("clients = {}", if is_busy { 14 } else { draw.between(5, 10) }),
+            // Beside few members, a single watcher may try only spare machines.
+            format!("watchers = {}", draw.between(if nodes < 3 { 3 } else { 1 }, 4)),
+            format!("watches = {}", draw.between(1, 4)),
+            format!("keys = {keys}, edges = {has_edges}"),
+            // Short runs have more calls a second, so that all runs have some hundreds of them.
+            format!("ops_per_second = {}", calls * 1_000 / run_ms),
+            // Most clusters have recovered by then. Small ones need these calls, because they may have been down for long.
+            format!("late_rate_percent = {}", if nodes < 3 { 100 } else { 20 }),
+            format!("calls_at_once = {at_once}"),
+            // In half of the other runs the clients wait long enough to hear why a member cannot serve them.
+            format!("timeout_ms = {}", if is_busy { 3 } else { draw.one_of(&[5, 12]) } * ms),
+            format!("keep_alive_ms = {}", 10 * ms),
+            format!("rest_ms = {}", if rests && may_rest { draw.between(1, 5) * ms } else { 0 }),
+            format!("value_bytes_max = {bytes}"),
+            // With fewer, faults and denials may leave none of them to check.
+            format!("serializable_percent = {}", draw.between(25, 50)),
+            format!("gateway_percent = {}", draw.one_of(&[0, 0, 0, 0, 10, 50])),
+            format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),
+            "fragment_percent = 50".into(),
+            format!("range_stream_percent = 10, users = {}", users.count),
+            format!("mix = {{ auth = {}, {} }}", users.weight, mix(draw, has_focus, often).join(", ")),
+        ]
+    }
+}
+
+/// Weights beside those of the common requests, which are about 100 together: the usual ones of each kind, and the one in a
+/// run with its focus.
+const MIX: [(&str, [u64; 3], u64); 8] = [
+    ("txn", [10, 20, 40], 300),
+    ("delete", [5, 5, 15], 60),
+    ("lease", [10, 20, 40], 300),
+    ("compact", [1, 1, 4], 300),
+    ("contest", [0, 0, 40], 300),
+    ("maintenance", [4, 8, 16], 300),
+    // Calls that disarm come on top. With more, an alarm would refuse nearly every write, and the run would prove nothing.
+    ("alarm", [0, 0, 2], 20),
+    ("rare", [4, 8, 20], 300),
+];
+/// Rights to the keys of a lease, of a transaction and of a deletion have rules of their own.
+const WITH_USERS: [&str; 4] = ["txn", "delete", "lease", "rare"];
+
+/// The kinds in `often` get their highest usual weight.
+fn mix(draw: &mut Draw, has_focus: bool, often: &[&str]) -> Vec<String> {
+    let (focus, ..) = draw.one_of(&MIX);
+    let weigh = |(kind, usual, focused): (&str, [u64; 3], u64)| match kind {
+        _ if has_focus && kind == focus => format!("{kind} = {focused}"),
+        _ if often.contains(&kind) => format!("{kind} = {}", usual[2]),
+        _ => format!("{kind} = {}", draw.one_of(&usual)),
+    };
+    MIX.map(weigh).into()
+}

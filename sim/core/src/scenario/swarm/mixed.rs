@@ -1,0 +1,69 @@
+//! Runs with any settings and any load.
+use super::{
+    Election, fault_list, faults,
+    load::{Load, Users},
+    settings::{LOG_TAILS, files, limits, retransmissions, upkeep},
+    themes::Theme,
+};
+use crate::world::seed::{Draw, Seed};
+
+/// Without a theme it has any faults.
+pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
+    let draws = |what| Seed(seed).child(what, 0).draws();
+    let mut draw = draws("cluster");
+    let nodes = draw.one_of(theme.map_or(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7], |theme| theme.nodes));
+    let spares = theme.map_or_else(|| draw.between(0, 2), |theme| theme.spares).min(7 - nodes);
+    // In a quick scenario only the heartbeats are slow. A task that nothing woke waits for the next one, which exceeds the
+    // latency bound.
+    let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 });
+    let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
+    let run_ms = draw.between(40, 80) * election.0;
+    let users = Users::draw(&mut draws("users"), is_quick);
+    let has_quota = users.count == 0 && draw.chance(8);
+    let log_tail_bytes = draw.one_of(theme.map_or(&LOG_TAILS, |theme| theme.log_tails));
+    let small_percent = if is_quick { 0 } else { draw.one_of(&[15, 30, 30, 90]) };
+    let mut faults = match theme {
+        Some(theme) => theme.draw(&mut draws("faults"), election),
+        None => faults::draw(&mut draws("faults"), nodes, spares, election),
+    };
+    // A few faults could all fall into the clients' rests. Such a run would prove nothing.
+    let may_rest = faults::occurrences(&faults, run_ms) >= 10;
+    let is_busy = theme.is_some_and(|theme| theme.is_busy);
+    let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy };
+    faults.extend(faults::trial(&mut draws("trial"), election, run_ms, is_quick || users.count > 0 || has_quota));
+    let lines = [
+        format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
+        format!("recovers = '{}'", if nodes >= 3 && draw.chance(50) { "quorum" } else { "all" }),
+        format!(
+            "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, jwt = {}, {}, limits = {{ {} }}, upkeep = {{ {} }} }}",
+            if is_quick { 100 } else { election.0 / draw.one_of(&[5, 5, 5, 6, 7, 10]) },
+            election.0,
+            users.has_jwts,
+            files(&mut draws("files"), is_quick).join(", "),
+            limits(&mut draws("limits"), election, log_tail_bytes, small_percent).join(", "),
+            upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
+        ),
+        speeds(&mut draws("speeds"), election, is_quick),
+        format!("workload = {{ {} }}", load.draw(&mut draws("workload")).join(", ")),
+        fault_list(&faults),
+        // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
+        format!(
+            "expect = {{ acknowledged_min = 100, under_fault_min = {}, must_take_effect = [] }}\n",
+            u8::from(nodes >= 3)
+        ),
+    ];
+    lines.join("\n")
+}
+
+/// Those of the network and of the disks.
+fn speeds(draw: &mut Draw, election: Election, is_quick: bool) -> String {
+    let retransmissions = retransmissions(draw, election).join(", ");
+    let latency = if is_quick { 400 } else { draw.one_of(&[400, 1_000, 5_000]).min(election.0 * 10) };
+    let loss = if is_quick { "0" } else { draw.one_of(&["0", "0", "0.5", "2"]) };
+    let sync = if is_quick { 400 } else { draw.one_of(&[400, 2_000, 10_000]).min(election.0 * 10) };
+    format!(
+        "network = {{ {retransmissions}, latency_us_min = 300, latency_us_mean = {latency}, loss_percent = {loss} }}\n\
+         disk = {{ sync_us_min = 150, sync_us_mean = {sync} }}{}",
+        if is_quick { "\nbounds.latency_ms = 60" } else { "" }
+    )
+}

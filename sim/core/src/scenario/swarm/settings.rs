@@ -1,0 +1,100 @@
+//! The settings of members and of their network.
+use super::Election;
+use crate::world::seed::Draw;
+
+/// Lost bytes are soon sent again, as usual. After that connections are as patient as those of Linux, or give up within the run.
+pub fn retransmissions(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
+    let (retries, connect_retries) = draw.one_of(&[(15, 6), (15, 6), (7, 1)]);
+    vec![
+        format!("retransmission_ms = {}", ms / 5),
+        format!("retransmission_ms_max = {}", draw.one_of(&[120_000, 120_000, 3 * ms])),
+        format!("retries = {retries}"),
+        format!("connect_retries = {connect_retries}"),
+        format!("probe_ms = {}", draw.one_of(&[30_000, 30 * ms, 3 * ms])),
+    ]
+}
+
+/// Options of the members that are neither limits nor timeouts. Files are small, so that they change often.
+pub fn files(draw: &mut Draw, is_quick: bool) -> Vec<String> {
+    let (turn_us, computation_us) = (draw.one_of(&[0, 20, 100, 1_000]), draw.one_of(&[0, 100, 1_000, 10_000]));
+    vec![
+        format!("segment_bytes = {}", draw.one_of(&[4_096, 8_192, 65_536])),
+        format!("checkpoint_bytes = {}", draw.one_of(&[512, 2_048, 8_192, 65_536])),
+        format!("files_kept = {}", draw.between(1, 5)),
+        format!("long_reads = {}", draw.between(1, 4)),
+        format!("watch_progress_ms = {}", draw.one_of(&[100, 500, 600_000])),
+        format!("turn_us_mean = {}", if is_quick { 20 } else { turn_us }),
+        format!("computation_us = {}", if is_quick { 100 } else { computation_us }),
+        format!("monitored = {}", draw.chance(15) && !is_quick),
+        format!("recorded_bytes = {}", if draw.chance(8) { draw.one_of(&[100, 2_000, 30_000]) } else { 0 }),
+    ]
+}
+
+/// Each of [`SMALL_LIMITS`] is small with this probability, so that little data reaches it. The timeouts are in the same proportion to the
+/// election timeout as by default.
+pub fn limits(draw: &mut Draw, Election(ms): Election, log_tail_bytes: u64, small_percent: u64) -> Vec<String> {
+    let mut limits = vec![
+        format!("log_tail_bytes = {log_tail_bytes}"),
+        format!("read_retry_ms = {}", ms / 2),
+        format!("peer_redial_ms = {}", ms / 10),
+        format!("peer_connect_timeout_ms = {ms}"),
+        format!("peer_without_stream_ms = {ms}"),
+        format!("peer_read_timeout_ms = {}", 5 * ms),
+        format!("peer_healthy_after_ms = {}", 5 * ms),
+        format!("directory_conflict_ms = {ms}"),
+        format!("request_timeout_ms = {}", 5 * ms),
+        format!("conf_change_timeout_ms = {}", 30 * ms),
+        format!("removed_member_linger_ms = {}", 60 * ms),
+        format!("join_timeout_ms = {}", 30 * ms),
+        format!("snapshot_stall_timeout_ms = {}", 5 * ms),
+        format!("snapshot_answer_timeout_ms = {}", 120 * ms),
+        format!("checkpoint_retry_ms = {}", 10 * ms),
+    ];
+    for (name, small) in SMALL_LIMITS {
+        let value = draw.one_of(&small);
+        // A snapshot may take the answer of a large write, and the next one waits for it. No bound applies to that.
+        let is_bounded = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
+        if draw.chance(small_percent) && is_bounded {
+            limits.push(format!("{name} = {value}"));
+        }
+    }
+    limits
+}
+
+pub const LOG_TAILS: [u64; 4] = [64, 1_024, 8_192, 1_048_576];
+
+/// Limits with small values. Left out are those at which a healthy member drops messages, or rejects all writes for long.
+pub const SMALL_LIMITS: [(&str, [u64; 3]); 16] = [
+    ("step_work_max", [1, 3, 16]),
+    ("parallel_write_work_max", [1, 3, 16]),
+    ("pending_proposals_max", [8, 16, 64]),
+    ("pending_reads_max", [8, 16, 64]),
+    // With less, a new member would need longer to catch up than faults give it.
+    ("append_bytes_max", [300, 1_000, 10_000]),
+    ("appends_in_flight_max", [1, 2, 8]),
+    ("uncommitted_bytes_max", [1, 100, 1_000]),
+    // With less, a follower would take one entry in each heartbeat interval, and the load would be too much.
+    ("pending_writes_bytes_max", [200, 500, 2_000]),
+    ("pending_read_index_max", [1, 2, 4]),
+    ("watch_stream_bytes_max", [1, 200, 2_000]),
+    ("watch_slice_records_max", [1, 3, 20]),
+    ("watch_slice_bytes_max", [1, 200, 2_000]),
+    ("watch_updates_max", [1, 2, 8]),
+    ("watch_updates_per_step_max", [1, 2, 8]),
+    ("inline_range_keys_max", [1, 3, 5]),
+    ("checkpoint_backlog_max", [1, 10, 100]),
+];
+
+/// With a quota the leader compacts, because nothing else would end its alarm.
+pub fn upkeep(draw: &mut Draw, Election(ms): Election, has_quota: bool) -> Vec<String> {
+    let draw_time = |name| {
+        (draw.chance(30) || has_quota && name == "retention_ms")
+            .then(|| format!("{name} = {}", draw.between(2, 7) * ms))
+    };
+    let times: Vec<_> =
+        ["retention_ms", "compare_ms", "compare_compactions_ms"].into_iter().filter_map(draw_time).collect();
+    let flags = [("auto_repair", 40), ("compare_at_start", 20)]
+        .map(|(name, percent)| format!("{name} = {}", draw.chance(percent)));
+    let quota = has_quota.then(|| format!("quota_bytes = {}", draw.between(25_000, 35_000)));
+    times.into_iter().chain(flags).chain(quota).collect()
+}

@@ -1,0 +1,129 @@
+//! Faults that belong together. Some code matters only if two or three of them meet, which random faults seldom do.
+use super::{Election, scaled, settings::LOG_TAILS};
+use crate::world::seed::Draw;
+
+pub struct Theme {
+    pub nodes: &'static [u64],
+    pub spares: u64,
+    pub log_tails: &'static [u64],
+    /// See [`Load::is_busy`](super::load::Load::is_busy).
+    pub is_busy: bool,
+    /// A run has one fault of each group, or none for an empty text.
+    groups: &'static [&'static [&'static str]],
+}
+
+pub const ALL: [&Theme; 7] = [&MINORITIES, &MINORITIES, &SNAPSHOTS, &SNAPSHOTS, &CHANGES, &CHANGES, &WRONG_DISKS];
+
+/// Several members that still talk to each other, and are no quorum.
+const MINORITIES: Theme = Theme {
+    nodes: &[4, 4, 5, 5, 5, 7],
+    spares: 0,
+    log_tails: &LOG_TAILS,
+    is_busy: true,
+    groups: &[
+        &[
+            "kind = 'partition', shape = 'halves', on = 'leader', every_ms = 10E, duration_ms = [3E, 8E]",
+            "kind = 'partition', shape = 'even', on = 'leader', every_ms = 12E, duration_ms = [2E, 5E], keep_quorum = false",
+            "kind = 'partition', shape = 'even', on = 'any', every_ms = 12E, duration_ms = [2E, 5E], keep_quorum = false",
+            "kind = 'partition', shape = 'bridge', on = 'any', every_ms = 10E, duration_ms = [3E, 8E]",
+            "kind = 'partition', shape = 'majorities', on = 'any', every_ms = 10E, duration_ms = [3E, 8E]",
+        ],
+        &[
+            "kind = 'refused_removal', on = 'any', every_ms = 25E, duration_ms = [12E, 16E]",
+            "kind = 'repair', without_quorum = true, on = 'any', every_ms = 20E, duration_ms = [4E, 10E]",
+        ],
+        &[
+            "",
+            "kind = 'transfer_leadership', on = 'follower', every_ms = 5E, duration_ms = [1E, 3E]",
+            "kind = 'pause', on = 'leader', every_ms = 9E, duration_ms = [1E, 4E]",
+            "kind = 'kill', on = 'any', every_ms = 7E, duration_ms = [1E, 4E]",
+        ],
+    ],
+};
+
+/// A follower falls behind the leader's log, and something goes wrong with its snapshot.
+const SNAPSHOTS: Theme = Theme {
+    nodes: &[3, 3, 3, 4, 5],
+    spares: 0,
+    log_tails: &[64],
+    is_busy: false,
+    groups: &[
+        &[
+            "kind = 'kill', on = 'follower', every_ms = 9E, duration_ms = [3E, 6E]",
+            "kind = 'power_loss', on = 'rolling', every_ms = 9E, duration_ms = [3E, 6E]",
+            "kind = 'partition', on = 'leader', every_ms = 14E, duration_ms = [6E, 9E]",
+        ],
+        &[
+            "kind = 'power_loss', when = 'snapshot_received', times = 3, duration_ms = [10, 1E]",
+            "kind = 'power_loss', when = 'before fsync after snapshot_received', times = 3, duration_ms = [10, 1E]",
+            "kind = 'power_loss', when = 'before fsync 2 after log_restarted', times = 3, duration_ms = [10, 1E]",
+            "kind = 'kill', when = 'snapshot_installed', times = 3, duration_ms = [10, 1E]",
+            "kind = 'half_open', when = 'snapshot_received', times = 5, period_ms = [5, 50], duration_ms = 60",
+            "kind = 'reset_connections', when = 'snapshot_sent', times = 5, period_ms = [1, 3], duration_ms = 20",
+            "kind = 'one_io_error', io = 'entry', after = [0, 4], when = 'snapshot_received', times = 3, duration_ms = 1E",
+        ],
+        &[
+            "",
+            "kind = 'snapshot_corruption', on = 'all', every_ms = 10E, duration_ms = [4E, 8E]",
+            "kind = 'slow_fsync', extra_ms = [1, 1E], on = 'any', every_ms = 6E, duration_ms = [1E, 4E]",
+        ],
+    ],
+};
+
+/// The members change all the time, and fail at the worst moments of that.
+const CHANGES: Theme = Theme {
+    nodes: &[3, 3, 3, 4, 5],
+    spares: 1,
+    log_tails: &LOG_TAILS,
+    is_busy: false,
+    groups: &[
+        &[
+            "kind = 'replace_member', on = 'leader', every_ms = 18E, duration_ms = [10E, 16E]",
+            "kind = 'replace_member', as = 'voter', on = 'any', every_ms = 18E, duration_ms = [10E, 16E]",
+            "kind = 'replace_member', keep_data = true, on = 'any', every_ms = 18E, duration_ms = [10E, 16E]",
+            "kind = 'refused_removal', on = 'any', every_ms = 20E, duration_ms = [12E, 16E]",
+            "kind = 'rival_operators', on = 'any', every_ms = 15E, duration_ms = [2E, 6E]",
+        ],
+        &[
+            "kind = 'add_member', as = 'promoted', on = 'spare', every_ms = 20E, duration_ms = [10E, 18E]",
+            "kind = 'add_member', as = 'learner', on = 'spare', every_ms = 30E, duration_ms = [24E, 29E]",
+            "kind = 'add_with_flags_of_new_cluster', on = 'spare', every_ms = 20E, duration_ms = [10E, 18E]",
+        ],
+        &[
+            "kind = 'power_loss', on = 'any', every_ms = 8E, duration_ms = [10, 3E]",
+            "kind = 'partition', on = 'any', every_ms = 10E, duration_ms = [1E, 7E]",
+            "kind = 'slow_fsync', extra_ms = [1, 1E], on = 'leader', every_ms = 6E, duration_ms = [2E, 5E]",
+        ],
+        &[
+            "",
+            "kind = 'power_loss', when = 'before fsync after conf_change_appended', times = 6, duration_ms = [10, 2E]",
+            "kind = 'power_loss', when = 'conf_change_applied 2', times = 6, duration_ms = [10, 2E]",
+        ],
+    ],
+};
+
+/// Members get directories that they must refuse.
+const WRONG_DISKS: Theme = Theme {
+    nodes: &[3, 3, 4, 5],
+    spares: 0,
+    log_tails: &LOG_TAILS,
+    is_busy: false,
+    groups: &[
+        &[
+            "kind = 'disk_rollback', restarts = true, on = 'any', every_ms = 18E, duration_ms = [12E, 16E]",
+            "kind = 'disk_rollback', restarts = true, on = 'leader', every_ms = 18E, duration_ms = [12E, 16E]",
+            "kind = 'reprovision', on = 'any', every_ms = 18E, duration_ms = [12E, 16E]",
+            "kind = 'foreign_directory', on = 'any', every_ms = 18E, duration_ms = [12E, 16E]",
+        ],
+        &[
+            "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E], on = 'any', every_ms = 8E, duration_ms = [10, 2E]",
+        ],
+    ],
+};
+
+impl Theme {
+    pub fn draw(&self, draw: &mut Draw, election: Election) -> Vec<String> {
+        let faults = self.groups.iter().map(|group| draw.one_of(group)).filter(|fault| !fault.is_empty());
+        faults.map(|fault| scaled(fault, election)).collect()
+    }
+}

@@ -1,0 +1,47 @@
+//! Data at the edges, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are equal or nearly so.
+use super::WorkloadOptions;
+use crate::{
+    history::{Keys, NO_END, Text},
+    world::seed::Draw,
+};
+
+/// In their order. Some end around 8 and 16 bytes, because stores compare words first.
+pub const KEYS: [&str; 16] = [
+    "k",
+    "k\0",
+    "k\0\0",
+    "k\x01",
+    "k0",
+    "k00",
+    "k1",
+    "kkkkkkk",
+    "kkkkkkkk",
+    "kkkkkkkk\0",
+    "kkkkkkkkk",
+    "kkkkkkkkkkkkkkkk",
+    "kkkkkkkkkkkkkkkk\0",
+    "kkkkkkkkkkkkkkkkk",
+    "kÿ",
+    "k\u{10ffff}",
+];
+
+pub const VALUES: [&str; 8] = ["", "u", "v", "v\0", "vv", "vvv", "vvvvvvvv", "vvvvvvvvv"];
+
+/// A range that begins at a key, and ends at it, right behind it, or at a later one.
+pub fn span(draw: &mut Draw, options: &WorkloadOptions) -> Keys {
+    let first = draw.below(options.keys);
+    let start = options.key(first);
+    let end = match draw.below(8) {
+        0 => NO_END.into(),
+        1 => Text::from(format!("{start}\0")),
+        2 => options.key(draw.below(options.keys)),
+        3..6 => options.key(first + draw.between(1, 3)),
+        _ => options.key(draw.between(first + 1, options.keys)),
+    };
+    Keys { start, end: Some(end) }
+}
+
+/// This number, or one beside it.
+pub fn near(draw: &mut Draw, number: i64) -> i64 {
+    number + draw.one_of(&[-1, 0, 0, 1])
+}

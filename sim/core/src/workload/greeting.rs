@@ -1,0 +1,34 @@
+//! Tells when the first bytes of a server have arrived. A connection that the kernel has accepted for a member may be closed unread, and
+//! only a client that has waited for these bytes knows that it has sent no call into it.
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use detcd_node::runtime::host::Io;
+use futures::channel::oneshot;
+use tokio::io::{AsyncRead, ReadBuf};
+
+struct Listening<R> {
+    reader: R,
+    greeted: Option<oneshot::Sender<()>>,
+}
+
+/// The receiver gets an error if the connection is dropped before anything has arrived.
+pub fn listen(io: Io) -> (Io, oneshot::Receiver<()>) {
+    let (reader, writer) = tokio::io::split(io);
+    let (greeted, greeting) = oneshot::channel();
+    (Box::new(tokio::io::join(Listening { reader, greeted: Some(greeted) }, writer)), greeting)
+}
+
+impl<R: AsyncRead + Unpin> AsyncRead for Listening<R> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = Pin::new(&mut self.reader).poll_read(cx, buffer);
+        if let Some(greeted) = self.greeted.take_if(|_| buffer.filled().len() > before) {
+            let _ = greeted.send(()); // the call may have been given up
+        }
+        polled
+    }
+}

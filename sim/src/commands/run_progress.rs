@@ -1,0 +1,93 @@
+//! Shows how far a run is: as a bar on a terminal, and otherwise as a line now and then if the run takes long.
+use std::{
+    cell::Cell,
+    time::{Duration, Instant},
+};
+
+use detcd_sim_core::{engine::runner::Plan, report::program, scenario::schedule::Schedule, world::seed::Seed};
+use indicatif::ProgressBar;
+
+use super::common::progress_bar;
+
+/// The speed of a run is known after this time.
+const MEASURED: Duration = Duration::from_secs(3);
+const LINE_INTERVAL: Duration = Duration::from_secs(15);
+/// A run that has so much time left is worth a warning.
+const LONG: Duration = Duration::from_secs(45);
+
+pub struct RunProgress<'a> {
+    plan: &'a Plan,
+    total: Duration,
+    started: Instant,
+    bar: ProgressBar,
+    is_silent: bool,
+    /// When the last line was printed, since the start.
+    printed_at: Cell<Option<Duration>>,
+}
+
+impl RunProgress<'_> {
+    pub fn new(plan: &Plan, is_silent: bool) -> RunProgress<'_> {
+        let total_ms = plan.scenario.run_ms + plan.scenario.recovery_phase_ms;
+        let bar = if is_silent { ProgressBar::hidden() } else { progress_bar(total_ms) };
+        let total = Duration::from_millis(total_ms);
+        RunProgress { plan, total, started: Instant::now(), bar, is_silent, printed_at: Cell::new(None) }
+    }
+
+    /// `now` is the simulated time.
+    pub fn show(&self, now: Duration) {
+        let elapsed = self.started.elapsed();
+        let left = time_left(elapsed, now, self.total);
+        let mut text = format!("{:.1} s of {:.1} s simulated", now.as_secs_f64(), self.total.as_secs_f64());
+        text.extend(left.map(|left| format!(", about {} left", rounded(left))));
+        match self.printed_at.get() {
+            None if !self.is_silent && left.is_some_and(|left| left >= LONG) => {
+                let faults = Schedule::new(&self.plan.scenario, Seed(self.plan.seed)).faults.len();
+                let plan = format!(
+                    "it has {faults} faults, and {} calls a second",
+                    self.plan.scenario.workload.ops_per_second
+                );
+                let advice = "--dry-run lists the faults; times in a scenario are in milliseconds";
+                self.bar.suspend(|| eprintln!("{}: this run takes long: {plan} ({advice})\n{text}", program::name()));
+                self.printed_at.set(Some(elapsed));
+            }
+            Some(at) if self.bar.is_hidden() && elapsed >= at + LINE_INTERVAL => {
+                eprintln!("{text}");
+                self.printed_at.set(Some(elapsed));
+            }
+            _ => {}
+        }
+        self.bar.set_position(now.as_millis() as u64);
+        self.bar.set_message(text);
+    }
+
+    pub fn finish(self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+/// At the speed so far. `None` while that is not known.
+fn time_left(elapsed: Duration, done: Duration, total: Duration) -> Option<Duration> {
+    let share = total.saturating_sub(done).as_secs_f64() / done.as_secs_f64();
+    Duration::try_from_secs_f64(elapsed.as_secs_f64() * share).ok().filter(|_| elapsed >= MEASURED)
+}
+
+fn rounded(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..90 => format!("{seconds} s"),
+        seconds => format!("{} min", (seconds + 30) / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_left_follows_from_the_speed_so_far() {
+        let left =
+            |elapsed, done| time_left(Duration::from_secs(elapsed), Duration::from_secs(done), Duration::from_secs(75));
+        assert_eq!(left(4, 1).map(rounded).as_deref(), Some("5 min"));
+        assert_eq!(left(10, 50).map(rounded).as_deref(), Some("5 s"));
+        assert_eq!([left(1, 1), left(4, 0)], [None, None]);
+    }
+}
