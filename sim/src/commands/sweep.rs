@@ -26,6 +26,8 @@ use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
 /// One run in 20 is executed twice.
 const REPEATED: u64 = 20;
+/// The files in TOML that a project has beside its scenarios. Any other one must be a scenario, so that none is left out unnoticed.
+const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust-toolchain"];
 
 /// Run scenarios with many seeds, and list what failed
 ///
@@ -148,10 +150,16 @@ fn scenarios_of(path: &Path) -> Vec<PathBuf> {
 fn files_in(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let files = entries.flat_map(|entry| match entry.file_type() {
+        _ if entry.file_name() == "target" || entry.file_name().to_string_lossy().starts_with('.') => Vec::new(),
         Ok(kind) if kind.is_dir() => files_in(&entry.path()),
-        _ => Vec::from_iter(Some(entry.path()).filter(|path| path.extension().is_some_and(|it| it == "toml"))),
+        _ => Vec::from_iter(Some(entry.path()).filter(|path| is_scenario(path))),
     });
     files.collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn is_scenario(file: &Path) -> bool {
+    file.extension().is_some_and(|extension| extension == "toml")
+        && !file.file_stem().is_some_and(|name| OTHER_FILES.iter().any(|other| name == *other))
 }
 
 fn sweep(args: &Args) -> Result<u8, String> {

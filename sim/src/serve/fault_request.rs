@@ -86,7 +86,7 @@ mod tests {
         check("{kind}", "not valid JSON");
         check("[]", "expected a fault such as");
         check("{}", "kind: missing");
-        check(r#"{"kind":"power_los"}"#, "power_loss, ");
+        check(r#"{"kind":"power_los"}"#, "did you mean power_loss?");
         check(r#"{"kind":"kill","on":"n9"}"#, "on = \"n9\": unknown; one of leader, ");
         check(r#"{"kind":"kill","at_ms":[5]}"#, "at_ms: a fault begins when it is asked for");
         check(r#"{"kind":"kill","torn":true}"#, "torn: unknown field");

@@ -25,6 +25,7 @@ use detcd_sim_core::{
         runner,
         runner::{Plan, Run, Shared},
     },
+    faults,
     history::{Event, ExitKind, NodeNumber, Phase},
     monitor::{recorder::Recorder, store_observer},
     scenario::{Expect, FaultEntry, Recovers, Scenario, schedule::Schedule},
@@ -54,12 +55,14 @@ const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
 /// Clients may remove members, whose processes end then.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
 /// The checkers that need no calls of clients, or only some at the end.
-const CHECKERS: [&str; 9] = [
+const CHECKERS: [&str; 11] = [
     "trials",
     "durability",
     "state_machine_safety",
     "log_matching",
     "election_safety",
+    "quorums",
+    "preconditions",
     "raft_rules",
     "membership",
     "availability",
@@ -146,6 +149,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     let options = runner::cluster_options(&scenario);
     let options = ClusterOptions { advertised: client_urls, ..options };
     let cluster = Cluster::start(&options, seed, Arc::new(recorder.clone()), wrap);
+    cluster.nodes.iter().for_each(|node| faults::record_drift(&recorder, &node.machine));
     let operator = Operator::new(host(&cluster, &scenario, OPERATOR_NUMBER), &recorder, election(&scenario));
     let clients = host(&cluster, &scenario, OUTSIDE_NUMBER);
     wait_until_it_serves(&cluster, &operator).await;

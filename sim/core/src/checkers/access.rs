@@ -133,7 +133,7 @@ impl Access {
         let replay = LogReplay::new(config.model());
         Access {
             signs_tokens: config.signs_tokens,
-            wait_ns: config.request_timeout_ms * 750_000,
+            wait_ns: config.limits.request_timeout_ms * 750_000,
             now: Nanos(0),
             states: vec![replay.model.state().clone()],
             replay,

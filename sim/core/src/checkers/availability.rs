@@ -93,7 +93,7 @@ impl Availability {
         Availability {
             election_ns: config.election_ms * 1_000_000,
             heartbeat_ns: config.heartbeat_ms * 1_000_000,
-            silence_ns: config.peer_read_timeout_ms * 1_000_000,
+            silence_ns: config.limits.peer_read_timeout_ms * 1_000_000,
             process_ended_at: Nanos(0),
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
             latest_config: LatestConfig::default(),

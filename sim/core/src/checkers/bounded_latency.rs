@@ -6,7 +6,7 @@
 //! requests, a learner rejects what only voters answer, and queues that the scenario makes short are full now and then.
 //!
 //! A member without a leader must answer, too: with an error, once the request has waited as long as it may
-//! ([`CheckerConfig::request_timeout_ms`]). This is checked at members that no fault affects, except partitions between
+//! (`request_timeout_ms`). This is checked at members that no fault affects, except partitions between
 //! members, if the client waits so long.
 //!
 //! Healthy connections may also lose bytes, and deliver them late. Time in which the network delays a message that the
@@ -89,7 +89,8 @@ impl BoundedLatency {
     pub fn new(config: &CheckerConfig) -> BoundedLatency {
         BoundedLatency {
             bound_ns: config.latency_bound_ms * 1_000_000,
-            timeout_ns: (config.request_timeout_ms + 2 * config.election_ms + config.latency_bound_ms) * 1_000_000,
+            timeout_ns: (config.limits.request_timeout_ms + 2 * config.election_ms + config.latency_bound_ms)
+                * 1_000_000,
             settled_ns: SETTLED * config.election_ms * 1_000_000,
             has_short_queues: config.has_short_queues,
             signs_tokens: config.signs_tokens,

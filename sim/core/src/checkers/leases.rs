@@ -33,6 +33,8 @@ const MS: u64 = 1_000_000;
 pub struct Leases {
     election_ms: u64,
     latency_bound_ms: u64,
+    /// Then a lease may grow with each new leader, and not all leaders report their answers.
+    has_earlier_release: bool,
     replay: LogReplay,
     clocks: Clocks,
     healthy: Healthy,
@@ -44,6 +46,8 @@ pub struct Leases {
     elected_at: PerNode<Nanos>,
     /// Open questions about the time that a lease has left, with its last renewal before them.
     questions: BTreeMap<OpId, (i64, Stamp)>,
+    /// The same questions, whenever their lease was renewed, with the most seconds that a leader has told since.
+    told: BTreeMap<OpId, (i64, Option<i64>)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
     leases: BTreeMap<i64, State>,
@@ -89,6 +93,7 @@ impl Leases {
         Leases {
             election_ms: config.election_ms,
             latency_bound_ms: config.latency_bound_ms,
+            has_earlier_release: config.has_earlier_release,
             replay: LogReplay::new(config.model()),
             clocks: Clocks::default(),
             healthy: Healthy::new(config.election_ms, config.peer_silence_ms()),
@@ -97,6 +102,7 @@ impl Leases {
             applied: PerNode::default(),
             elected_at: PerNode::default(),
             questions: BTreeMap::new(),
+            told: BTreeMap::new(),
             calls: BTreeMap::new(),
             leases: BTreeMap::new(),
             revocations: BTreeMap::new(),
@@ -108,6 +114,15 @@ impl Leases {
     }
 
     fn returned(&mut self, op: OpId, outcome: &Outcome, now: Stamp) -> Finding {
+        if let Some((lease, Some(most))) = self.told.remove(&op)
+            && let Outcome::Ok(Answer { body: Body::TimeToLive { left, .. }, .. }) = outcome
+            && *left > most
+        {
+            let expected = format!("at most {most} s, as no leader has told more during the call");
+            let violation =
+                Violation::new(format!("call {op}: time to live of lease {lease:x}"), expected, format!("{left} s"));
+            return violation.about_lease(lease).about_call(op).report();
+        }
         if let Some((lease, renewed)) = self.questions.remove(&op) {
             return self.check_time_left(op, lease, renewed, outcome);
         }
@@ -183,6 +198,10 @@ impl Leases {
 
     /// A leader that has applied the grant of a lease knows it until it has applied its revocation.
     fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, now: Stamp) -> Finding {
+        if let LeaseTold::TimeLeft { seconds } = told {
+            let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);
+            questions.for_each(|(_, most)| *most = Some(seconds).max(*most));
+        }
         let Some(state) = self.leases.get_mut(&lease) else { return Ok(NOTHING) };
         if told == LeaseTold::Renewed {
             state.touched = now.at;
@@ -231,6 +250,7 @@ impl Checker for Leases {
         let write = self.replay.observe(stamped).ok().flatten().and_then(|entry| entry.write);
         match &stamped.event {
             Event::Call { op, request: Request::TimeToLive(TimeToLive { lease, .. }), .. } => {
+                self.told.extend((!self.has_earlier_release).then_some((*op, (*lease, None))));
                 let renewed = self.leases.get(lease).and_then(|state| state.renewed);
                 self.questions.extend(renewed.map(|renewed| (*op, (*lease, renewed))));
             }
@@ -312,7 +332,7 @@ impl Leases {
         let Some(serves_since) = self.healthy.serves_since(leader, &self.latest_config) else { return Ok(()) };
         let delayed_until = self.delays.end_for_quorum(leader, &self.healthy, &self.latest_config);
         let is_alarmed = self.replay.model.state().has_alarm(AlarmKind::Corrupt);
-        if is_alarmed || delayed_until.0 + self.latency_bound_ms * MS > now.0 {
+        if is_alarmed || self.has_earlier_release || delayed_until.0 + self.latency_bound_ms * MS > now.0 {
             return Ok(());
         }
         for (lease, state) in self.leases.iter().filter(|(_, state)| state.ended.is_none()) {

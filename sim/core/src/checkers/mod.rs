@@ -6,7 +6,7 @@
 //! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
 //!   `watch_progress`, `contests`, `answers`, `access`.
 //! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
-//!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`.
+//!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`, `queues`.
 //! - Against what other clients were told, if the members are real processes: `revisions`.
 //! - Against what is tried beside the cluster: `trials`, `copies`.
 //! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
@@ -31,6 +31,7 @@ mod log_matching;
 mod membership;
 mod own_writes;
 mod preconditions;
+mod queues;
 mod quorums;
 mod raft_rules;
 mod recovery;
@@ -45,6 +46,7 @@ mod trials;
 mod watch;
 mod watch_progress;
 
+use detcd_core::limits::Limits;
 use detcd_node::config::Retention;
 
 use self::shared::finding::{Counts, Stop};
@@ -68,12 +70,7 @@ pub struct CheckerConfig {
     pub latency_bound_ms: u64,
     /// How many calls may fail; `None` if that does not matter.
     pub failed_calls_max: Option<u64>,
-    /// How long a request may wait for consensus, beside two election timeouts.
-    pub request_timeout_ms: u64,
-    /// The silence after which a member opens the stream of a peer again.
-    pub peer_read_timeout_ms: u64,
-    /// The time after which it gives up an attempt to connect, beside an election timeout.
-    pub peer_connect_timeout_ms: u64,
+    pub limits: Limits,
     pub election_ms: u64,
     pub heartbeat_ms: u64,
     pub watch_progress_ms: u64,
@@ -83,10 +80,8 @@ pub struct CheckerConfig {
     pub has_quota: bool,
     /// Whether the scenario makes queues so short that a healthy member rejects requests.
     pub has_short_queues: bool,
-    /// Whether clients grant leases, watch, and make serializable reads.
-    pub has_leases: bool,
-    pub has_watches: bool,
-    pub has_serializable_reads: bool,
+    /// Whether the members are whole nodes, and not only their cores.
+    pub has_services: bool,
     /// Whether clients take locks, or campaign.
     pub has_contests: bool,
     /// Whether the scenario starts copies of members' disks.
@@ -95,7 +90,7 @@ pub struct CheckerConfig {
     pub has_users: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
-    /// Whether some processes are of an earlier release, which reports fewer events.
+    /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came later.
     pub has_earlier_release: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
@@ -104,7 +99,7 @@ pub struct CheckerConfig {
 impl CheckerConfig {
     /// The longest that a member waits on a silent connection to a peer.
     fn peer_silence_ms(&self) -> u64 {
-        self.peer_read_timeout_ms.max(self.peer_connect_timeout_ms + self.election_ms)
+        self.limits.peer_read_timeout_ms.max(self.limits.peer_connect_timeout_ms + self.election_ms)
     }
 
     fn model(&self) -> Model {
@@ -119,14 +114,12 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 ///
 /// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
 /// correct store returns. Contradictions in the log, which only an expert can judge, come later.
-pub const CHECKERS: [(&str, Make); 25] = [
+pub const CHECKERS: [(&str, Make); 26] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
-    ("serializable_reads", |config| {
-        make(serializable_reads::SerializableReads::default()).filter(|_| config.has_serializable_reads)
-    }),
-    ("leases", |config| make(leases::Leases::new(config)).filter(|_| config.has_leases)),
-    ("watch", |config| make(watch::Watch::new(config)).filter(|_| config.has_watches)),
+    ("serializable_reads", |config| make(serializable_reads::SerializableReads::new(config.has_services))),
+    ("leases", |config| make(leases::Leases::new(config))),
+    ("watch", |config| make(watch::Watch::new(config))),
     ("watch_progress", |config| make(watch_progress::WatchProgress::new(config))),
     ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
     ("answers", |config| make(answers::Answers::new(config))),
@@ -140,8 +133,9 @@ pub const CHECKERS: [(&str, Make); 25] = [
     ("election_safety", |_| make(election_safety::ElectionSafety::default())),
     ("raft_rules", |config| make(raft_rules::RaftRules::new(config))),
     ("quorums", |config| make(quorums::Quorums::new(config))),
-    ("preconditions", |_| make(preconditions::Preconditions::default())),
+    ("preconditions", |config| make(preconditions::Preconditions::default()).filter(|_| !config.has_earlier_release)),
     ("membership", |_| make(membership::Membership::default())),
+    ("queues", |config| make(queues::Queues(config.limits))),
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
     ("availability", |config| match config.expected_outcome {
         ExpectedOutcome::Converges => make(availability::Availability::new(config)),
@@ -160,7 +154,7 @@ pub const CHECKERS: [(&str, Make); 25] = [
 
 /// Checkers that see only what some faults record, or what a member need not send. Whether that must happen is up to the scenario, so such
 /// a checker is left out of the results if it had nothing to check.
-const OPTIONAL: [&str; 4] = ["watch_progress", "trials", "copies", "preconditions"];
+const OPTIONAL: [&str; 5] = ["watch_progress", "queues", "trials", "copies", "preconditions"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))

@@ -70,6 +70,8 @@ struct Member {
     removed: Vec<MemberId>,
     /// When it last heard from the leader that it follows.
     heard_at: Option<Nanos>,
+    /// The same without appends, which it drops unread while its disk hangs.
+    heartbeat_at: Option<Nanos>,
     /// A message may have ended its term. It reports that only after all messages that came at the same time.
     may_have_left_term: bool,
     /// Requests for its vote, by candidate and term: whether it heard from a leader whenever one arrived, so that it must
@@ -106,6 +108,7 @@ impl Member {
     fn hear_of_term(&mut self, term: u64) {
         if term > self.written.term {
             self.heard_at = None;
+            self.heartbeat_at = None;
             self.may_have_left_term = true;
         }
     }
@@ -149,12 +152,14 @@ impl RaftRules {
         RaftRules { hears_ns: ticks * config.heartbeat_ms * 1_000_000, ..RaftRules::default() }
     }
 
-    fn hears_leader(&self, node: NodeNumber, now: Nanos) -> bool {
-        self.members[node].heard_at.is_some_and(|heard_at| self.clocks.own(node, heard_at, now) < self.hears_ns)
+    fn is_recent(&self, node: NodeNumber, heard_at: Option<Nanos>, now: Nanos) -> bool {
+        heard_at.is_some_and(|heard_at| self.clocks.own(node, heard_at, now) < self.hears_ns)
     }
 
     fn node_event(&mut self, at: Nanos, node: NodeNumber, event: &NodeEvent) -> Finding {
-        if matches!(event, NodeEvent::RoleChanged { role: Role::PreCandidate, .. }) && self.hears_leader(node, at) {
+        if matches!(event, NodeEvent::RoleChanged { role: Role::PreCandidate, .. })
+            && self.is_recent(node, self.members[node].heartbeat_at, at)
+        {
             let expected = "no election while a leader is alive".to_owned();
             return broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into());
         }
@@ -196,6 +201,7 @@ impl RaftRules {
             }
             NodeEvent::RoleChanged { role, term, .. } => {
                 (member.leads_in, member.heard_at) = ((*role == Role::Leader).then_some(term.0), None);
+                member.heartbeat_at = None;
                 match role {
                     Role::Candidate => return self.candidate(node, term.0),
                     Role::Leader => return self.elected(node, term.0),
@@ -231,6 +237,9 @@ impl RaftRules {
             "heartbeat" | "append" if member.removed.contains(&MemberId(from)) => {}
             "heartbeat" | "append" if term == member.written.term => {
                 member.heard_at = Some(at).filter(|_| !member.may_have_left_term);
+                if kind == "heartbeat" {
+                    member.heartbeat_at = member.heard_at;
+                }
             }
             "vote" | "pre_vote" => self.asked(node, kind, from, term, at),
             "timeout_now" => drop(self.successors.insert((self.members.id(node), term + 1))),
@@ -243,7 +252,7 @@ impl RaftRules {
     /// The member gets a request for a vote or a pre-vote.
     fn asked(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, at: Nanos) {
         let is_successor = self.successors.contains(&(from, term));
-        let hears = self.hears_leader(node, at);
+        let hears = self.is_recent(node, self.members[node].heard_at, at);
         let member = &mut self.members[node];
         let is_repeated = (member.written.term, member.written.vote) == (term, from);
         *member.must_reject.entry((from, term)).or_insert(true) &= hears && !is_successor && !is_repeated;

@@ -6,6 +6,7 @@
 //! - The member had applied this revision when it answered.
 //! - A read is at least as new as every answer of its member that returned before the read was called. After a restart,
 //!   the member replays its log and may show older revisions again.
+//! - A member that starts for the first time answers only after a leader has confirmed a read of it.
 //!
 //! What it does not see: how old a serializable read is. It may be arbitrarily old.
 use std::collections::BTreeMap;
@@ -26,6 +27,8 @@ use crate::{
 
 #[derive(Default)]
 pub struct SerializableReads {
+    /// The fast world lacks the service that holds reads back.
+    checks_new_members: bool,
     replay: LogReplay,
     /// Calls that have not returned.
     calls: BTreeMap<OpId, Call>,
@@ -45,6 +48,8 @@ struct Call {
 #[derive(Default)]
 struct Member {
     starts: u64,
+    /// Whether it has started without having seen an election, and has not caught up since.
+    is_new: bool,
     /// The newest answer since the last start.
     newest: NewestAnswer,
     /// The highest revision that the member has ever applied. A restart does not reset it, because an answer may arrive
@@ -58,6 +63,14 @@ const FIRST_REVISION: i64 = 1;
 impl Checker for SerializableReads {
     fn observe(&mut self, event: &Stamped) -> Finding {
         self.replay.observe(event).map_err(Stop::into_undecided)?;
+        match &event.event {
+            Event::Node { node, event: NodeEvent::Recovered { term, .. } } => self.members[*node].is_new = term.0 <= 1,
+            Event::Node { node, event: NodeEvent::ReadConfirmed { .. } | NodeEvent::Serving }
+            | Event::Started { node, .. } => {
+                self.members[*node].is_new = false;
+            }
+            _ => {}
+        }
         match &event.event {
             Event::Call { op, node, request, .. } => {
                 let (node, member) = (*node, &mut self.members[*node]);
@@ -95,6 +108,10 @@ impl Checker for SerializableReads {
 }
 
 impl SerializableReads {
+    pub fn new(checks_new_members: bool) -> SerializableReads {
+        SerializableReads { checks_new_members, ..SerializableReads::default() }
+    }
+
     fn has_restarted_since(&self, call: &Call) -> bool {
         self.members[call.node].starts != call.starts
     }
@@ -112,6 +129,9 @@ impl SerializableReads {
     fn check_read(&self, op: OpId, call: &Call, read: &Request, answer: &Answer) -> Result<(), Stop> {
         let violation =
             |expected, got| violation(op, call.node, read, expected, got).at_revision(answer.revision).report();
+        if self.checks_new_members && self.members[call.node].is_new && !self.has_restarted_since(call) {
+            return violation("no answer before the new member has caught up".into(), describe::answer(answer));
+        }
         let applied = self.members[call.node].applied.max(FIRST_REVISION);
         if answer.revision > applied {
             let expected = format!("revision {applied} or earlier, as the member has applied no more");

@@ -12,7 +12,7 @@ use detcd_core::{
 use super::calls;
 use crate::history::{
     CHANGE_TRACE, Damage, Event, Host, LeaseTold, Nanos, NodeNumber, OpId, OperatorRequest, Outcome, Phase,
-    ProgramEvent, Text, Watched, WatcherId,
+    ProgramEvent, Queue, Text, Watched, WatcherId,
 };
 
 /// So much is shown of what a program prints or sends.
@@ -68,6 +68,9 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::LeaseTold { node, lease, told, .. } => (Subject::Node(*node), lease_told(*lease, *told)),
         Event::Accepted { node, change, .. } => {
             (Subject::Node(*node), format!("agrees to {}", operator_request(change)))
+        }
+        Event::Queued { node, queue, waiting } => {
+            (Subject::Node(*node), format!("has over {waiting} {}", self::queue(*queue)))
         }
         Event::WrongDirectory { node, .. } => {
             (Subject::Node(*node), "has another data directory than in its last run".into())
@@ -126,10 +129,18 @@ fn lost_packet(from: Host, to: Host, until: Nanos) -> String {
     format!("loses a packet from {from} to {to}; it is sent again and arrives at {until}")
 }
 
+pub fn queue(queue: Queue) -> &'static str {
+    match queue {
+        Queue::Writes => "unanswered writes",
+        Queue::Reads => "unanswered reads",
+        Queue::WatchBytes => "undelivered bytes of a watch stream",
+    }
+}
+
 fn lease_told(lease: i64, told: LeaseTold) -> String {
     match told {
         LeaseTold::Renewed => format!("renews lease {lease:x}"),
-        LeaseTold::TimeLeft => format!("tells how long lease {lease:x} has left"),
+        LeaseTold::TimeLeft { seconds } => format!("tells that lease {lease:x} has {seconds} s left"),
         LeaseTold::Missing => format!("tells that there is no lease {lease:x}"),
     }
 }

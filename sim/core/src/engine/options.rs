@@ -7,7 +7,7 @@ use super::earlier_release;
 use crate::{
     checkers::CheckerConfig,
     history::Request,
-    scenario::{Link, Network, Scenario},
+    scenario::{Link, Network, Scenario, World},
     workload::PlannedCall,
     world::{
         clock::Delay,
@@ -18,28 +18,22 @@ use crate::{
 };
 
 pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
-    let mix = scenario.workload.mix;
     CheckerConfig {
         nodes: scenario.cluster.nodes,
         recovery_bound_ms: scenario.bounds.recovery_ms,
         latency_bound_ms: scenario.bounds.latency_ms,
         failed_calls_max: scenario.bounds.failed_calls,
-        request_timeout_ms: scenario.cluster.limits.request_timeout_ms,
-        peer_read_timeout_ms: scenario.cluster.limits.peer_read_timeout_ms,
-        peer_connect_timeout_ms: scenario.cluster.limits.peer_connect_timeout_ms,
+        limits: scenario.cluster.limits,
         election_ms: scenario.cluster.election_ms,
         heartbeat_ms: scenario.cluster.heartbeat_ms,
         watch_progress_ms: scenario.cluster.watch_progress_ms,
         retention: scenario.cluster.upkeep.retention,
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
         has_short_queues: has_short_queues(&scenario.cluster.limits),
-        has_leases: scenario.calls.is_some() || mix.lease + mix.contest > 0,
-        has_watches: scenario.workload.watchers > 0,
-        has_serializable_reads: scenario.workload.serializable_percent > 0 && mix.get + mix.range > 0
-            || scenario.calls.is_some(),
+        has_services: scenario.world == World::Full,
         has_contests: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
-            None => mix.contest > 0,
+            None => scenario.workload.mix.contest > 0,
         },
         has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
         has_users: has_users(scenario),

@@ -274,8 +274,16 @@ impl Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseTold {
     Renewed,
-    TimeLeft,
+    TimeLeft { seconds: i64 },
     Missing,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Queue {
+    Writes,
+    Reads,
+    /// Of one stream.
+    WatchBytes,
 }
 
 /// What operators ask for. Members are named by their ids.
@@ -368,6 +376,12 @@ pub enum Event {
         node: NodeNumber,
         change: OperatorRequest,
         connected: Box<[u64]>,
+    },
+    /// A member adds to a queue in which so much waits already, and more than ever since its start.
+    Queued {
+        node: NodeNumber,
+        queue: Queue,
+        waiting: usize,
     },
     /// A node's process was started, as the member with this id.
     Started {
@@ -503,6 +517,7 @@ impl Event {
             Event::OnBehalf { .. } => "on_behalf",
             Event::ProgressAsked { .. } => "progress_asked",
             Event::LeaseTold { .. } => "lease_told",
+            Event::Queued { .. } => "queued",
             Event::Accepted { .. } => "accepted",
             Event::WrongDirectory { .. } => "wrong_directory",
             Event::Drift { .. } => "drift",

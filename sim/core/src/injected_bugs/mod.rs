@@ -137,6 +137,8 @@ pub enum InjectedBug {
     EarlyProgress,
     /// A request for progress is answered twice.
     UnaskedProgress,
+    /// Events count as delivered as soon as they are made, so a client that does not read gets ever more.
+    UnboundedWatch,
     /// A watch goes on after it was cancelled.
     UncancelledWatch,
     /// A watch update has a part of a revision's events.
@@ -275,7 +277,7 @@ const DAMAGED_SNAPSHOTS: &[&str] =
 const POWER_LOSS: &[&str] =
     &[ALL_LOSE_POWER, "scenarios/crash/leader-power-loss.toml", "scenarios/crash/rolling-power-loss.toml"];
 
-pub const DETECTIONS: [Detection; 50] = [
+pub const DETECTIONS: [Detection; 51] = [
     checker(InjectedBug::EarlyVote, "raft_rules", "on its own disk", SWARM),
     checker(InjectedBug::DroppedAppends, "availability", "", SWARM),
     checker(InjectedBug::LyingDisk, "durability", " durable: ", POWER_LOSS),
@@ -288,6 +290,7 @@ pub const DETECTIONS: [Detection; 50] = [
     checker(InjectedBug::UnaskedProgress, "watch_progress", "no more answers", SWARM),
     checker(InjectedBug::EarlyPromotion, "preconditions", "the learner has", SWARM),
     checker(InjectedBug::AbruptStop, "failed_calls", "", SWARM),
+    checker(InjectedBug::UnboundedWatch, "queues", "watch stream", SWARM),
     checker(InjectedBug::StaleView, "serializable_reads", "", &[CALM]),
     checker(InjectedBug::MiscountedVotes, "election_safety", "", &[ALL_LOSE_POWER, BRIDGE, PAUSE]),
     checker(InjectedBug::ForgottenVote, "election_safety", "", POWER_LOSS),

@@ -4,7 +4,7 @@ use detcd_core::{
     format::wal::HardState,
     replica::{Input, Output, Persist},
     types::{Index, MemberId, Revision},
-    watch::{Events, Payload, WatchUpdate},
+    watch::{Events, Payload, Request, WatchUpdate},
 };
 use detcd_node::driver::Step;
 
@@ -77,6 +77,10 @@ impl<R: Step> Broken<R> {
             Bug::ReorderedWatchUpdates if self.overtaken.is_none() && self.is_one_in(20) => {
                 self.overtaken = Some(update);
                 return;
+            }
+            Bug::UnboundedWatch => {
+                let delivered = Input::Watch { stream: update.stream, request: Request::Delivered(events.bytes()) };
+                self.later.push(delivered);
             }
             Bug::SplitRevision if events.len() > 1 => {
                 let (first, rest) = events.split_at(1);

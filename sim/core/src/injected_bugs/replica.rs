@@ -27,6 +27,8 @@ pub struct Broken<R> {
     leak: Vec<Vec<u8>>,
     /// Outputs held back until the next tick.
     pub(super) held: Vec<Output>,
+    /// Inputs that the replica gets before the next one.
+    pub(super) later: Vec<Input>,
     /// Inputs that wait for the end of a long command. `None` if there is none.
     blocked: Option<Vec<Input>>,
     /// A watch update that the next one overtakes.
@@ -51,6 +53,7 @@ impl<R: Step> Broken<R> {
             old: None,
             leak: Vec::new(),
             held: Vec::new(),
+            later: Vec::new(),
             blocked: None,
             overtaken: None,
             marked: Vec::new(),
@@ -120,6 +123,7 @@ impl<R: Step> Step for Broken<R> {
         if self.is_blocked(&input, out) {
             return;
         }
+        self.later.drain(..).for_each(|input| self.replica.step(input, out));
         if let Input::Tick { .. } = input {
             self.ticks += 1;
             self.abort_run();

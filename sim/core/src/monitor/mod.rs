@@ -3,6 +3,7 @@
 //! May use `checkers`, `describe`, `history` and `world`.
 pub mod coverage;
 pub mod memory;
+mod queues;
 pub mod recorder;
 pub(crate) mod replay_check;
 pub mod store_observer;

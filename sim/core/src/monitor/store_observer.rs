@@ -15,14 +15,14 @@ use detcd_core::{
     mvcc::Store,
     proto::etcdserverpb::InternalRaftRequest,
     replica::{Answer, Input, LeaseRequest, Output, Status, Work},
-    state_machine::{StateMachine, command::Command, membership::ConfChange},
+    state_machine::{Response, StateMachine, command::Command, membership::ConfChange},
     types::{Ticket, TraceId},
 };
 use detcd_node::driver::Step;
 use parking_lot::Mutex;
 use prost::Message;
 
-use super::{recorder::Recorder, watchdog};
+use super::{queues::Queues, recorder::Recorder, watchdog};
 use crate::{
     history::{Event, Identity, LeaseTold, Nanos, NodeNumber, OperatorRequest, from_command, store_digest},
     world::cluster::Wrap,
@@ -72,9 +72,9 @@ impl Witness {
     fn lease(&self, request: LeaseRequest, asked_at: Nanos, answer: &Answer) {
         let told = match answer.result {
             Ok(_) if request.renews => LeaseTold::Renewed,
-            Ok(_) => LeaseTold::TimeLeft,
+            Ok(Response::LeaseTime { left_ms, .. }) => LeaseTold::TimeLeft { seconds: (left_ms / 1_000) as i64 },
             Err(RequestError::LeaseNotFound) => LeaseTold::Missing,
-            Err(_) => return,
+            _ => return,
         };
         self.recorder.record_last(Event::LeaseTold { node: self.node, lease: request.id.0, asked_at, told });
     }
@@ -108,6 +108,7 @@ struct StoreObserver {
     witness: Witness,
     /// Requests about leases without an answer, and when they came.
     leases: BTreeMap<Ticket, (LeaseRequest, Nanos)>,
+    queues: Queues,
 }
 
 /// Wraps each replica that `inner` returns.
@@ -115,7 +116,7 @@ pub fn wrap(witnesses: impl Fn(NodeNumber) -> Witness + Send + Sync + 'static, i
     Arc::new(move |node, replica| {
         let (replica, witness) = (inner(node, replica), witnesses(node));
         witness.store(&replica.state_machine().store);
-        Box::new(StoreObserver { replica, witness, leases: BTreeMap::new() })
+        Box::new(StoreObserver { replica, witness, leases: BTreeMap::new(), queues: Queues::default() })
     })
 }
 
@@ -130,7 +131,11 @@ impl Step for StoreObserver {
         if let Input::Lease(request) = input {
             self.leases.insert(request.ticket, (request, self.witness.recorder.now()));
         }
+        self.queues.input(&input);
         watchdog::step(self.witness.node, || self.replica.step(input, out));
+        for (queue, waiting) in self.queues.outputs(&out[before..]) {
+            self.witness.recorder.record(Event::Queued { node: self.witness.node, queue, waiting });
+        }
         for output in &out[before..] {
             match (output, &untraced) {
                 (Output::Note(NodeEvent::Proposed { request, .. }), Some(command)) => {

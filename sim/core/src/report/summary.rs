@@ -206,7 +206,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     for (name, verdict) in &run.checkers {
         match verdict {
             Verdict::Undecided { why } => missing.push(format!("{name} is undecided: {why}")),
-            Verdict::Holds { checked: 0, .. } => {
+            Verdict::Holds { checked: 0, .. } if is_asked_for(scenario, name) => {
                 missing.push(format!("{name} had nothing to check{}", to_give_work(name)))
             }
             _ => {}
@@ -263,6 +263,16 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
 
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
+
+/// False if the scenario has switched off the calls that this checker is about.
+fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
+    match checker {
+        "leases" => workload.mix.lease > 0,
+        "watch" => workload.watchers > 0,
+        "serializable_reads" => workload.serializable_percent > 0 && workload.mix.get + workload.mix.range > 0,
+        _ => true,
+    }
+}
 
 /// What a scenario must change so that this checker has something to check.
 fn to_give_work(checker: &str) -> &'static str {

@@ -47,7 +47,7 @@ fn few_facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std
         writeln!(
             out,
             "checked   {checks} facts by {} checkers; {calls} calls succeeded; {}",
-            summary.checkers.len(),
+            summary.checkers.iter().filter(|row| row.checked > 0).count(),
             time(summary)
         )?;
     }

@@ -23,7 +23,7 @@ mod watches;
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
-use detcd_core::{event::NodeEvent, types::MemberId};
+use detcd_core::{event::NodeEvent, limits::Limits, types::MemberId};
 
 use self::traffic::State;
 use super::{CHECKERS, CheckerConfig, Checkers, Verdict, all};
@@ -34,18 +34,19 @@ const CONFIG: CheckerConfig = CheckerConfig {
     recovery_bound_ms: 4_000,
     latency_bound_ms: 60,
     failed_calls_max: None,
-    request_timeout_ms: 5_000,
-    peer_read_timeout_ms: 2_000,
-    peer_connect_timeout_ms: 400,
+    limits: Limits {
+        request_timeout_ms: 5_000,
+        peer_read_timeout_ms: 2_000,
+        peer_connect_timeout_ms: 400,
+        ..Limits::DEFAULT
+    },
     election_ms: 400,
     heartbeat_ms: 40,
     watch_progress_ms: 1_000,
     retention: None,
     has_quota: false,
     has_short_queues: false,
-    has_leases: true,
-    has_watches: true,
-    has_serializable_reads: true,
+    has_services: true,
     has_contests: false,
     has_copies: false,
     has_users: false,

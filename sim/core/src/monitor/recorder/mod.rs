@@ -264,6 +264,7 @@ impl Record {
             | Event::WrongDirectory { .. }
             | Event::ProgressAsked { .. }
             | Event::LeaseTold { .. }
+            | Event::Queued { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),
             Event::Phase(phase) => self.add("phase", *phase as u64, &()),

@@ -2,6 +2,7 @@
 use super::{
     Election, fault_list, faults,
     load::{Load, Users},
+    scaled,
     settings::{LOG_TAILS, files, limits, retransmissions, upkeep},
     themes::Theme,
 };
@@ -30,7 +31,11 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let may_rest = faults::occurrences(&faults, run_ms) >= 10;
     let is_busy = theme.is_some_and(|theme| theme.is_busy);
     let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy };
-    faults.extend(faults::trial(&mut draws("trial"), election, run_ms, is_quick || users.count > 0 || has_quota));
+    let may_try = !is_quick && users.count == 0 && !has_quota;
+    match theme.and_then(|theme| theme.trial) {
+        Some(trial) => faults.extend(may_try.then(|| scaled(trial, election))),
+        None => faults.extend(faults::trial(&mut draws("trial"), election, run_ms, !may_try)),
+    }
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
         format!("recovers = '{}'", if nodes >= 3 && draw.chance(50) { "quorum" } else { "all" }),

@@ -66,7 +66,8 @@ fn fault_list(faults: &[String]) -> String {
 mod tests {
     use std::collections::BTreeSet;
 
-    use super::{faults::*, *};
+    use super::faults::{ADDING, DESTRUCTIVE, MILD, OPERATOR, STOPPING, TRIALS, TRIGGERS, is_sure, occurrences};
+    use super::*;
     use crate::scenario::Scenario;
 
     #[test]
@@ -84,7 +85,7 @@ mod tests {
 
     #[test]
     fn a_single_node_gets_no_partition() {
-        let single: Vec<_> = (0..2_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
+        let single: Vec<_> = (0..5_000).map(draw).filter(|text| text.contains("{ nodes = 1,")).collect();
         assert!(single.len() > 100);
         for text in single {
             assert!(!text.contains("'partition'"), "{text}");
@@ -111,7 +112,9 @@ mod tests {
             assert!(!is_small || down.sum::<i64>() <= 500, "seed {seed}: {:#?}", drawn["faults"]);
 
             let occurrences = faults.map(|fault| number(&drawn["run_ms"]) / number(&fault["every_ms"]));
-            let rests = drawn["workload"].get("rest_ms").is_some_and(|ms| number(ms) > 0);
+            // The faults of a run with bursts are timed to meet them.
+            let has_bursts = drawn["workload"].get("load_ms").is_some();
+            let rests = !has_bursts && drawn["workload"].get("rest_ms").is_some_and(|ms| number(ms) > 0);
             assert!(!rests || occurrences.sum::<i64>() >= 10, "seed {seed}: {:#?}", drawn["faults"]);
         }
     }
@@ -131,22 +134,24 @@ mod tests {
                 ["'latency'", "'pause'"].iter().any(|kind| fault.contains(kind))
                     && occurrences(&[fault.to_owned()], run_ms) >= 100
             };
+            // Bursts and drills are made for their one fault.
+            let is_planned = |fault: &str| fault.contains("name = 'f1'") && fault.contains("at_ms");
             let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
-            assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault)), "{text}");
+            assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault) || is_planned(fault)), "{text}");
         }
     }
 
     #[test]
-    fn only_followers_get_an_old_disk() {
-        let all: String = (0..500).map(draw).collect();
-        assert!(
-            all.lines().filter(|line| line.contains("'disk_rollback'")).all(|line| line.contains("on = 'follower'"))
-        );
+    fn only_followers_get_an_old_disk_that_they_cannot_recognise() {
+        let all: String = (0..3_000).map(draw).collect();
+        let old_disks: Vec<_> = all.lines().filter(|line| line.contains("'disk_rollback', on")).collect();
+        assert!(!old_disks.is_empty());
+        assert!(old_disks.iter().all(|line| line.contains("on = 'follower'")));
     }
 
     #[test]
     fn every_listed_fault_is_drawn() {
-        let all: String = (0..500).map(draw).collect();
+        let all: String = (0..3_000).map(draw).collect();
         for fault in MILD.iter().chain(&STOPPING).chain(&OPERATOR).chain(&ADDING).chain(&DESTRUCTIVE) {
             // The text up to a drawn value, or all of it.
             let end = |start: &str| format!("{start}, on = ");

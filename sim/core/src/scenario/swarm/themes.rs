@@ -8,6 +8,8 @@ pub struct Theme {
     pub log_tails: &'static [u64],
     /// See [`Load::is_busy`](super::load::Load::is_busy).
     pub is_busy: bool,
+    /// In place of a random one.
+    pub trial: Option<&'static str>,
     /// A run has one fault of each group, or none for an empty text.
     groups: &'static [&'static [&'static str]],
 }
@@ -20,6 +22,7 @@ const MINORITIES: Theme = Theme {
     spares: 0,
     log_tails: &LOG_TAILS,
     is_busy: true,
+    trial: None,
     groups: &[
         &[
             "kind = 'partition', shape = 'halves', on = 'leader', every_ms = 10E, duration_ms = [3E, 8E]",
@@ -47,6 +50,7 @@ const SNAPSHOTS: Theme = Theme {
     spares: 0,
     log_tails: &[64],
     is_busy: false,
+    trial: None,
     groups: &[
         &[
             "kind = 'kill', on = 'follower', every_ms = 9E, duration_ms = [3E, 6E]",
@@ -76,6 +80,7 @@ const CHANGES: Theme = Theme {
     spares: 1,
     log_tails: &LOG_TAILS,
     is_busy: false,
+    trial: Some("kind = 'recovery_drill', rounds = 1, on = 'any', every_ms = 14E, duration_ms = 10"),
     groups: &[
         &[
             "kind = 'replace_member', on = 'leader', every_ms = 18E, duration_ms = [10E, 16E]",
@@ -108,6 +113,7 @@ const WRONG_DISKS: Theme = Theme {
     spares: 0,
     log_tails: &LOG_TAILS,
     is_busy: false,
+    trial: None,
     groups: &[
         &[
             "kind = 'disk_rollback', restarts = true, on = 'any', every_ms = 18E, duration_ms = [12E, 16E]",

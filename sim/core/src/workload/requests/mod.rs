@@ -262,6 +262,7 @@ impl Drawing<'_> {
                 0 if depth > 1 && !free.is_empty() => self.txn(free, depth - 1),
                 1 => Request::Range(self.range_of_span()),
                 2..6 if let Some(key) = free.pop() => {
+                    let key = if self.is_at_edge(INVALID_PERCENT) { "".into() } else { key };
                     if self.draw.chance(75) {
                         self.put(key)
                     } else {
@@ -282,7 +283,7 @@ impl Drawing<'_> {
     }
 
     fn compare(&mut self) -> Compare {
-        let key = self.draw_key();
+        let key = if self.is_at_edge(1) { "".into() } else { self.draw_key() };
         let newest = self.known.revision.max(1) as u64;
         let revision = |draw: &mut Draw| if draw.chance(20) { 0 } else { draw.between(1, newest) as i64 };
         let field = match self.draw.below(6) {

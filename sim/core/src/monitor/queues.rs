@@ -1,0 +1,66 @@
+//! Counts what waits in a replica, from its inputs and outputs alone.
+use std::collections::{BTreeMap, BTreeSet};
+
+use detcd_core::{
+    replica::{Input, Output},
+    types::{StreamId, Ticket},
+    watch::{Payload, Request},
+};
+
+use crate::history::Queue;
+
+#[derive(Default)]
+pub struct Queues {
+    writes: BTreeSet<Ticket>,
+    reads: BTreeSet<Ticket>,
+    /// The bytes of events that each watch stream has not reported as delivered.
+    streams: BTreeMap<StreamId, usize>,
+    /// The request of the present step.
+    new: Option<(Queue, Ticket)>,
+    /// The most that has waited in each queue when something was added.
+    most: BTreeMap<Queue, usize>,
+}
+
+impl Queues {
+    pub fn input(&mut self, input: &Input) {
+        match input {
+            Input::Propose(proposal) => self.new = Some((Queue::Writes, proposal.ticket)),
+            Input::Read { ticket } => self.new = Some((Queue::Reads, *ticket)),
+            Input::Watch { stream, request: Request::Delivered(bytes) } => {
+                self.streams.entry(*stream).and_modify(|waiting| *waiting = waiting.saturating_sub(*bytes));
+            }
+            Input::Watch { stream, request: Request::Close } => drop(self.streams.remove(stream)),
+            _ => {}
+        }
+    }
+
+    /// Returns each queue that has taken something while more waited in it than ever before, with that amount.
+    pub fn outputs(&mut self, outputs: &[Output]) -> Vec<(Queue, usize)> {
+        let mut taken = Vec::new();
+        for output in outputs {
+            match output {
+                Output::Respond { ticket, .. } | Output::ReadReady { ticket, .. } => {
+                    self.new.take_if(|(_, new)| new == ticket);
+                    self.writes.remove(ticket);
+                    self.reads.remove(ticket);
+                }
+                Output::Notify(update) if let Payload::Events(events) = &update.payload => {
+                    let waiting = self.streams.entry(update.stream).or_default();
+                    taken.extend((events.bytes() > 0).then_some((Queue::WatchBytes, *waiting)));
+                    *waiting += events.bytes();
+                }
+                _ => {}
+            }
+        }
+        if let Some((queue, ticket)) = self.new.take() {
+            let waiting = if queue == Queue::Writes { &mut self.writes } else { &mut self.reads };
+            taken.push((queue, waiting.len()));
+            waiting.insert(ticket);
+        }
+        taken.retain(|(queue, waiting)| {
+            let most = self.most.entry(*queue).or_default();
+            *waiting > std::mem::replace(most, (*most).max(*waiting))
+        });
+        taken
+    }
+}
