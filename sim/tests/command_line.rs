@@ -64,9 +64,13 @@ fn run_text(name: &str, scenario: &str) -> (Option<i32>, String) {
 
 #[test]
 fn short_kills_of_the_leader_give_a_verdict_in_five_lines() {
-    let kills = "faults = [{ kind = 'kill', on = 'leader', every_ms = 5_000, duration_ms = 500 }]";
-    let (code, text) = run_text("first", &format!("run_ms = 20_000\nworkload.mix.lease = 0\n{kills}"));
-    assert!(code == Some(0) && text.starts_with("verdict   holds") && text.lines().count() == 5, "{text}");
+    for scenario in [
+        "faults = [{ kind = 'kill', on = 'leader', at_ms = [5_000], duration_ms = 500 }]",
+        "run_ms = 20_000\nworkload.mix.lease = 0\nfaults = [{ kind = 'kill', on = 'leader', every_ms = 5_000, duration_ms = 500 }]",
+    ] {
+        let (code, text) = run_text("first", scenario);
+        assert!(code == Some(0) && text.starts_with("verdict   holds") && text.lines().count() == 5, "{text}");
+    }
 }
 
 #[test]
@@ -76,7 +80,8 @@ fn an_undecided_run_says_what_to_change() {
         "run_ms = 5_000\nfaults = [{ kind = 'kill', on = 'learner', at_ms = [1_000], duration_ms = 500 }]",
     );
     assert_eq!(code, Some(2), "{text}");
-    assert!(text.contains("Change its `on`") && text.contains("or expect fewer"), "{text}");
+    let [cause, effect] = ["Change its `on`", "or expect fewer"].map(|advice| text.find(advice));
+    assert!(cause.is_some() && cause < effect, "{text}");
 }
 
 #[test]

@@ -25,6 +25,8 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
         DeafMember | SecondCluster | IgnoredPreview | WrongPreview => None,
         MissingMore | MissingKey | IgnoredOrder | WrongCount | EarlyLock | UncompactedHash => None,
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
+        // The watchers of the fast world take their events at once.
+        UnboundedWatch => None,
         // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.
         Hang | MemoryLeak | GlobalCounter | AddressOrder => None,
         // `storms_find_bugs_by_the_rules_that_they_break` has these.

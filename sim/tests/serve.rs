@@ -166,7 +166,7 @@ fn wrong_requests_are_told_what_is_expected() {
         assert!(answer.0 == status && text(&answer.1["error"]).contains(expected), "{answer:?}");
     }
     check(&server, ["POST", "/faults", "{"], 400, "not valid JSON");
-    check(&server, ["POST", "/faults", r#"{"kind":"power_los"}"#], 400, "one of power_loss");
+    check(&server, ["POST", "/faults", r#"{"kind":"power_los"}"#], 400, "did you mean power_loss?");
     check(&server, ["POST", "/faults", r#"{"kind":"add_member","on":"spare"}"#], 400, "cluster.spares");
     check(&server, ["DELETE", "/faults/kill/1", ""], 404, "no fault is on");
     check(&server, ["GET", "/", ""], 404, "POST /faults");

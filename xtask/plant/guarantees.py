@@ -27,7 +27,9 @@ def read(number: str) -> Guarantee:
 def names(text: str, label: str) -> list[str]:
     """Those of one item of the list. It may go on in indented lines."""
     item = re.search(rf"^- {label}: (.*(?:\n  .*)*)", text, re.MULTILINE)
-    return re.findall(r"`([^`]+)`", item[1]) if item else []
+    if not item:
+        sys.exit(f"cargo xtask plant: the guarantee has no item '- {label}:' in docs/guarantees.md; add one")
+    return re.findall(r"`([^`]+)`", item[1])
 
 
 if __name__ == "__main__":

@@ -266,7 +266,7 @@ mod tests {
     use super::*;
 
     /// Scripts that only another script, a test or dpkg starts, or their folders.
-    const PARTS: [&str; 9] = [
+    const PARTS: [&str; 10] = [
         "deploy/debian",
         "examples/python",
         "tests/ecosystem/clients",
@@ -274,6 +274,7 @@ mod tests {
         "tests/ecosystem/runbook",
         "tests/ecosystem/guests/objects.py",
         "tests/ecosystem/guests/routes.py",
+        "xtask/plant/guarantees.py",
         "xtask/plant/plant.py",
         "xtask/scripts/reach.py",
     ];

@@ -50,6 +50,8 @@ pub struct Args {
 
 /// How many seeds are tried in each scenario of a bug that the swarm does not find.
 const OTHER_SEEDS: u64 = 20;
+/// A bug that is found within so many runs gets no row of its own.
+const FEW_RUNS: u64 = 5;
 
 /// How a bug was found.
 struct Found {
@@ -212,7 +214,7 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
     let calm = rows.iter().filter(|row| row.found_by_calm).count();
     let all = rows.len();
     let count = found.len();
-    let is_found_at_once = |row: &&Row| row.swarm.as_ref().is_some_and(|found| found.runs == 1);
+    let is_found_at_once = |row: &&Row| row.swarm.as_ref().is_some_and(|found| found.runs <= FEW_RUNS);
     let (at_once, later): (Vec<_>, Vec<_>) = rows.iter().partition(is_found_at_once);
     let at_once: Vec<_> = at_once.iter().map(|row| format!("`{}`", row.bug)).collect();
     let at_once = if at_once.is_empty() { "none".into() } else { at_once.join(", ") };
@@ -224,7 +226,7 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
          those until then, with {at_a_time}.\n\n\
          Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of these bugs. \
          [planted.md](planted.md) says how many are found of those that a tool plants.\n\n\
-         The first run finds {at_once}. The others take longer:\n\n\
+         The first {FEW_RUNS} runs find {at_once}. The others take longer:\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );
     later.iter().for_each(|row| out += &(row.show(seeds) + "\n"));
@@ -250,14 +252,14 @@ mod tests {
         let row = |bug, swarm, elsewhere| Row { bug, swarm, elsewhere, found_by_calm: false };
         let rows = [
             row(InjectedBug::StaleRead, found(SWARM, 1), None),
-            row(InjectedBug::LostRead, found(SWARM, 3), None),
+            row(InjectedBug::LostRead, found(SWARM, 6), None),
             row(InjectedBug::BlockingCommand, None, found("scenarios/mixed/long-commands.toml", 1)),
         ];
         let report = render(&rows, 120, NonZeroUsize::MIN);
         for line in [
-            "| `lost-read` | 3 | 1.5 |  | watch |",
+            "| `lost-read` | 6 | 1.5 |  | watch |",
             "| `blocking-command` | more than 120 | |  | watch, in one run of `mixed/long-commands` |",
-            "The first run finds `stale-read`. The others take longer:",
+            "The first 5 runs find `stale-read`. The others take longer:",
             "Of 3 bugs, the swarm finds 2 within 120 runs, 2 of them within 20. `mixed/calm` finds 0.",
         ] {
             assert!(report.lines().any(|other| other == line), "{line}\n{report}");

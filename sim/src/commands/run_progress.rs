@@ -43,8 +43,8 @@ impl RunProgress<'_> {
             None if !self.is_silent && left.is_some_and(|left| left >= LONG) => {
                 let faults = Schedule::new(&self.plan.scenario, Seed(self.plan.seed)).faults.len();
                 let plan = format!(
-                    "it has {faults} faults, and {} calls a second",
-                    self.plan.scenario.workload.ops_per_second
+                    "run_ms = {}, faults: {faults}, calls a second: {}",
+                    self.plan.scenario.run_ms, self.plan.scenario.workload.ops_per_second
                 );
                 let advice = "--dry-run lists the faults; times in a scenario are in milliseconds";
                 self.bar.suspend(|| eprintln!("{}: this run takes long: {plan} ({advice})\n{text}", program::name()));

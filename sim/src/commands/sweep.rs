@@ -190,10 +190,10 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let count = (seeds.last - seeds.first).saturating_add(1).saturating_mul(args.scenarios.len() as u64);
     let planned = count.div_ceil(shard.of as u64);
     let (started, bar) = (Instant::now(), progress_bar(100));
-    let progress = Progress { started, time: args.time, skipped: totals.runs, planned, bar };
+    let mut progress = Progress { started, time: args.time, skipped: totals.runs, planned, bar, printed: started };
     let all = (seeds.first..=seeds.last).flat_map(|seed| args.scenarios.iter().map(move |path| (path.clone(), seed)));
     let items = all.filter(|item| shard.has(item) && !done.contains(item));
-    let items = items.take_while(|_| args.time.is_none_or(|time| progress.started.elapsed() < time));
+    let items = items.take_while(|_| args.time.is_none_or(|time| started.elapsed() < time));
     let mut sweep = Sweep { args, saved_runs, results, totals, write_error: None };
     let saved_runs = sweep.saved_runs.clone();
     let work = |item: &Item| run(args, &saved_runs, item);
@@ -341,16 +341,26 @@ struct Progress {
     skipped: u64,
     planned: u64,
     bar: ProgressBar,
+    /// When the last line was printed in place of the bar.
+    printed: Instant,
 }
 
 impl Progress {
-    fn show(&self, totals: &Totals) {
+    /// Without a terminal, such as in CI, a line is printed this often.
+    const LINE_INTERVAL: Duration = Duration::from_secs(30);
+
+    fn show(&mut self, totals: &Totals) {
         let (elapsed, runs) = (self.started.elapsed().as_secs_f64(), (totals.runs - self.skipped) as f64);
         let for_runs = elapsed / runs * self.planned.saturating_sub(totals.runs) as f64;
         let left = self.time.map_or(for_runs, |time| for_runs.min(time.as_secs_f64() - elapsed).max(0.0));
         self.bar.set_position((elapsed / (elapsed + left).max(1e-3) * 100.0) as u64);
         let (minutes, results, simulated) = ((left / 60.0).ceil(), totals.results(), totals.simulated());
-        self.bar.set_message(format!("{minutes} min left, {} runs: {results}, {simulated} simulated", totals.runs));
+        let text = format!("{minutes} min left, {} runs: {results}, {simulated} simulated", totals.runs);
+        if self.bar.is_hidden() && self.printed.elapsed() >= Self::LINE_INTERVAL {
+            eprintln!("{text}");
+            self.printed = Instant::now();
+        }
+        self.bar.set_message(text);
     }
 }
 

@@ -86,7 +86,7 @@ impl Member {
     fn show_confirmed(&self) -> String {
         let voters = show(self.view.voters.iter().copied());
         match self.confirmed.event {
-            0 => format!("it has heard of no quorum of {voters}"),
+            0 => format!("no quorum of {voters} has answered"),
             _ => format!("the last quorum of {voters} that it has heard of is that of {}", self.confirmed.at),
         }
     }

@@ -9,8 +9,9 @@
 //! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate. Both
 //!   votes are durable.
 //! - A member that accepts entries has all of them on its disk.
-//! - A candidate has been granted a pre-vote by a majority, and a member that hears from a leader neither asks for a vote nor grants one. Neither
-//!   holds for the target of a leader transfer. A member may repeat its vote, and does not hear a leader that it knows to be removed.
+//! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a majority.
+//!   The target of a leader transfer needs no pre-votes, and gets votes while the leader is heard. A member may repeat its vote, and
+//!   does not hear a leader that it knows to be removed.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
 //! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that it
 //!   does not know to be committed.
@@ -35,7 +36,7 @@ use super::{
 };
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// Members count an election timeout in ticks. So many may come right after a message: one that is due, and one that has waited with it.
+/// Members count an election timeout in ticks. Two may come right after a message: one that is due, and one that waited with it.
 const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
@@ -157,12 +158,6 @@ impl RaftRules {
     }
 
     fn node_event(&mut self, at: Nanos, node: NodeNumber, event: &NodeEvent) -> Finding {
-        if matches!(event, NodeEvent::RoleChanged { role: Role::PreCandidate, .. })
-            && self.is_recent(node, self.members[node].heartbeat_at, at)
-        {
-            let expected = "no election while a leader is alive".to_owned();
-            return broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into());
-        }
         let member = &mut self.members[node];
         member.may_have_left_term &= !matches!(event, NodeEvent::PersistStarted { .. } | NodeEvent::Sent { .. });
         match event {
@@ -199,15 +194,7 @@ impl RaftRules {
                     member.durable = batch.disk;
                 }
             }
-            NodeEvent::RoleChanged { role, term, .. } => {
-                (member.leads_in, member.heard_at) = ((*role == Role::Leader).then_some(term.0), None);
-                member.heartbeat_at = None;
-                match role {
-                    Role::Candidate => return self.candidate(node, term.0),
-                    Role::Leader => return self.elected(node, term.0),
-                    _ => {}
-                }
-            }
+            NodeEvent::RoleChanged { role, term, .. } => return self.role_changed(at, node, *role, term.0),
             NodeEvent::ConfChangeApplied { voters, .. } => member.change_voters(voters),
             NodeEvent::SnapshotInstalled { members, .. } => {
                 member.voters.clone_from(&members.voters);
@@ -224,11 +211,30 @@ impl RaftRules {
                 return Ok(counts + if names_later_term { NOTHING } else { self.sent(node, event, kind, term.0)? });
             }
             NodeEvent::Acknowledged { index, .. } if member.conf_changes.contains(&index.0) => {
-                return Ok(self.told(node, "answers a caller".into(), index.0)? + self.may_be_erased(node, index.0)?);
+                return Ok(
+                    self.told(node, "answers a caller".into(), index.0)? + self.check_own_removal(node, index.0)?
+                );
             }
             _ => {}
         }
         Ok(NOTHING)
+    }
+
+    fn role_changed(&mut self, at: Nanos, node: NodeNumber, role: Role, term: u64) -> Finding {
+        let member = &mut self.members[node];
+        member.leads_in = (role == Role::Leader).then_some(term);
+        member.heard_at = None;
+        // A role is reported after all messages of the same time, also after those that came behind the tick that changed it.
+        let heartbeat_at = member.heartbeat_at.take().filter(|heartbeat_at| *heartbeat_at < at);
+        match role {
+            Role::PreCandidate if self.is_recent(node, heartbeat_at, at) => {
+                let expected = "no election while a leader is alive".to_owned();
+                broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into())
+            }
+            Role::Candidate => self.candidate(node, term),
+            Role::Leader => self.elected(node, term),
+            _ => Ok(NOTHING),
+        }
     }
 
     fn received(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, rejects: bool, at: Nanos) {
@@ -345,10 +351,13 @@ impl RaftRules {
     }
 
     /// The member acknowledges the conf change at this index. If that has removed it, the caller may now erase its disk.
-    fn may_be_erased(&self, node: NodeNumber, index: u64) -> Finding {
+    fn check_own_removal(&self, node: NodeNumber, index: u64) -> Finding {
         let is_removed = self.members[node].removed.contains(&MemberId(self.members.id(node)));
-        if !is_removed || self.members.iter().any(|(other, _, it)| other != node && it.durable.commit >= index) {
+        if !is_removed {
             return Ok(NOTHING);
+        }
+        if self.members.iter().any(|(other, _, it)| other != node && it.durable.commit >= index) {
+            return Ok(CHECKED);
         }
         let expected = format!("the disk of another member to know that conf change {index} is committed");
         broken_at(index, node, "acknowledges its own removal".into(), expected, "only its own does".into())

@@ -81,12 +81,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::Killed { node, power_loss: false } => (Subject::Node(*node), "is killed".into()),
         Event::Exited { node, kind } => (Subject::Node(*node), format!("ends by itself: {kind:?}")),
         Event::OwnCluster { node } => (Subject::Node(*node), "is in a cluster of its own".into()),
-        Event::Tampered { node, damage: Damage::Rot } => {
-            (Subject::Node(*node), "has a damaged disk from now on".into())
-        }
-        Event::Tampered { node, damage: Damage::Replaced } => {
-            (Subject::Node(*node), "has other data on its disk from now on".into())
-        }
+        Event::Tampered { node, damage } => (Subject::Node(*node), self::damage(*damage).into()),
         Event::Unsynced { node, persist, what } => {
             let text = format!(
                 "reports batch {persist} as durable, but a power loss could still take a part of its log: {what}"
@@ -118,6 +113,13 @@ pub fn event(event: &Event) -> (Subject, String) {
         }
         Event::Note { program, text } => (Subject::Program(program.clone()), text.to_string()),
         Event::Program { program, what } => (Subject::Program(program.clone()), program_event(what)),
+    }
+}
+
+fn damage(damage: Damage) -> &'static str {
+    match damage {
+        Damage::Rot => "has a damaged disk from now on",
+        Damage::Replaced => "has other data on its disk from now on",
     }
 }
 

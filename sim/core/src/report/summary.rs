@@ -213,24 +213,6 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         }
     }
     let expect = &scenario.expect;
-    let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
-        if got < min {
-            missing.push(format!(
-                "{got} calls were {what}; expected at least {min} (expect.{field}). {advice}, or expect fewer"
-            ));
-        }
-    };
-    let acknowledged = if scenario.programs.is_empty() { "acknowledged" } else { "answered by a member" };
-    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min, MORE_CALLS);
-    let disturbed = run.ops.under_fault + run.ops.recovering;
-    let advice = if run.ops.acknowledged < expect.acknowledged_min { MORE_CALLS } else { MORE_FAULTS };
-    at_least(
-        "acknowledged during a fault or the recovery from it",
-        disturbed,
-        "under_fault_min",
-        expect.under_fault_min,
-        advice,
-    );
     for name in &expect.must_take_effect {
         let mut stats = run.faults.iter().filter(|stats| stats.name == *name);
         if !stats.clone().any(|stats| stats.effective > 0) {
@@ -251,6 +233,25 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
         missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
     }
+    // After the faults, because one without effect also explains these.
+    let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
+        if got < min {
+            missing.push(format!(
+                "only {got} calls were {what}; expected at least {min} (expect.{field}). {advice}, or expect fewer"
+            ));
+        }
+    };
+    let acknowledged = if scenario.programs.is_empty() { "acknowledged" } else { "answered by a member" };
+    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min, MORE_CALLS);
+    let disturbed = run.ops.under_fault + run.ops.recovering;
+    let advice = if run.ops.acknowledged < expect.acknowledged_min { MORE_CALLS } else { MORE_FAULTS };
+    at_least(
+        "acknowledged during a fault or the recovery from it",
+        disturbed,
+        "under_fault_min",
+        expect.under_fault_min,
+        advice,
+    );
     let is_reported = |name: &str| {
         let is_it = |stamped: &Stamped| matches!(&stamped.event, Event::Node { event, .. } if event.name() == name);
         run.history.iter().any(is_it)

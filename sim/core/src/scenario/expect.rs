@@ -1,5 +1,8 @@
 //! What a run must show, and the bounds that it must keep.
-use super::{COUNT_MAX, DAY_MS, fault_entry::FaultEntry};
+use super::{
+    COUNT_MAX, DAY_MS,
+    fault_entry::{FaultEntry, Timing},
+};
 use crate::{
     fields::{Fields, spelling},
     history::outcome::ExpectedOutcome,
@@ -43,9 +46,10 @@ pub struct Bounds {
 
 impl Expect {
     /// `operations` is the number of calls that clients can make: 0 if programs run in their place.
-    pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64) -> Expect {
+    pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64, run_ms: u64) -> Expect {
         let outcome = Expect::read_outcome(fields, faults);
         let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
+        let under_default = if is_harmed { under_fault_default(faults, operations, run_ms) } else { 0 };
         let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
         let doc = "operations that must be acknowledged; by default a third of all that clients call, or one call of programs";
         let allowed = u64::from(operations > 0)..=COUNT_MAX;
@@ -56,9 +60,9 @@ impl Expect {
                 format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
             fields.wrong("acknowledged_min", expected);
         }
-        let under_default = if is_harmed { (operations / 60).max(1).min(operations) } else { 0 };
         let doc = "operations that must be acknowledged while a fault is on or the cluster recovers from it; by default a \
-                   sixtieth of all that clients call, or 0 if there is no fault";
+                   sixtieth of all that clients call, at most a tenth of those during the faults if all have at_ms, or 0 if \
+                   there is no fault";
         let under_fault_min =
             fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
         if !is_harmed && under_fault_min > 0 {
@@ -101,6 +105,17 @@ impl Expect {
         }
         outcome
     }
+}
+
+/// A few short faults at fixed times meet too few calls for a share of the whole run.
+fn under_fault_default(faults: &[FaultEntry], operations: u64, run_ms: u64) -> u64 {
+    let planned_ms = |entry: &FaultEntry| match &entry.timing {
+        Timing::At(times) => times.len() as u64 * entry.duration_ms.min as u64,
+        Timing::Every { .. } | Timing::When { .. } => run_ms,
+    };
+    let faulty_ms = faults.iter().map(planned_ms).sum::<u64>().min(run_ms);
+    let meanwhile = operations.saturating_mul(faulty_ms) / run_ms;
+    (operations / 60).min(meanwhile / 10).max(1).min(operations)
 }
 
 impl Bounds {

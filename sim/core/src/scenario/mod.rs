@@ -345,7 +345,7 @@ impl Scenario {
         let random = if programs.is_empty() { run_ms * workload.ops_per_second / 1_000 } else { 0 };
         let operations = calls.as_ref().map_or(random, |calls| calls.len().max(1) as u64);
         let expect_doc = "what must happen in a run; otherwise the run has shown nothing";
-        let expect = fields.table("expect", expect_doc, |fields| Expect::read(fields, &faults, operations));
+        let expect = fields.table("expect", expect_doc, |fields| Expect::read(fields, &faults, operations, run_ms));
         let bounds_doc = "the bounds for recovery, latency and failed calls";
         let bounds = fields.table("bounds", bounds_doc, |fields| Bounds::read(fields, recovery_phase_ms));
         for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {

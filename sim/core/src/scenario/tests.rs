@@ -140,7 +140,7 @@ fn mistakes_of_one_field() {
     [cluster]
     nodes = 3
     node = 4
-    x.toml:5: cluster.node: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt, recorded_bytes
+    x.toml:5: cluster.node: unknown field; did you mean nodes?
 
     cluster.nodes = 8
     x.toml:2: cluster.nodes = 8: expected a whole number from 1 to 7
@@ -229,7 +229,7 @@ fn mistakes_of_two_fields_together() {
     x.toml:2: expect.outcome = 'stops': a quorum always remains; expected converges, or a fault with keep_quorum = false
 
     expect.must_observe = ['disc_stalled']
-    x.toml:2: expect.must_observe = ['disc_stalled']: there is no event "disc_stalled"; expected some of recovered, role_changed, proposed, appended, conf_change_appended, persist_started, persisted, sent, received, committed, applied, acknowledged, rejected, read_confirmed, segment_started, peer_connected, peer_lost, lease_expired, disk_stalled, serving, stopped, log_restarted, long_command_started, previewed, conf_change_applied, snapshot_installed, snapshot_sent, snapshot_reported, snapshot_received, snapshot_rejected, log_compacted, checkpoint_started, checkpoint_done, checkpoint_failed, segment_removed, leader_transfer_started, removed, repairing
+    x.toml:2: expect.must_observe = ['disc_stalled']: there is no event "disc_stalled"; did you mean disk_stalled?
 
     bounds.recovery_ms = 16_000
     x.toml:2: bounds.recovery_ms = 16_000: expected at most recovery_phase_ms = 15000
@@ -259,7 +259,7 @@ fn mistakes_of_a_fault() {
     x.toml:2: faults.kind: missing; expected one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal: what happens
 
     kind = 'powerloss', on = 'leader', tron = true
-    x.toml:2: faults.kind = 'powerloss': unknown; one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal
+    x.toml:2: faults.kind = 'powerloss': unknown; did you mean power_loss?
 
     kind = 'kill'
     x.toml:2: faults.duration_ms: missing; expected a whole number from 1 to 3600000, or [least, most]: how long it lasts each time, in milliseconds
@@ -363,7 +363,7 @@ fn mistakes_of_a_partition() {
     let prefix = format!("{CLAIM}faults = [{{ kind = 'partition', every_ms = 9_000, duration_ms = 1_000, ");
     insta::assert_snapshot!(report(&prefix, &texts, ""), @"
     shape = 'ring' }]
-    x.toml:2: faults.shape = 'ring': unknown; one of isolate, halves, one_way_in, one_way_out, bridge, majorities
+    x.toml:2: faults.shape = 'ring': unknown; one of isolate, halves, even, one_way_in, one_way_out, bridge, majorities
 
     shape = 'majorities' }]
     x.toml:2: faults.shape = 'majorities': expected a cluster of at least 4 nodes, not 3
@@ -413,10 +413,10 @@ fn all_mistakes_are_reported_together() {
     x.toml:2: claim = "Whatever": expected one sentence that ends with a full stop
     x.toml:3: run_ms = "long": expected a whole number from 1000 to 86400000
     x.toml:6: cluster.nodes = 9: expected a whole number from 1 to 7
-    x.toml:7: cluster.heart: unknown field; one of nodes, spares, heartbeat_ms, election_ms, segment_bytes, checkpoint_bytes, limits, request_bytes_max, files_kept, long_reads, watch_progress_ms, turn_us_mean, computation_us, upkeep, monitored, jwt, recorded_bytes
+    x.toml:7: cluster.heart: unknown field; did you mean heartbeat_ms?
     x.toml:11: faults.on = "everyone": unknown; one of leader, follower, any, all, rolling, learner, spare, n1, n2, n3, n4, n5, n6, n7
     x.toml:13: faults.duration_ms = 0: expected a whole number from 1 to 3600000, or [least, most]
-    x.toml:16: faults.kind = "powerloss": unknown; one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal
+    x.toml:16: faults.kind = "powerloss": unknown; did you mean power_loss?
     x.toml:18: faults.extra_ms: missing; expected a whole number from 1 to 60000, or [least, most]: the additional latency of each link, in milliseconds
     x.toml:21: faults.every_ms = "often": expected a whole number from 1 to 86400000
     "#);

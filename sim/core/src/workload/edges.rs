@@ -1,5 +1,4 @@
 //! Data at the edges, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are equal or nearly so.
-use super::WorkloadOptions;
 use crate::{
     history::{Keys, NO_END, Text},
     world::seed::Draw,
@@ -27,16 +26,16 @@ pub const KEYS: [&str; 16] = [
 
 pub const VALUES: [&str; 8] = ["", "u", "v", "v\0", "vv", "vvv", "vvvvvvvv", "vvvvvvvvv"];
 
-/// A range that begins at a key, and ends at it, right behind it, or at a later one.
-pub fn span(draw: &mut Draw, options: &WorkloadOptions) -> Keys {
-    let first = draw.below(options.keys);
-    let start = options.key(first);
+/// A range that begins at a key, and ends at it, right behind it, or at a later one. `key` gives each of the `keys` by its number.
+pub fn span(draw: &mut Draw, keys: u64, key: impl Fn(u64) -> Text) -> Keys {
+    let first = draw.below(keys);
+    let start = key(first);
     let end = match draw.below(8) {
         0 => NO_END.into(),
         1 => Text::from(format!("{start}\0")),
-        2 => options.key(draw.below(options.keys)),
-        3..6 => options.key(first + draw.between(1, 3)),
-        _ => options.key(draw.between(first + 1, options.keys)),
+        2 => key(draw.below(keys)),
+        3..6 => key(first + draw.between(1, 3)),
+        _ => key(draw.between(first + 1, keys)),
     };
     Keys { start, end: Some(end) }
 }

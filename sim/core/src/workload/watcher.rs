@@ -114,7 +114,7 @@ struct Stream {
 pub fn draw_watched_keys(seed: Seed, options: &WorkloadOptions) -> Keys {
     let mut draw = seed.draws();
     if options.has_edges && draw.chance(60) {
-        let keys = edges::span(&mut draw, options);
+        let keys = edges::span(&mut draw, options.keys, |number| options.key(number));
         // A watch of an empty range is refused.
         return if keys.contains(&keys.start) { keys } else { Keys::one(keys.start) };
     }

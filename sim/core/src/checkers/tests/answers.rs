@@ -147,9 +147,9 @@ fn a_wrong_answer_breaks_strict_serializability() {
 
 #[test]
 fn a_stale_read_breaks_strict_serializability() {
-    breaks_both(STRICT, &[KEYS], stale_read);
+    breaks_both(STRICT, &[KEYS, "quorums"], stale_read);
     // The read has an old revision. Its value may still be the right one.
-    breaks_both(STRICT, &[KEYS], |history| {
+    breaks_both(STRICT, &[KEYS, "quorums"], |history| {
         let reads = history.done().into_iter().filter(|done| reads_now(&done.request, false)).collect::<Vec<_>>();
         let pairs = reads.iter().flat_map(|a| reads.iter().map(move |b| (a, b)));
         let mut pairs = pairs.filter(|(a, b)| a.at < b.call);
@@ -196,7 +196,7 @@ fn a_lost_or_repeated_write_breaks_strict_serializability() {
 #[test]
 fn a_log_that_contradicts_itself_breaks_strict_serializability() {
     // The store skips a revision.
-    breaks(STRICT, |history| {
+    breaks_both(STRICT, &["quorums"], |history| {
         let (first, _) = first_request(history);
         for index in first..first + 1_000 {
             reapply(history, index, |_, revision| revision.0 += 1);

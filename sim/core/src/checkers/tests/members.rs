@@ -37,7 +37,7 @@ fn an_impossible_membership_breaks_membership() {
         true
     });
     // One member installs a snapshot with another membership.
-    breaks_both(MEMBERSHIP, &[DURABILITY], |history| {
+    breaks_both(MEMBERSHIP, &[DURABILITY, "quorums"], |history| {
         change_second_apply(history, |event| {
             let NodeEvent::Applied { index, term, revision, digest, .. } = *event else { unreachable!() };
             let voters = [0, 1].map(|at| MemberId(id(at))).to_vec();
@@ -46,7 +46,7 @@ fn an_impossible_membership_breaks_membership() {
         })
     });
     // A conf change that is not valid has an effect.
-    breaks_both(MEMBERSHIP, &[DURABILITY], |history| {
+    breaks_both(MEMBERSHIP, &[DURABILITY, "quorums"], |history| {
         let applied = |event: &NodeEvent| matches!(event, NodeEvent::Applied { index: Index(20), .. }).then_some(());
         let Some((at, node, ())) = history.nodes(applied).next() else { return false };
         let voters = [0, 1].map(|at| MemberId(id(at))).to_vec();
@@ -161,7 +161,7 @@ fn a_leader_transfer_without_the_target_as_leader_breaks_membership() {
 
 #[test]
 fn a_learner_that_stands_for_election_breaks_membership() {
-    breaks_both(MEMBERSHIP, &[DURABILITY, "availability"], |history| {
+    breaks_both(MEMBERSHIP, &[DURABILITY, "quorums", "availability"], |history| {
         let (leader, _) = history.last_leader();
         let leader = MemberId(id(leader.0 - 1));
         at_change(history, 3, |voters, learners| {

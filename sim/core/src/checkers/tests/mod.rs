@@ -12,13 +12,10 @@ mod latency;
 mod leases;
 mod members;
 mod nodes;
-mod preconditions;
-mod quorums;
 mod raft_rules;
-mod story;
+mod single_events;
 mod time;
 mod traffic;
-mod watch_progress;
 mod watches;
 
 use std::{collections::BTreeSet, sync::LazyLock};

@@ -432,11 +432,13 @@ fn change_voters(history: &mut History, voters: impl IntoIterator<Item = u64>) -
 #[test]
 fn a_quorum_is_one_of_the_current_voters() {
     // The entry is on two of three members, but there are five voters.
-    breaks_both(DURABILITY, &[MEMBERSHIP, AVAILABILITY, "raft_rules"], |history| {
+    breaks_both(DURABILITY, &[MEMBERSHIP, AVAILABILITY, "raft_rules", "quorums"], |history| {
         change_voters(history, [1, 2, 3, 4, 5].map(|id| id << 32))
     });
     // A fourth voter joins, so that two are no quorum any more.
-    breaks_both(DURABILITY, &["raft_rules"], |history| change_voters(history, [id(0), id(1), id(2), 1 << 32]));
+    breaks_both(DURABILITY, &["raft_rules", "quorums"], |history| {
+        change_voters(history, [id(0), id(1), id(2), 1 << 32])
+    });
 }
 
 #[test]

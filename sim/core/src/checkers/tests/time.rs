@@ -21,7 +21,7 @@ fn phase(history: &History, wanted: Phase) -> usize {
 #[test]
 fn a_cluster_that_does_not_recover_breaks_recovery() {
     // No member ever becomes leader.
-    breaks_both(RECOVERY, &["durability", "availability"], |history| {
+    breaks_both(RECOVERY, &["durability", "quorums", "availability"], |history| {
         for event in &mut history.events {
             if let Event::Node { event: NodeEvent::RoleChanged { role, .. }, .. } = &mut event.event
                 && *role == Role::Leader

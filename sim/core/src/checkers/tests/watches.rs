@@ -5,7 +5,7 @@ use detcd_core::{
 };
 
 use super::{
-    History, SEEDS, breaks, check,
+    History, SEEDS, breaks, breaks_both, check,
     cluster::{self, MS},
 };
 use crate::{
@@ -186,7 +186,7 @@ fn wrong_headers_and_progress_break_watch() {
         true
     });
     // A progress notification comes before the events of its revision.
-    breaks(WATCH, |history| {
+    breaks_both(WATCH, &["watch_progress"], |history| {
         let (at, watcher, events) = history.responses()[9].clone();
         let revision = events[0].kv.modified;
         history.insert(at, Event::Watch { watcher, what: Watched::Progress { revision, is_answer: true } });

@@ -2,7 +2,7 @@
 //! meet a short window, and the next call heals a stall.
 use super::{
     Election, fault_list, scaled,
-    settings::{LOG_TAILS, files, limits},
+    settings::{LOG_TAILS, limits, member_options},
 };
 use crate::world::seed::{Draw, Seed};
 
@@ -77,7 +77,7 @@ fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> Str
         30 * ms,
         draw.one_of(nodes),
         ms / 5,
-        files(draw, true).join(", "),
+        member_options(draw, true).join(", "),
         limits(draw, election, log_tail_bytes, 0).join(", "),
         ms / 5,
         draw.one_of(&[400, 1_000, 20 * ms])

@@ -1,5 +1,8 @@
 //! The swarm of the fast world. Its runs are longer, and have more faults.
-use super::{Election, scaled, settings::SMALL_LIMITS};
+use super::{
+    Election, scaled,
+    settings::{LOG_TAILS, SMALL_LIMITS},
+};
 use crate::world::seed::{Draw, Seed};
 
 const FAULTS: [&str; 18] = [
@@ -58,7 +61,7 @@ pub fn draw(seed: u64) -> String {
 
 fn limits(draw: &mut Draw, ms: u64, is_quick: bool) -> Vec<String> {
     let mut limits = vec![
-        format!("log_tail_bytes = {}", draw.one_of(&[64, 1_024, 8_192, 1_048_576])),
+        format!("log_tail_bytes = {}", draw.one_of(&LOG_TAILS)),
         format!("read_retry_ms = {}", ms / 2),
         format!("request_timeout_ms = {}", 5 * ms),
         format!("conf_change_timeout_ms = {}", 30 * ms),

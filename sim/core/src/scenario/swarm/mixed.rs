@@ -3,7 +3,7 @@ use super::{
     Election, fault_list, faults,
     load::{Load, Users},
     scaled,
-    settings::{LOG_TAILS, files, limits, retransmissions, upkeep},
+    settings::{LOG_TAILS, limits, member_options, retransmissions, upkeep},
     themes::Theme,
 };
 use crate::world::seed::{Draw, Seed};
@@ -44,7 +44,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
             if is_quick { 100 } else { election.0 / draw.one_of(&[5, 5, 5, 6, 7, 10]) },
             election.0,
             users.has_jwts,
-            files(&mut draws("files"), is_quick).join(", "),
+            member_options(&mut draws("files"), is_quick).join(", "),
             limits(&mut draws("limits"), election, log_tail_bytes, small_percent).join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
         ),

@@ -78,9 +78,10 @@ mod tests {
             if let Err(error) = Scenario::parse("swarm", &text) {
                 panic!("seed {seed}: {error}\n{text}");
             }
-            texts.insert(text);
+            // A run of drills draws its scripts when it runs.
+            let has_drills = text.contains("cluster.nodes = 1\n");
+            assert!(has_drills || texts.insert(text), "seed {seed} draws the scenario of another seed");
         }
-        assert_eq!(texts.len(), 2_000, "two seeds draw the same scenario");
     }
 
     #[test]

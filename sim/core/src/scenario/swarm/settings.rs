@@ -15,8 +15,9 @@ pub fn retransmissions(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
 }
 
 /// Options of the members that are neither limits nor timeouts. Files are small, so that they change often.
-pub fn files(draw: &mut Draw, is_quick: bool) -> Vec<String> {
-    let (turn_us, computation_us) = (draw.one_of(&[0, 20, 100, 1_000]), draw.one_of(&[0, 100, 1_000, 10_000]));
+pub fn member_options(draw: &mut Draw, is_quick: bool) -> Vec<String> {
+    let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
+    let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);
     vec![
         format!("segment_bytes = {}", draw.one_of(&[4_096, 8_192, 65_536])),
         format!("checkpoint_bytes = {}", draw.one_of(&[512, 2_048, 8_192, 65_536])),
@@ -52,9 +53,10 @@ pub fn limits(draw: &mut Draw, Election(ms): Election, log_tail_bytes: u64, smal
     ];
     for (name, small) in SMALL_LIMITS {
         let value = draw.one_of(&small);
-        // A snapshot may take the answer of a large write, and the next one waits for it. No bound applies to that.
-        let is_bounded = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
-        if draw.chance(small_percent) && is_bounded {
+        // A snapshot may take the answer of a large write, and the next one waits for it. No bound applies to that,
+        // so this limit is small only with the longest log tail, where snapshots are rare.
+        let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
+        if draw.chance(small_percent) && may_be_small {
             limits.push(format!("{name} = {value}"));
         }
     }

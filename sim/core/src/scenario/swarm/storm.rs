@@ -3,7 +3,7 @@
 //! Their clients do little, so that the time goes into elections. The checkers of time can judge only once the storm is over.
 use super::{
     Election, scaled,
-    settings::{LOG_TAILS, files, limits, retransmissions},
+    settings::{LOG_TAILS, limits, member_options, retransmissions},
 };
 use crate::world::seed::Seed;
 
@@ -28,8 +28,8 @@ pub fn draw(seed: u64) -> String {
     let log_tail_bytes = draw.one_of(&LOG_TAILS);
     let run_ms = draw.between(100, 160) * ms;
     let fault = |name: &str, fault: &str, on: &str, every_ms: u64| {
-        let (fault, times) =
-            (scaled(fault, election), format!("every_ms = {every_ms}, duration_ms = [{}, {}]", ms / 10, ms / 2));
+        let fault = scaled(fault, election);
+        let times = format!("every_ms = {every_ms}, duration_ms = [{}, {}]", ms / 10, ms / 2);
         format!("  {{ name = '{name}', {fault}, on = '{on}', {times}, keep_quorum = false }},")
     };
     let lines = [
@@ -37,7 +37,7 @@ pub fn draw(seed: u64) -> String {
         format!(
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
-            files(&mut draw, false).join(", "),
+            member_options(&mut draw, false).join(", "),
             limits(&mut draw, election, log_tail_bytes, 25).join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),

@@ -133,7 +133,7 @@ impl Drawing<'_> {
     /// Several keys, or by chance none.
     fn span(&mut self) -> Keys {
         if self.is_at_edge(80) {
-            return edges::span(&mut self.draw, self.options);
+            return edges::span(&mut self.draw, self.options.keys, |number| self.options.key(number));
         }
         let (start, end) = (self.draw_key(), self.draw_key());
         let end = match self.draw.below(4) {

@@ -4,9 +4,8 @@ use detcd_core::{
     types::{Index, MemberId, Term},
 };
 
-use super::CONFIG;
 use crate::{
-    checkers::{Checkers, Verdict, all},
+    checkers::{Checkers, Verdict, all, tests::CONFIG},
     history::{Event, Nanos, NodeNumber, Stamped},
 };
 

@@ -4,11 +4,11 @@ use detcd_core::{
     types::{Digest, Index, RequestId, Revision},
 };
 
-use super::{
-    CONFIG,
-    story::{Story, TERM, node},
+use super::story::{Story, TERM, node};
+use crate::{
+    checkers::tests::CONFIG,
+    history::{Event, KeyValue, Keys, Watch, Watched, WatchedEvent, WatcherId},
 };
-use crate::history::{Event, KeyValue, Keys, Watch, Watched, WatchedEvent, WatcherId};
 
 const PROGRESS: &str = "watch_progress";
 const WATCHER: WatcherId = WatcherId(0);

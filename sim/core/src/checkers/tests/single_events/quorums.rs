@@ -4,11 +4,11 @@ use detcd_core::{
     types::{Digest, Index, MemberId, RequestId, Revision},
 };
 
-use super::{
-    CONFIG,
-    story::{Story, TERM, node},
+use super::story::{Story, TERM, node};
+use crate::{
+    checkers::tests::CONFIG,
+    history::{Answer, Body, Event, Keys, LeaseTold, OpId, Outcome, Range, Request},
 };
-use crate::history::{Answer, Body, Event, Keys, LeaseTold, OpId, Outcome, Range, Request};
 
 const QUORUMS: &str = "quorums";
 

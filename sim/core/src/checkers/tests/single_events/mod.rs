@@ -1,0 +1,5 @@
+//! Tests of the rules about single events, with the short histories of `story.rs`.
+mod preconditions;
+mod quorums;
+mod story;
+mod watch_progress;
