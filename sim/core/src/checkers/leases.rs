@@ -80,6 +80,8 @@ struct State {
     ttl_ms: u64,
     /// The entry that has granted it.
     index: u64,
+    /// When the first member applied that entry.
+    granted_at: Nanos,
     /// The last grant or renewal that has succeeded: when it was called.
     renewed: Option<Stamp>,
     /// When a client last tried to renew the lease or got an answer, or a leader renewed it.
@@ -178,8 +180,9 @@ impl Leases {
     fn granted(&mut self, grant: OpId, index: u64, lease: i64, ttl: i64) {
         self.calls.retain(|op, call| *op == grant || call.lease != lease);
         self.questions.retain(|_, (other, _)| *other != lease);
-        self.leases
-            .insert(lease, State { ttl_ms: ttl as u64 * 1_000, index, renewed: None, touched: self.last, ended: None });
+        let ttl_ms = ttl as u64 * 1_000;
+        let state = State { ttl_ms, index, granted_at: self.last, renewed: None, touched: self.last, ended: None };
+        self.leases.insert(lease, state);
     }
 
     /// A new leader gives a lease an election timeout on top of what it has left, which is a second at least. The old one may have renewed
@@ -196,8 +199,9 @@ impl Leases {
         Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease).between(vec![now.event]).report()
     }
 
-    /// A leader that has applied the grant of a lease knows it until it has applied its revocation.
-    fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, now: Stamp) -> Finding {
+    /// A leader that has applied the grant of a lease knows it until it has applied its revocation. A question from before the grant
+    /// may have either answer.
+    fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, asked_at: Nanos, now: Stamp) -> Finding {
         if let LeaseTold::TimeLeft { seconds } = told {
             let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);
             questions.for_each(|(_, most)| *most = Some(seconds).max(*most));
@@ -206,7 +210,8 @@ impl Leases {
         if told == LeaseTold::Renewed {
             state.touched = now.at;
         }
-        if told != LeaseTold::Missing || state.ended.is_some() || self.applied[node] < state.index {
+        let must_know = state.ended.is_none() && state.granted_at < asked_at && self.applied[node] >= state.index;
+        if told != LeaseTold::Missing || !must_know {
             return Ok(NOTHING);
         }
         let expected = "the lease to exist, as no member has applied its revocation";
@@ -291,7 +296,7 @@ impl Checker for Leases {
                 }
                 return self.revoked(request.0, now);
             }
-            Event::LeaseTold { node, lease, told, .. } => return self.told(*node, *lease, *told, now),
+            Event::LeaseTold { node, lease, told, asked_at } => return self.told(*node, *lease, *told, *asked_at, now),
             _ => {}
         }
         Ok(NOTHING)

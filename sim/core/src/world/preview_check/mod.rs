@@ -9,6 +9,7 @@ mod compare;
 use std::{borrow::Borrow, collections::BTreeMap};
 
 use detcd_core::{
+    consensus::Entry,
     event::NodeEvent,
     replica::{Input, Output, Replica, Status, Work},
     state_machine::{AppliedEntry, StateMachine, command::LoggedCommand},
@@ -22,11 +23,13 @@ pub struct PreviewCheck<R> {
     shadow: Option<StateMachine>,
     /// The shadow's, for the entries that the member has not applied yet.
     digests: BTreeMap<Index, Digest>,
+    /// Those of the long command, each by the index before it. A snapshot may replace the log before their preview comes.
+    entries: BTreeMap<Index, Entry>,
 }
 
 impl<R: Borrow<Replica>> PreviewCheck<R> {
     pub fn new(replica: R) -> PreviewCheck<R> {
-        PreviewCheck { replica, shadow: None, digests: BTreeMap::new() }
+        PreviewCheck { replica, shadow: None, digests: BTreeMap::new(), entries: BTreeMap::new() }
     }
 
     /// `outputs` are those of one step.
@@ -34,6 +37,7 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
         let mut previewed = None;
         for (at, output) in outputs.iter().enumerate() {
             match output {
+                Output::Apply(command) => self.keep_entries_until(command.last()),
                 Output::Note(NodeEvent::Previewed { index, .. }) => previewed = Some((index, self.apply_until(*index))),
                 Output::Note(NodeEvent::Acknowledged { index, .. }) => {
                     let Some((_, applied)) = previewed.take_if(|(last, _)| *last == index) else { continue };
@@ -67,12 +71,19 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
         Ok(())
     }
 
+    fn keep_entries_until(&mut self, last: Index) {
+        let replica: &Replica = self.replica.borrow();
+        let before = (replica.state_machine().applied().0..last.0).map(Index);
+        self.entries = before.filter_map(|before| Some((before, replica.committed_after(before)?))).collect();
+    }
+
     /// Brings the shadow to this index. Returns the result of that entry.
     fn apply_until(&mut self, last: Index) -> AppliedEntry {
         let replica: &Replica = self.replica.borrow();
         let shadow = self.shadow.get_or_insert_with(|| replica.state_machine().clone());
         loop {
-            let entry = replica.committed_after(shadow.applied()).expect("a previewed entry is committed");
+            let entry = self.entries.remove(&shadow.applied()).or_else(|| replica.committed_after(shadow.applied()));
+            let entry = entry.expect("a previewed entry is committed");
             let index = Index(entry.index);
             let command = LoggedCommand::decode(entry.data).expect("a previewed entry has a command");
             let applied = shadow.apply(index, Term(entry.term), command, true);
