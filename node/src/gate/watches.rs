@@ -30,7 +30,7 @@ impl Gate {
             return Ok(());
         }
         match self.present().await {
-            // It has not waited, so it cannot call the token invalid.
+            // The read was refused, so this member may still lag and must not call the token invalid.
             Err(error @ RequestError::TooManyRequests) => Err(error),
             // Without a leader the token stays unknown, and each watch says so.
             _ => Ok(()),

@@ -1,4 +1,4 @@
-//! Whatever needs a quorum shows one in the recorded messages, also if nothing would have gone wrong without it.
+//! The recorded messages show a quorum for each commit, read, renewal and repair, also if nothing would have gone wrong without it.
 //!
 //! How it checks: a voter *vouches* for its leader when it answers a heartbeat, or asks for a read index. A member is *confirmed* as of the
 //! latest moment since which a quorum has vouched, as far as messages have told it.

@@ -175,7 +175,7 @@ impl Fault for DiskRollback {
 
     /// Without a restart the member cannot tell the old disk from its own. So that is restored only when the other members hold everything
     /// that was acknowledged, and when a vote that is forgotten cannot decide an election any more. After a restart it is restored once all
-    /// others have met the new run, whatever is lost with it. Returns 1 if the restored disk differs from the one it replaces.
+    /// others have met the new run, even if data is lost with it. Returns 1 if the restored disk differs from the one it replaces.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));

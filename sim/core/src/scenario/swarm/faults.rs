@@ -115,22 +115,23 @@ pub const TRIGGERS: [&str; 12] = [
 
 pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<String> {
     let mut faults: Vec<String> = Vec::new();
-    let on = |draw: &mut Draw| match nodes {
-        1 => "any",
-        _ => draw.one_of(&["any", "leader", "leader", "follower", "rolling"]),
-    };
     // The fault lasts up to `most` election timeouts each time, with at least `pause` more between two of them.
     let timed = |draw: &mut Draw, fault: &str, on: &str, most: u64, pause: u64| {
         let every = (most + pause + draw.between(1, 5)) * election.0;
-        let (fault, most) = (scaled(fault, election), most * election.0);
+        let fault = scaled(fault, election);
+        let most = most * election.0;
         format!("{fault}, on = '{on}', every_ms = {every}, duration_ms = [{}, {most}]", most / 8)
     };
     for _ in 0..draw.between(0, 2) {
-        let (fault, on, most) = (draw.one_of(&MILD), on(draw), draw.between(1, 8));
+        let fault = draw.one_of(&MILD);
+        let on = target(draw, nodes);
+        let most = draw.between(1, 8);
         faults.push(timed(draw, fault, on, most, 0));
     }
     if nodes >= 3 && draw.chance(25) {
-        let (fault, on, most) = (draw.one_of(&DESTRUCTIVE), draw.one_of(&["any", "follower"]), draw.between(12, 16));
+        let fault = draw.one_of(&DESTRUCTIVE);
+        let on = draw.one_of(&["any", "follower"]);
+        let most = draw.between(12, 16);
         // A leader gets no old disk that it cannot recognise, because the other members may not have all of its data.
         let on = if fault.ends_with("'disk_rollback'") { "follower" } else { on };
         faults.push(timed(draw, fault, on, most, 0));
@@ -139,7 +140,9 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         let longest = if nodes < 3 { 35 / (1 + stopping) } else { 15 };
         for _ in 0..stopping {
             // Some last so long that the others must have gone on without the target.
-            let (fault, on, most) = (draw.one_of(&STOPPING), on(draw), draw.one_of(&[1, 2, 3, 4, 6, 15]));
+            let fault = draw.one_of(&STOPPING);
+            let on = target(draw, nodes);
+            let most = draw.one_of(&[1, 2, 3, 4, 6, 15]);
             // A cluster of one node cannot be divided.
             let fault = if nodes == 1 && (fault.contains("partition") || fault.contains("flapping")) {
                 "kind = 'kill'"
@@ -147,12 +150,13 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
                 fault
             };
             let fault = if nodes < 3 { format!("{fault}, keep_quorum = false") } else { fault.to_owned() };
-            // Nobody serves the clients of a small cluster meanwhile, so all of these together leave them half of the time.
+            // A small cluster serves no client meanwhile, so all of these together leave it half of the time.
             let most = most.min(longest);
             faults.push(timed(draw, &fault, on, most, if nodes < 3 { stopping * most } else { 0 }));
         }
         if draw.chance(50) {
-            let (trigger, times) = (draw.one_of(&TRIGGERS), draw.between(1, 10));
+            let trigger = draw.one_of(&TRIGGERS);
+            let times = draw.between(1, 10);
             faults.push(format!(
                 "kind = 'power_loss', on = 'any', when = '{trigger}', times = {times}, duration_ms = [10, {}], \
                  keep_quorum = {}",
@@ -161,7 +165,8 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
             ));
         }
         if nodes >= 2 && draw.chance(50) {
-            let (fault, on) = (draw.one_of(&OPERATOR), draw.one_of(&["any", "leader", "follower"]));
+            let fault = draw.one_of(&OPERATOR);
+            let on = draw.one_of(&["any", "leader", "follower"]);
             let fault = if nodes < 3 { format!("{fault}, keep_quorum = false") } else { fault.to_owned() };
             faults.push(timed(draw, &fault, on, 20, 0));
         }
@@ -177,6 +182,13 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         faults.push(timed(draw, "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E]", "any", 2, 0));
     }
     faults
+}
+
+fn target(draw: &mut Draw, nodes: u64) -> &'static str {
+    match nodes {
+        1 => "any",
+        _ => draw.one_of(&["any", "leader", "leader", "follower", "rolling"]),
+    }
 }
 
 /// None or one. In a quick scenario, long requests would delay other calls beyond its bound. With users, trials would be
