@@ -54,12 +54,13 @@ fn commands_of_the_readme_print_what_it_shows() {
     }
 }
 
-/// Runs the scenario with this text. Returns the exit code and all that is printed.
-fn run_text(name: &str, scenario: &str) -> (Option<i32>, String) {
+/// Runs the scenario with this text. Returns the exit code, the report and the errors. On a busy machine those have lines of progress.
+fn run_text(name: &str, scenario: &str) -> (Option<i32>, String, String) {
     let file = folder(name).join("scenario.toml");
     fs::write(&file, format!("claim = 'Any.'\n{scenario}")).expect("it can be written");
     let output = cargo_sim(&["run", &file.display().to_string(), "--no-save"]);
-    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let [report, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+    (output.status.code(), report, errors)
 }
 
 #[test]
@@ -68,14 +69,14 @@ fn short_kills_of_the_leader_give_a_verdict_in_five_lines() {
         "faults = [{ kind = 'kill', on = 'leader', at_ms = [5_000], duration_ms = 500 }]",
         "run_ms = 20_000\nworkload.mix.lease = 0\nfaults = [{ kind = 'kill', on = 'leader', every_ms = 5_000, duration_ms = 500 }]",
     ] {
-        let (code, text) = run_text("first", scenario);
-        assert!(code == Some(0) && text.starts_with("verdict   holds") && text.lines().count() == 5, "{text}");
+        let (code, text, errors) = run_text("first", scenario);
+        assert!(code == Some(0) && text.starts_with("verdict   holds") && text.lines().count() == 5, "{text}{errors}");
     }
 }
 
 #[test]
 fn an_undecided_run_says_what_to_change() {
-    let (code, text) = run_text(
+    let (code, text, _) = run_text(
         "undecided",
         "run_ms = 5_000\nfaults = [{ kind = 'kill', on = 'learner', at_ms = [1_000], duration_ms = 500 }]",
     );
@@ -96,12 +97,13 @@ fn a_red_run_begins_with_its_cause_and_the_rest_needs_a_flag() {
 
 #[test]
 fn a_mistyped_name_gets_the_nearest_one() {
-    let (_, text) =
+    let (_, _, text) =
         run_text("mistyped", "workload.ops_per_sec = 5\nfaults = [{ kind = 'slow-fsync' }, { kind = 'crash' }]");
     for name in ["ops_per_second", "slow_fsync", "kill"] {
         assert!(text.contains(&format!("did you mean {name}?")), "{text}");
     }
-    let cases: [(&[&str], &str); 4] = [
+    let cases: [(&[&str], &str); 5] = [
+        (&["run", CALM, "--dry-run", "--log", "snapshto=debug"], "did you mean snapshots?"),
         (&["run", CALM, "--inject-bug", "stale_read"], "'stale-read'"),
         (&["run", CALM, "--sed", "1"], "'--seed'"),
         (&["swep"], "'sweep'"),

@@ -13,10 +13,11 @@ use detcd_sim_core::{
         repetition, runner,
         runner::{Plan, Run},
     },
+    fields::spelling,
     history::Stamped,
     monitor::watchdog,
     report,
-    report::{RunResult, Summary, export},
+    report::{RunResult, Summary, export, program},
     scenario::schedule::Schedule,
     world::seed::Seed,
 };
@@ -51,8 +52,8 @@ pub struct Args {
     dry_run: bool,
     /// Print log lines with simulated time on standard error, such as --log node=debug
     ///
-    /// Targets are node (every event of the nodes), programs (what they print), peers, snapshots, api, and the names of libraries. Levels are
-    /// error, warn, info, debug and trace. The option can be repeated. It does not change the run.
+    /// Targets are node (every event of the nodes), programs (what they print), peers, snapshots, previews, auth, compactor, corruption,
+    /// quota, repair, room, and the names of libraries. Levels are error, warn, info, debug and trace. The option can be repeated. It does not change the run.
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
     /// Write every event that is in the run's hash to this file
@@ -215,6 +216,26 @@ impl FormatTime for SimulatedTime {
     }
 }
 
+/// It is no error, because a library may have that name. A target also matches all names that begin with it.
+fn warn_if_mistyped(target: &str) {
+    const OWN: [&str; 11] = [
+        "node",
+        "programs",
+        "peers",
+        "snapshots",
+        "previews",
+        "auth",
+        "compactor",
+        "corruption",
+        "quota",
+        "repair",
+        "room",
+    ];
+    if let Some(name) = spelling::nearest(target, OWN).filter(|name| !name.starts_with(target)) {
+        eprintln!("{}: --log {target}: the simulator has no such target; did you mean {name}?", program::name());
+    }
+}
+
 pub fn start_log(directives: &[String]) -> Result<(), String> {
     if directives.is_empty() {
         return Ok(());
@@ -225,6 +246,7 @@ pub fn start_log(directives: &[String]) -> Result<(), String> {
             let levels = "error, warn, info, debug, trace";
             format!("--log {directive}: expected TARGET=LEVEL, such as node=debug; the levels are {levels}")
         })?;
+        parsed.iter().for_each(|(target, _)| warn_if_mistyped(target));
         filter = filter.with_targets(parsed);
     }
     let lines = tracing_subscriber::fmt::layer().with_timer(SimulatedTime).with_ansi(false);

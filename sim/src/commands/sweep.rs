@@ -190,6 +190,7 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let count = (seeds.last - seeds.first).saturating_add(1).saturating_mul(args.scenarios.len() as u64);
     let planned = count.div_ceil(shard.of as u64);
     let (started, bar) = (Instant::now(), progress_bar(100));
+    bar.set_message("the first runs have begun");
     let mut progress = Progress { started, time: args.time, skipped: totals.runs, planned, bar, printed: started };
     let all = (seeds.first..=seeds.last).flat_map(|seed| args.scenarios.iter().map(move |path| (path.clone(), seed)));
     let items = all.filter(|item| shard.has(item) && !done.contains(item));

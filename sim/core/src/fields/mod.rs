@@ -27,6 +27,7 @@ pub const PPM_PER_PERCENT: i64 = 10_000;
 const MISTAKES_MAX: usize = 100;
 /// The longest piece of the file that an error message shows, in characters.
 const FOUND_CHARS_MAX: usize = 60;
+const UNKNOWN: &str = "unknown field";
 
 /// A number, or the range from which it is drawn. Both bounds are included.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,6 +104,20 @@ impl<'a> Source<'a> {
         if mistakes.len() < MISTAKES_MAX {
             let line = self.text[..at.start].matches('\n').count() + 1;
             mistakes.push(Mistake { at: at.start, line, field, found, expected });
+        }
+    }
+
+    fn forget_missing(&self, field: &str, at: usize) {
+        let is_it = |mistake: &Mistake| mistake.field == field && mistake.at == at;
+        self.mistakes.borrow_mut().retain(|mistake| !(is_it(mistake) && mistake.expected.starts_with("missing")));
+    }
+
+    /// In TOML, a field at the end of a file belongs to the last table. `top` are the fields that belong to none.
+    fn explain_misplaced(&self, top: &[&str]) {
+        for mistake in self.mistakes.borrow_mut().iter_mut().filter(|mistake| mistake.expected.starts_with(UNKNOWN)) {
+            if mistake.field.rsplit_once('.').is_some_and(|(_, name)| top.contains(&name)) {
+                mistake.expected = format!("{UNKNOWN} of this table; move it to the top, above the first [table]");
+            }
         }
     }
 
@@ -539,16 +554,16 @@ impl<'a> Fields<'a> {
     /// Adds a mistake for every field that was not read. Returns the schema of the table.
     pub fn finish(self) -> Json {
         let names: Vec<_> = self.known.iter().map(|known| known.name).collect();
-        for key in self.table.keys().filter(|_| !self.open) {
-            if !names.contains(&key.get_ref().as_ref()) {
-                let field = format!("{}{}", self.path, key.get_ref());
-                self.source.note(
-                    key.span(),
-                    field,
-                    None,
-                    format!("unknown field; {}", spelling::advice(key.get_ref(), &names)),
-                );
+        for key in self.table.keys().filter(|key| !self.open && !names.contains(&key.get_ref().as_ref())) {
+            // A field with a mistyped name is not also missing.
+            if let Some(meant) = spelling::nearest(key.get_ref(), names.iter().copied()) {
+                self.source.forget_missing(&format!("{}{meant}", self.path), self.at.start);
             }
+            let expected = format!("{UNKNOWN}; {}", spelling::advice(key.get_ref(), &names));
+            self.source.note(key.span(), format!("{}{}", self.path, key.get_ref()), None, expected);
+        }
+        if self.path.is_empty() {
+            self.source.explain_misplaced(&names);
         }
         let required: Vec<_> = self.known.iter().filter(|known| known.required).map(|known| known.name).collect();
         let properties: Map<_, _> = self.known.into_iter().map(|known| (known.name.to_owned(), known.schema)).collect();

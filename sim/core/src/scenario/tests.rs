@@ -268,6 +268,12 @@ fn mistakes_of_a_fault() {
     kind = 'kill', every_ms = 5_000, duration_ms = 1_000, torn = true
     x.toml:2: faults.torn: unknown field; one of kind, name, on, duration_ms, keep_quorum, every_ms, from_ms, until_ms, at_ms, when, by, times
 
+    kind = 'kill', every_ms = 5_000, duration = 1_000
+    x.toml:2: faults.duration: unknown field; did you mean duration_ms?
+
+    kind = 'kill', every_ms = 5_000, duration_ms = 1_000, run_ms = 9_000
+    x.toml:2: faults.run_ms: unknown field of this table; move it to the top, above the first [table]
+
     kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'n8'
     x.toml:2: faults.on = 'n8': unknown; one of leader, follower, any, all, rolling, learner, spare, n1, n2, n3, n4, n5, n6, n7
 

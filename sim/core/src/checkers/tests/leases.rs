@@ -4,8 +4,9 @@ use detcd_core::{
     types::{LeaseId, RequestId},
 };
 
-use super::{Done, History, breaks, breaks_both};
-use crate::history::{Answer, Body, Event, Grant, Lease, NodeNumber, OpId, Outcome, Phase, Request};
+use super::{CORRECT, Done, History, breaks, breaks_both, check};
+use crate::checkers::Verdict;
+use crate::history::{Answer, Body, Event, Grant, Lease, LeaseTold, NodeNumber, OpId, Outcome, Phase, Request};
 
 /// Leases whose grant has succeeded, with their calls.
 fn granted(history: &History) -> Vec<(i64, Done)> {
@@ -73,6 +74,25 @@ fn a_renewal_that_finds_no_lease_is_found() {
         history.insert(done.at + 1, Event::Call { op, client: 1_000, node: NodeNumber(1), request, token: None });
         true
     });
+}
+
+#[test]
+fn a_leader_knows_a_lease_unless_it_was_asked_before_the_grant() {
+    let is_missed = |history: &mut History, is_asked_before: bool| {
+        let Some((lease, done)) = granted(history).into_iter().find(|(lease, _)| !is_revoked(history, *lease)) else {
+            return false;
+        };
+        let Event::Call { node, .. } = history.events[done.call].event else { unreachable!() };
+        let asked_at = history.events[if is_asked_before { done.call } else { done.at + 1 }].at;
+        history.insert(done.at + 1, Event::LeaseTold { node, lease, asked_at, told: LeaseTold::Missing });
+        true
+    };
+    breaks_both("leases", &["quorums"], |history| is_missed(history, false));
+    for mut history in CORRECT.iter().cloned() {
+        is_missed(&mut history, true);
+        let verdict = check("leases", &history.events);
+        assert!(!matches!(verdict, Verdict::Violated(_)), "{verdict:?}");
+    }
 }
 
 #[test]

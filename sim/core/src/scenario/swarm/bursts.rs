@@ -67,7 +67,7 @@ pub fn quiet(seed: u64) -> String {
 }
 
 /// The times, the members and their links. No limit is small, because a burst would then take longer than a call may.
-fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
+pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);
     format!(

@@ -9,9 +9,11 @@
 //! | `mixed.rs` | most runs: any settings and any load, with any `faults.rs` or those of one of the `themes.rs` |
 //! | `storm.rs` | one election after another |
 //! | `bursts.rs` | stops in the middle of a burst of calls, and lost messages before a long silence |
+//! | `bare_quorum.rs` | the leader fails while a member that must vote lags behind |
 //! | `drills.rs` | many scripts beside an idle member |
 //! | `fast.rs` | runs of the fast world |
 //! | `settings.rs`, `load.rs` | the members' settings and the clients' calls, for the others |
+mod bare_quorum;
 mod bursts;
 mod drills;
 mod fast;
@@ -46,6 +48,7 @@ fn draw(seed: u64) -> String {
         19..25 => bursts::quiet(seed),
         25..31 => drills::draw(seed),
         31..66 => mixed::draw(seed, Some(draw.one_of(&themes::ALL))),
+        66..70 => bare_quorum::draw(seed),
         _ => mixed::draw(seed, None),
     }
 }
@@ -135,7 +138,7 @@ mod tests {
                 ["'latency'", "'pause'"].iter().any(|kind| fault.contains(kind))
                     && occurrences(&[fault.to_owned()], run_ms) >= 100
             };
-            // Bursts and drills are made for their one fault.
+            // Bursts, bare quorums and drills are made for their faults.
             let is_planned = |fault: &str| fault.contains("name = 'f1'") && fault.contains("at_ms");
             let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
             assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault) || is_planned(fault)), "{text}");

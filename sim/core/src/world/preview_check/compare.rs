@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
+    sync::Arc,
 };
 
 use bytes::Bytes;
@@ -79,23 +80,26 @@ fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     Ok(())
 }
 
-/// Compares the records of a range, if the preview offers it to a read, to a compare, or to either branch of a transaction.
+/// What the preview offers of a range to a read, to a compare, and to each branch of a transaction.
+pub fn views(preview: &Preview, range: &KeyRange) -> [Option<Arc<StateMachine>>; 4] {
+    let compare = Compare { range: range.clone(), relation: Relation::Equal, target: Target::Version(0) };
+    let read = Range { range: range.clone(), options: RangeOptions::default(), keys_only: false, serializable: false };
+    let ops = vec![Op::Range(Box::new(read))];
+    let compares = Txn { compare: vec![compare], ..Txn::default() };
+    let succeeds = Txn { success: ops.clone(), ..Txn::default() };
+    let fails = Txn { failure: ops, ..Txn::default() };
+    [Action::Read(range), Action::Txn(&compares), Action::Txn(&succeeds), Action::Txn(&fails)]
+        .map(|action| preview.view(action))
+}
+
+/// Compares the records of a range, if the preview offers it to any kind of read.
 fn keys(
     preview: &Preview,
     state: &StateMachine,
     range: KeyRange,
     revisions: &BTreeSet<Revision>,
 ) -> Result<(), String> {
-    let compare = Compare { range: range.clone(), relation: Relation::Equal, target: Target::Version(0) };
-    let read = Range { range: range.clone(), options: RangeOptions::default(), keys_only: false, serializable: false };
-    let ops = vec![Op::Range(Box::new(read))];
-    let txns = [
-        Txn { compare: vec![compare], ..Txn::default() },
-        Txn { success: ops.clone(), ..Txn::default() },
-        Txn { failure: ops, ..Txn::default() },
-    ];
-    let mut actions = [Action::Read(&range)].into_iter().chain(txns.iter().map(Action::Txn));
-    let Some(view) = actions.find_map(|action| preview.view(action)) else { return Ok(()) };
+    let Some(view) = views(preview, &range).into_iter().flatten().next() else { return Ok(()) };
     revisions.iter().try_for_each(|&revision| {
         let options = RangeOptions { revision, ..RangeOptions::default() };
         same("the result", view.store.range(&range, &options), state.store.range(&range, &options))

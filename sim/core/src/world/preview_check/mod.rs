@@ -3,14 +3,18 @@
 //! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of its state machine, the
 //! *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must be the shadow's.
 //!
+//! A read of keys that the long command does not name must get its answer from the preview.
+//!
 //! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug` shows each comparison.
 mod compare;
+mod waiting;
 
 use std::{borrow::Borrow, collections::BTreeMap};
 
 use detcd_core::{
     consensus::Entry,
     event::NodeEvent,
+    mvcc::KeyRange,
     replica::{Input, Output, Replica, Status, Work},
     state_machine::{AppliedEntry, StateMachine, command::LoggedCommand},
     types::{Digest, Index, Term},
@@ -25,11 +29,13 @@ pub struct PreviewCheck<R> {
     digests: BTreeMap<Index, Digest>,
     /// Those of the long command, each by the index before it. A snapshot may replace the log before their preview comes.
     entries: BTreeMap<Index, Entry>,
+    /// The keys that the long command names in its writes.
+    written: Vec<KeyRange>,
 }
 
 impl<R: Borrow<Replica>> PreviewCheck<R> {
     pub fn new(replica: R) -> PreviewCheck<R> {
-        PreviewCheck { replica, shadow: None, digests: BTreeMap::new(), entries: BTreeMap::new() }
+        PreviewCheck { replica, shadow: None, digests: BTreeMap::new(), entries: BTreeMap::new(), written: Vec::new() }
     }
 
     /// `outputs` are those of one step.
@@ -52,6 +58,7 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
                     let shadow = self.shadow.as_ref().expect("a preview follows the event of its entry");
                     let before = self.replica.borrow().state_machine().store.revision();
                     compare::reads(preview, shadow, before).map_err(|how| format!("after entry {index}, {how}"))?;
+                    waiting::reads(preview, &self.written).map_err(|how| format!("after entry {index}, {how}"))?;
                     tracing::debug!(target: "previews", "the answers to reads after entry {index} are right");
                 }
                 Output::Note(NodeEvent::Applied { index, digest, .. }) => {
@@ -86,6 +93,9 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
             let entry = entry.expect("a previewed entry is committed");
             let index = Index(entry.index);
             let command = LoggedCommand::decode(entry.data).expect("a previewed entry has a command");
+            if shadow.applied() == replica.state_machine().applied() {
+                self.written = command.command.as_ref().map_or(Vec::new(), |long| waiting::written(shadow, long));
+            }
             let applied = shadow.apply(index, Term(entry.term), command, true);
             self.digests.insert(index, applied.digest);
             if index == last {

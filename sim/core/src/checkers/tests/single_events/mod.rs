@@ -1,4 +1,5 @@
 //! Tests of the rules about single events, with the short histories of `story.rs`.
+mod pre_votes;
 mod preconditions;
 mod quorums;
 mod story;

@@ -1,0 +1,29 @@
+//! Runs in which the leader fails just when a member is back that has missed writes. Those that remain are a bare quorum, so the
+//! election needs the vote of a member that cannot win it. Random faults leave such a member time to catch up.
+use super::{Election, bursts::frame, fault_list};
+use crate::world::seed::Seed;
+
+const ROUNDS: u64 = 4;
+
+pub fn draw(seed: u64) -> String {
+    let mut draw = Seed(seed).child("bare quorum", 0).draws();
+    let election = Election(100);
+    let Election(ms) = election;
+    let away_ms = draw.between(ms / 2, 3 * ms);
+    // Longer than the checkers allow for an election.
+    let leaderless_ms = 12 * ms;
+    let round_ms = away_ms + leaderless_ms + 4 * ms;
+    let starts = Vec::from_iter((0..ROUNDS).map(|round| 5 * ms + round * round_ms));
+    let returns = Vec::from_iter(starts.iter().map(|start| start + away_ms + draw.between(1, 3)));
+    let [first, second] = [(); 2].map(|()| draw.one_of(&["kill", "power_loss"]));
+    let lines = [
+        frame(&mut draw, election, 5 * ms + ROUNDS * round_ms, &[3, 3, 4]),
+        "workload = { ops_per_second = 80, timeout_ms = 1_200, edges = true }".into(),
+        fault_list(&[
+            format!("kind = '{first}', on = 'follower', at_ms = {starts:?}, duration_ms = {away_ms}"),
+            format!("kind = '{second}', on = 'leader', at_ms = {returns:?}, duration_ms = {leaderless_ms}"),
+        ]),
+        "expect = { acknowledged_min = 100, under_fault_min = 1 }\n".into(),
+    ];
+    lines.join("\n")
+}
