@@ -269,7 +269,7 @@ impl Conn {
         self.discard_inbound(side, fabric);
     }
 
-    fn send_reset(&mut self, side: Side, fabric: &mut Fabric) {
+    pub fn send_reset(&mut self, side: Side, fabric: &mut Fabric) {
         if !fabric.is_cut(self.pipes[side].link) {
             let at = self.pipes[side].next_arrival(0, fabric);
             self.schedule_failure(1 - side, at, io::ErrorKind::ConnectionReset, fabric);

@@ -192,7 +192,7 @@ impl Drop for SimListener {
     fn drop(&mut self) {
         self.shared.with(|state| {
             if state.is_listening(self.address, self.listener) {
-                state.unlisten(self.address);
+                state.close_listener(self.address);
             }
         });
     }

@@ -165,7 +165,18 @@ impl State {
     }
 
     /// Closes a port. Connections that wait there for an accept end without notice.
-    pub fn unlisten(&mut self, address: (IpAddr, u16)) {
+    /// As Linux does, it resets the connections that the process has not accepted.
+    pub fn close_listener(&mut self, address: (IpAddr, u16)) {
+        let waiting =
+            Vec::from_iter(self.ports.get(&address).into_iter().flat_map(|port| &port.backlog).map(|(_, id)| *id));
+        for id in waiting {
+            let (conn, fabric) = self.conn(id);
+            conn.send_reset(ACCEPTED, fabric);
+        }
+        self.unlisten(address);
+    }
+
+    fn unlisten(&mut self, address: (IpAddr, u16)) {
         let Some(port) = self.ports.remove(&address) else { return };
         if let Some(waker) = port.waker {
             waker.wake();

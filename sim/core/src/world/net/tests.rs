@@ -387,3 +387,17 @@ fn same_seed_gives_the_same_run() {
     assert_eq!(hashes, (0..10).map(traffic).collect::<Vec<_>>());
     assert_eq!(BTreeSet::from_iter(hashes).len(), 10);
 }
+
+#[test]
+fn a_listener_that_is_closed_resets_the_connections_that_it_has_not_accepted() {
+    simulate(1, exact(), |test| async move {
+        let Pair { client, listener, .. } = pair(&test.net).await;
+        let mut waiting = client.connect(ConnectionKind::Peer, PORT).await.unwrap();
+        waiting.write_all(b"hello").await.unwrap();
+        test.wait(ms(5)).await;
+        let closed_at = test.time.now();
+        drop(listener);
+        assert_eq!(waiting.read(&mut [0]).await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+        assert_elapsed(&test, closed_at, ms(1));
+    });
+}
