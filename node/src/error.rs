@@ -69,7 +69,7 @@ pub enum Failure {
     Listen { role: &'static str, flag: &'static str, url: String, error: io::Error },
     #[error(
         "--initial-cluster has no member {name:?} with the peer URLs {urls:?}; it must list this member as --name and \
-         --initial-advertise-peer-urls give it"
+         --initial-advertise-peer-urls give it, and no other member may have this name"
     )]
     NotInCluster { name: String, urls: Vec<String> },
     #[error(
@@ -106,6 +106,10 @@ pub enum Failure {
          member and add it again with a new --data-dir"
     )]
     WrongMember { path: PathBuf, member: MemberId, other: MemberId, urls: Vec<String> },
+    #[error(
+        "membership: too many learner members in cluster; it has {learners}, so give this member the --max-learners of the others"
+    )]
+    TooManyLearners { learners: usize },
     #[error("{0}; {REPLACE}")]
     Halted(#[from] Halt),
     #[error(
@@ -130,6 +134,7 @@ fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => "free the port, or choose another",
         io::ErrorKind::PermissionDenied => "choose a port that this user may have",
+        io::ErrorKind::NotFound => "create the directory of the socket, or give another address",
         _ => "give an address that this machine has",
     }
 }

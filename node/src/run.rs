@@ -5,7 +5,7 @@ use detcd_core::{
     event::NodeEvent,
     format::wal::Metadata,
     replica::{self, Recovered, Replica, bootstrap_log},
-    state_machine::membership::{Member, cluster_id},
+    state_machine::membership::{Member, Membership, cluster_id},
     types::{Index, MemberId, Term},
 };
 use futures::{
@@ -20,7 +20,7 @@ use crate::{
         Api, Served,
         web::{pages, pages::Pages},
     },
-    config::{CLUSTER_VERSION, ClusterState, Config, CorruptionChecks},
+    config::{CLUSTER_VERSION, ClusterState, Config, CorruptionChecks, parse_url},
     driver::{Driver, Step},
     error::{ExitReason, Failure},
     long_work::fair_queue::FairQueue,
@@ -117,7 +117,9 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let opening = open(config, &measured, has_data);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
     let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
-    check_member(config, metadata.member, &recovered)?;
+    let membership = recovered.committed_membership(config.learners_max);
+    check_member(config, metadata.member, &membership)?;
+    check_learners(config, membership.members())?;
     let directory =
         DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, beginning(metadata, &recovered)).await?;
     let directory = Arc::new(directory);
@@ -248,9 +250,9 @@ async fn listen_for_clients(config: &Config, host: &Host) -> Result<Vec<(Box<dyn
         listen(host, "--listen-client-http-urls", http_urls).await?.into_iter().zip(http_urls),
     );
     let all = all.map(|pair| (pair, true, http_urls.is_empty()));
-    let served = all
-        .chain(http.map(|pair| (pair, false, true)))
-        .map(|((listener, url), grpc, http)| (listener, Served { grpc, http, has_tls: url.starts_with("https://") }));
+    let served = all.chain(http.map(|pair| (pair, false, true))).map(|((listener, url), grpc, http)| {
+        (listener, Served { grpc, http, has_tls: parse_url(url).is_some_and(|(_, tls)| tls) })
+    });
     Ok(served.collect())
 }
 
@@ -285,7 +287,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
     if has_data {
         let (mut storage, metadata, mut recovered) = repair::open(config, host).await?;
         if config.force_new_cluster {
-            remove_others(&mut storage, metadata, &mut recovered).await?;
+            remove_others(config, &mut storage, metadata, &mut recovered).await?;
         }
         // A member that joined and stopped before its leader sent the log does not know the others.
         let is_empty = recovered.last() == Index(0);
@@ -305,6 +307,7 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
         }
         ClusterState::Existing => {
             let FoundCluster { metadata, members, identities } = find_cluster(config, host, None).await?;
+            check_learners(config, &members)?;
             (metadata, Recovered::default(), members, identities)
         }
     };
@@ -313,9 +316,15 @@ async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Fa
 }
 
 /// Makes this member the only one of its cluster.
-async fn remove_others(storage: &mut Storage, metadata: Metadata, recovered: &mut Recovered) -> Result<(), Failure> {
+async fn remove_others(
+    config: &Config,
+    storage: &mut Storage,
+    metadata: Metadata,
+    recovered: &mut Recovered,
+) -> Result<(), Failure> {
     let (member, cluster) = (metadata.member, metadata.cluster);
-    let batches = recovered.remove_others(member).map_err(|_| Failure::Removed { member, cluster })?;
+    let batches =
+        recovered.remove_others(member, config.learners_max).map_err(|_| Failure::Removed { member, cluster })?;
     if batches.is_empty() {
         return Ok(());
     }
@@ -363,6 +372,8 @@ fn replica_config(config: &Config, host: &Host, metadata: Metadata) -> replica::
         watch_progress_ms: config.watch_progress_ms,
         lease_checkpoint_ms: config.lease_checkpoint_ms,
         strict_reconfig_check: config.strict_reconfig_check,
+        pre_vote: config.pre_vote,
+        learners_max: config.learners_max,
         seed: host.seed,
     }
 }
@@ -408,9 +419,8 @@ async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<No
 
 /// Fails if the data directory is another member's: it was copied from that member's machine. This comes before any message, because
 /// what a copy acknowledges is not on the disk of the original.
-fn check_member(config: &Config, member: MemberId, recovered: &Recovered) -> Result<(), Failure> {
+fn check_member(config: &Config, member: MemberId, membership: &Membership) -> Result<(), Failure> {
     let urls = &config.advertise_peer_urls;
-    let membership = recovered.committed_membership();
     let advertised = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
     match membership.members().find(advertised).map(|member| member.id) {
         Some(other) if other != member && membership.get(member).is_some() => {
@@ -418,4 +428,10 @@ fn check_member(config: &Config, member: MemberId, recovered: &Recovered) -> Res
         }
         _ => Ok(()),
     }
+}
+
+/// As in etcd. With a lower limit than the others, this member would refuse a learner that a member of etcd has added.
+fn check_learners<'a>(config: &Config, members: impl IntoIterator<Item = &'a Member>) -> Result<(), Failure> {
+    let learners = members.into_iter().filter(|member| member.is_learner).count();
+    if learners > config.learners_max { Err(Failure::TooManyLearners { learners }) } else { Ok(()) }
 }

@@ -1,14 +1,17 @@
 //! Comparisons with real etcds, which `tests/reference-etcd/build.sh` installs. They may use `support`, and nothing of `daemon`.
 //!
 //! - `random`, `api`, `etcdctl`, `operator` and `monitoring` ask both servers the same.
+//! - `settings` and `installations` start both in the same way.
 //! - `files`, `takeover` and `mixed` give one server the files or the messages of the other.
 //! - `needs` checks that a test counts as ignored if etcd is missing.
 mod api;
 mod etcdctl;
 mod files;
+mod installations;
 mod mixed;
 mod monitoring;
 mod needs;
 mod operator;
 mod random;
+mod settings;
 mod takeover;

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// What a process printed, and its exit code, which is `None` if a signal ended it.
+/// What a process printed, and its exit code, which is `None` if a signal ended it or its time was over.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output<Stdout = String> {
     pub stdout: Stdout,
@@ -53,4 +53,23 @@ fn bytes(file: &File) -> Vec<u8> {
     let mut bytes = vec![0; file.metadata().expect("a scratch file").len() as usize];
     file.read_exact_at(&mut bytes, 0).expect("a scratch file");
     bytes
+}
+
+/// Runs a bash script as root in a network of its own. When the script ends, its processes are killed.
+pub fn sandbox(script: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.args([
+        "--user",
+        "--map-root-user",
+        "--net",
+        "--mount-proc",
+        "--pid",
+        "--fork",
+        "--kill-child",
+        "bash",
+        "-eu",
+        "-c",
+        script,
+    ]);
+    command
 }

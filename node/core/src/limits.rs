@@ -294,7 +294,7 @@ pub const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 // # Membership
 
-/// Learners in a cluster (etcd's default). Adding one more fails with "too many learner members".
+/// Learners in a cluster, by default. Adding one more fails with "too many learner members".
 pub const LEARNERS_MAX: usize = 1;
 /// The part of the leader's log that a learner must have, in percent, before it can be promoted (etcd's value).
 pub const PROMOTABLE_LOG_PERCENT: u64 = 90;

@@ -21,7 +21,7 @@ pub fn run(flags: Flags) -> Result<ExitCode, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(no_runtime)?;
     let threads = SystemThreads::start(0).map_err(no_runtime)?;
     let found = runtime.block_on(async {
-        let host = host::real(tls, FILES_MAX, threads, Arc::default(), &flags.config);
+        let host = host::real(tls, FILES_MAX, threads, Arc::default(), &flags.config, false);
         move_check::check(&flags.config, &host, memory_bytes()).await
     });
     let findings: Vec<_> = flags.warnings.into_iter().map(Finding::Warning).chain(found).collect();

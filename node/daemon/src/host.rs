@@ -14,14 +14,21 @@ use detcd_os::{files::Files, net::Sockets, threads::SystemThreads, tls::Tls};
 use crate::log::events::EventLog;
 
 /// `files_max`: the number of files that the process may have open. `is_stopping`: see [`Files::new`].
-pub fn real(tls: Tls, files_max: u64, threads: SystemThreads, is_stopping: Arc<AtomicBool>, config: &Config) -> Host {
+pub fn real(
+    tls: Tls,
+    files_max: u64,
+    threads: SystemThreads,
+    is_stopping: Arc<AtomicBool>,
+    config: &Config,
+    has_profiles: bool,
+) -> Host {
     let net = Sockets::new(tls, files_max, threads.serve_connections(), config.peer_connect_timeout());
     Host {
         disk: Arc::new(Files::new(is_stopping)),
         net: Arc::new(net),
         clock: Arc::new(SystemClock { origin: Instant::now() }),
         threads: Arc::new(threads),
-        probe: Arc::<EventLog>::default(),
+        probe: Arc::new(EventLog::new(has_profiles)),
         // The standard library takes the keys of its hash maps from the kernel's random numbers.
         seed: RandomState::new().build_hasher().finish(),
         secret: secret(),

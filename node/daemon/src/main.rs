@@ -4,6 +4,7 @@
 //! [`Host`](detcd_node::runtime::host::Host). One thread runs the node, and `threads` says what runs elsewhere. The log's writes
 //! also have a thread of their own, and `memory` has another one.
 mod check_move;
+mod discovery;
 mod flags;
 pub mod flight;
 mod host;
@@ -22,14 +23,14 @@ use std::{
     time::Duration,
 };
 
-use detcd_node::{config::ETCD_VERSION, error::ExitReason};
-use detcd_os::{memory, process_stats, threads::SystemThreads, tls::Tls};
+use detcd_node::{config::ETCD_VERSION, error::ExitReason, storage};
+use detcd_os::{memory, process_stats, profile, threads::SystemThreads, tls::Tls};
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::{
     flags::{Flags, Request, usage},
     flight::Recordings,
-    log::{LogOptions, limits},
+    log::{LogOptions, fatal, limits},
 };
 
 /// The limit on open files to assume if it cannot be read. Every system allows this many.
@@ -41,26 +42,38 @@ fn main() -> ExitCode {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     detcd_os::net::resolve_without_modules();
     let line: Vec<_> = std::env::args_os().collect();
+    let command = line.get(1).and_then(|word| word.to_str()).unwrap_or_default();
+    if command == "gateway" {
+        start_default_log();
+    }
     if let Some(code) = detcd_tools::run(&line) {
         return code;
     }
-    let only_checks = line.get(1).is_some_and(|word| word == "check-move");
+    if command == "grpc-proxy" {
+        return fail(
+            &"there is no grpc-proxy; etcd's own works in front of detcd, and detcd gateway forwards connections",
+        );
+    }
+    let only_checks = command == "check-move";
     let flags = match Flags::parse(line.into_iter().skip(1 + usize::from(only_checks)), std::env::vars_os()) {
         Ok(Request::Run(flags)) => flags,
         Ok(Request::Help) => return print(&usage::text()),
         Ok(Request::Version) => return print(&version()),
-        Err(error) => return fail(&error),
+        Err(error) if only_checks => return fail(&error),
+        Err(error) => return fail_before_log(&error),
     };
     if only_checks {
         return check_move::run(*flags).unwrap_or_else(|error| fail(&error));
     }
     if let Err(error) = log::start(&flags.log) {
-        return fail(&error);
+        return fail_before_log(&error);
     }
-    let log = flags.log.clone();
+    if let Some(Err(error)) = flags.has_profiles.then(profile::sample_allocations) {
+        tracing::warn!(%error, "profiles of the heap will be empty");
+    }
     let tls = match Tls::load(&flags.tls) {
         Ok(tls) => tls,
-        Err(error) => return fail_and_log(&error, &log),
+        Err(error) => return fail_and_log(&error),
     };
     let start = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -70,23 +83,26 @@ fn main() -> ExitCode {
         Ok(started) => started,
         Err(error) => {
             let error = format!("cannot start the runtime: {error}; check the limits on threads and files");
-            return fail_and_log(&error, &log);
+            return fail_and_log(&error);
         }
     };
     let (reason, signal) = match runtime.block_on(run(*flags, tls, threads)) {
         Ok(ended) => ended,
-        Err(error) => return fail_and_log(&error, &log),
+        Err(error) => return fail_and_log(&error),
     };
     // Long reads may still run. Their clients are gone, so the process does not wait for them.
     runtime.shutdown_background();
     match reason {
-        ExitReason::Failed(failure) => fail_and_log(&failure, &log),
+        ExitReason::Failed(failure) => {
+            fatal::of_failure(&failure);
+            fail(&failure)
+        }
         ExitReason::Stopped => exit_by(signal),
-        ExitReason::Repair => fail_and_log(&start_again(), &log),
+        ExitReason::Repair => fail_and_log(&start_again()),
     }
 }
 
-async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReason, i32), String> {
+async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReason, i32), String> {
     flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let files_max = process_stats::raise_files_max().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot raise the limit on open files");
@@ -95,9 +111,17 @@ async fn run(flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReas
     tokio::spawn(limits::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
     // From here on no signal is lost, also not for the first process of a container.
-    let signal = stop_signal();
+    let mut signal = Box::pin(stop_signal());
     let is_stopping = Arc::new(AtomicBool::new(false));
-    let host = host::real(tls, files_max, threads, is_stopping.clone(), &flags.config);
+    let host = host::real(tls, files_max, threads, is_stopping.clone(), &flags.config, flags.has_profiles);
+    // The node reports an error of the disk when it meets it again.
+    let has_data = storage::exists(&flags.config, &*host.disk).await.unwrap_or(true);
+    tokio::select! {
+        biased;
+        signal = &mut signal => return Ok((ExitReason::Stopped, signal)),
+        found = discovery::find_members(&mut flags, &*host.net, has_data) => found?,
+    }
+    log::settings::log(&flags.config, has_data);
     let stop = async move {
         let signal = signal.await;
         is_stopping.store(true, Relaxed);
@@ -151,12 +175,20 @@ fn stop_signal() -> impl Future<Output = i32> {
     }
 }
 
-/// An error also belongs in a log that goes elsewhere.
-fn fail_and_log(error: &dyn std::fmt::Display, log: &LogOptions) -> ExitCode {
-    if !log.is_on_stderr() {
-        tracing::error!("{error}");
-    }
-    fail(error)
+fn start_default_log() {
+    log::start(&LogOptions::default()).expect("standard error is open");
+}
+
+/// For an error in the flags, which may be those about the log.
+fn fail_before_log(error: &str) -> ExitCode {
+    start_default_log();
+    fatal::of_flags(error);
+    fail(&error)
+}
+
+fn fail_and_log(error: &str) -> ExitCode {
+    fatal::of("failed to start", error);
+    fail(&error)
 }
 
 /// Prints an error as one line and returns the exit code.

@@ -28,9 +28,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// - `dirty_decay_ms`, `muzzy_decay_ms`: freed memory is returned over this time.
 /// - `oversize_threshold`: by default, blocks of 8 MB or more are returned at once, by the thread that frees them.
 /// - `thp`: all memory asks for huge pages. [`allow_huge_pages`] decides whether it gets them.
+/// - `prof`: allocations can be sampled for a [profile](crate::profile), but they are not until that is turned on.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static CONFIG: Option<&'static c_char> = {
-    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,thp:always";
+    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,thp:always,prof:true,prof_active:false";
     // SAFETY: the text is static and ends with a zero.
     Some(unsafe { &*text.as_ptr() })
 };

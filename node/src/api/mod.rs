@@ -27,7 +27,10 @@ use tonic::{Status, metadata::MetadataMap};
 use self::{
     grpc::status,
     services::auth::passwords::Passwords,
-    web::{gateway::UNSENT_JSON_BYTES_MAX, pages::Pages},
+    web::{
+        gateway::{UNSENT_JSON_BYTES_MAX, websocket::Accepted},
+        pages::Pages,
+    },
 };
 pub use self::{grpc::status::status, serve::serve, web::Served};
 pub use crate::net::batched_writes::BatchedWrites;
@@ -83,6 +86,8 @@ pub struct Api {
     pub unsent_json: Unsent,
     /// Of this connection.
     pub late_data: Arc<LateData>,
+    /// Of this connection.
+    pub websocket: Arc<Accepted>,
     pub web: Arc<WebAccess>,
     /// For answers, new watch streams and long writes to sockets.
     pub fair_queue: FairQueue,
@@ -122,6 +127,7 @@ impl Api {
             unsent: Unsent::default(),
             unsent_json: Unsent::new(UNSENT_JSON_BYTES_MAX),
             late_data: Arc::default(),
+            websocket: Arc::default(),
             web: Arc::new(config.web.clone()),
             fair_queue: FairQueue::new(host.clock.clone()),
             leader_lost,
@@ -141,6 +147,7 @@ impl Api {
             unsent: self.unsent.for_connection(),
             unsent_json: self.unsent_json.for_connection(),
             late_data: Arc::default(),
+            websocket: Arc::default(),
             shutdown: Some(shutdown),
             ..self.clone()
         }

@@ -13,6 +13,11 @@ pub fn pages() -> Vec<&'static str> {
     pages::paths().collect()
 }
 
+/// The profiles on the port for clients.
+pub fn profiles() -> &'static [&'static str] {
+    &api::web::profiles::PATHS
+}
+
 /// The paths of the port for peers. One that ends with a slash is followed by the id of a member.
 pub fn of_peers() -> Vec<&'static str> {
     peers::routes::paths().collect()

@@ -78,7 +78,7 @@ async fn serve_connection(
 ) {
     let io = join(SmallFrames::new(AnyAuthority::new(io.clone())), io);
     let service = service_fn(|request| respond(api.clone(), served, request));
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(io), service));
     let served = async {
         let begun = begin_fairly(connection.as_mut(), beginnings);
         let stops = matches!(select(pin!(begun), pin!(poll_on_wake(shutdown.sent()))).await, Either::Right(..));
@@ -86,6 +86,9 @@ async fn serve_connection(
             // The client makes no further calls here, and gets the answers to those in progress.
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;
+        } else if let Some(websocket) = api.websocket.take() {
+            // Boxed, because it is rare and every connection has room for this future.
+            Box::pin(websocket.serve(api.clone())).await;
         }
     };
     let clock = &*api.host.clock;
@@ -96,6 +99,7 @@ async fn serve_connection(
 
 /// Answers a request of a client.
 async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    let request = late_data::Request::wrap(request, api.late_data.clone());
     if !is_grpc(&request) {
         // Boxed, because it is rare and every request has room for this future.
         return Ok(Box::pin(web::respond(api, served, request)).await);
@@ -103,13 +107,11 @@ async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> R
     if !served.grpc {
         return Ok(Status::unimplemented("this URL of --listen-client-http-urls does not serve gRPC").into_http());
     }
-    let late_data = api.late_data.clone();
-    let request = request.map(|body| Body::new(late_data::Request::new(body, late_data)));
-    Ok(call::answer(api, request).await)
+    Ok(call::answer(api, request.map(Body::new)).await)
 }
 
 /// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web`.
-fn is_grpc(request: &Request<Incoming>) -> bool {
+fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }

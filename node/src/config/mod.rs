@@ -10,7 +10,9 @@ use detcd_core::{
     state_machine::membership::Member,
 };
 
-pub use self::parse::{parse_duration, parse_initial_cluster, parse_switch, parse_url};
+pub use self::parse::{
+    normal_url, parse_duration, parse_initial_cluster, parse_integer, parse_switch, parse_url, socket_path,
+};
 
 /// The version of etcd whose behaviour this node has. Clients and peers are told, and adapt to it.
 pub const ETCD_VERSION: &str = "3.6.16";
@@ -70,6 +72,10 @@ pub struct Config {
     pub lease_checkpoint_ms: Option<u64>,
     /// Whether a conf change is rejected if it could cost the quorum.
     pub strict_reconfig_check: bool,
+    /// Whether this member asks for pre-votes before it begins an election.
+    pub pre_vote: bool,
+    /// The most learners that an addition through this member may lead to.
+    pub learners_max: usize,
     pub keep_alive: KeepAlive,
     pub web: WebAccess,
     pub auth: AuthConfig,
@@ -228,6 +234,8 @@ impl Config {
             auto_repair: false,
             lease_checkpoint_ms: None,
             strict_reconfig_check: true,
+            pre_vote: true,
+            learners_max: limits::LEARNERS_MAX,
             keep_alive: KeepAlive::DEFAULT,
             web: WebAccess::default(),
             auth: AuthConfig::default(),

@@ -1,6 +1,6 @@
 //! The interface between a node and its environment: disk, network, clock, a seed, and a probe for events.
 //!
-//! A [`Host`] is implemented twice: by the daemon (files, sockets, the kernel's clock) and by the simulator (everything
+//! A [`Host`] is implemented by the daemon (files, sockets, the kernel's clock) and by the simulator (everything
 //! in memory, on simulated time). A node reaches its environment only through these traits, so that a test can make
 //! every operation fail or stall.
 //!
@@ -110,7 +110,7 @@ pub enum ConnectionKind {
     Peer,
 }
 
-/// Connections. A URL is `http://host:port` or, where the host supports TLS, `https://host:port`. The host does the TLS
+/// Connections. A URL is `http://host:port` or, where the host supports them, one with `https`, `unix` or `unixs`. The host does the TLS
 /// handshakes and verifies certificates, so every stream that it returns is authenticated as configured. A connect fails if the
 /// other machine does not accept it within [`Config::peer_connect_timeout`](crate::config::Config::peer_connect_timeout).
 pub trait Net: Send + Sync + 'static {
@@ -150,8 +150,8 @@ pub trait Threads: Send + Sync + 'static {
         super::tasks::spawn(connection);
     }
 
-    /// Runs a long computation. A read gives way to the node's own thread if there are too few cores. Other calls wait for
-    /// a write, so it does not.
+    /// Runs a long computation. A read gives way to the node's own thread if there are too few cores. Previews and writes
+    /// keep their priority, because other calls wait for them.
     fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>);
 }
 
@@ -190,6 +190,19 @@ pub trait Probe: Send + Sync + 'static {
     fn memory(&self) -> Option<Memory> {
         None
     }
+
+    /// A profile of the process in pprof's format. `None` if the operator has not allowed profiles.
+    fn profile(&self, _kind: Profile) -> Option<BoxFuture<'static, io::Result<Vec<u8>>>> {
+        None
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// Where the processor spends this time, from now on.
+    Cpu(Duration),
+    /// Where the memory in use was allocated.
+    Heap,
 }
 
 /// The memory that a process uses, and the smallest limit on it, in bytes.

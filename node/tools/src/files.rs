@@ -2,11 +2,15 @@
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::Write,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use crate::error::{Error, Result};
+
+/// A job has locked its part after this time.
+const LOCK_TIME: Duration = Duration::from_secs(10);
 
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name: std::ffi::OsString = path.components().collect::<PathBuf>().into();
@@ -25,6 +29,58 @@ pub fn create_temporary(path: &Path) -> Result<File> {
     // If there is one and it stays, the next step says so.
     let _ = fs::remove_file(path);
     create(path)
+}
+
+/// A file that is being written, as `NAME.PID.part`, because two jobs may write the same name at once. It is removed with this, unless it
+/// was renamed.
+pub struct Part {
+    /// It is locked, which tells it from a part that a killed job has left.
+    pub file: File,
+    pub path: PathBuf,
+}
+
+impl Part {
+    /// Removes the parts of this name that killed jobs have left.
+    pub fn create(whole: &Path) -> Result<Part> {
+        remove_left_parts(whole);
+        // Jobs in containers may all have the same id.
+        let mut paths = (std::process::id()..).map(|number| with_suffix(whole, &format!(".{number}.part")));
+        let path = paths.find(|path| !path.exists()).expect("a directory has not all numbers");
+        let file = create(&path)?;
+        // Where the file system has no locks, no part is ever removed.
+        let _ = file.lock();
+        Ok(Part { file, path })
+    }
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        // Another job may have taken the name after it was renamed.
+        let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+        if fs::metadata(&self.path).map(id).ok() == self.file.metadata().map(id).ok() {
+            let _ = fs::remove_file(&self.path); // the next job does it otherwise
+        }
+    }
+}
+
+fn remove_left_parts(whole: &Path) {
+    let name = whole.file_name().unwrap_or_default().as_encoded_bytes();
+    for entry in fs::read_dir(parent_of(whole)).into_iter().flatten().flatten() {
+        let own = entry.file_name();
+        let number =
+            own.as_encoded_bytes().strip_prefix(name).and_then(|rest| rest.strip_prefix(b".")?.strip_suffix(b".part"));
+        let is_part = number.is_some_and(|number| !number.is_empty() && number.iter().all(u8::is_ascii_digit));
+        // A job locks its part before the first byte. An empty one may be about to be locked.
+        let is_begun = |metadata: fs::Metadata| {
+            metadata.len() > 0 || metadata.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > LOCK_TIME))
+        };
+        if is_part
+            && entry.metadata().is_ok_and(|metadata| metadata.is_file() && is_begun(metadata))
+            && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+        {
+            let _ = fs::remove_file(entry.path()); // it may belong to another user
+        }
+    }
 }
 
 /// The content is durable when this returns.
@@ -47,8 +103,12 @@ pub fn rename(from: &Path, to: &Path) -> Result<()> {
     sync_parent(to)
 }
 
+fn parent_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// Makes the name of a file or a directory durable.
 pub fn sync_parent(path: &Path) -> Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let parent = parent_of(path);
     File::open(parent).and_then(|parent| parent.sync_all()).map_err(|error| Error::file("sync", parent, &error))
 }

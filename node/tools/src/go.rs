@@ -1,6 +1,8 @@
 //! Writes and reads values as Go and the libraries of etcd's tools do, because scripts depend on these forms.
 use std::{fmt::Write, num::IntErrorKind, time::Duration};
 
+use detcd_node::config::parse_integer;
+
 /// Letters after a backslash, and what they stand for.
 const ESCAPES: [(char, char); 9] = [
     ('a', '\x07'),
@@ -81,14 +83,33 @@ fn unescape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     Some(&text[digits.end..])
 }
 
-/// With the radix 0, `0x` at the beginning means hexadecimal and `0` means octal.
+/// With the radix 0, the beginning of the text decides, as for flags.
 pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
-    let (digits, radix) = match (radix, text.strip_prefix("0x")) {
-        (0, Some(digits)) => (digits, 16),
-        (0, None) => (text, if text.starts_with('0') { 8 } else { 10 }),
-        _ => (text, radix),
+    let parsed = match radix {
+        0 => parse_integer(text).ok_or(IntErrorKind::InvalidDigit),
+        _ => i128::from_str_radix(text, radix).map_err(|error| *error.kind()),
     };
-    i64::from_str_radix(digits, radix).map_err(|error| not_a_number("ParseInt", text, error.kind()))
+    let number = parsed.and_then(|number| i64::try_from(number).map_err(|_| IntErrorKind::PosOverflow));
+    number.map_err(|kind| not_a_number("ParseInt", text, &kind))
+}
+
+/// Reads a list as the flags of etcd's tools do: as a line of CSV, whose fields may stand in quotes.
+pub fn parse_list(text: &str) -> Vec<String> {
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut is_quoted = false;
+    let mut chars = text.chars().peekable();
+    while let Some(char) = chars.next() {
+        match char {
+            '"' if is_quoted && chars.next_if_eq(&'"').is_some() => field.push('"'),
+            '"' if is_quoted || field.trim().is_empty() => is_quoted = !is_quoted,
+            // No URL has a comma, so a whole list may stand in quotes, too.
+            ',' => fields.push(std::mem::take(&mut field)),
+            _ => field.push(char),
+        }
+    }
+    fields.push(field);
+    fields.iter().map(|field| field.trim().to_owned()).filter(|field| !field.is_empty()).collect()
 }
 
 /// Reads the id of a member.
@@ -158,6 +179,14 @@ mod tests {
         {
             assert_eq!(unquote(wrong.as_bytes()), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_list_may_have_quotes() {
+        for text in [r#"a,b"#, r#""a","b""#, r#""a,b""#, r#"a, "b","#] {
+            assert_eq!(parse_list(text), ["a", "b"], "{text}");
+        }
+        assert_eq!(parse_list(r#""a""b",c"d"#), [r#"a"b"#, r#"c"d"#]);
     }
 
     #[test]

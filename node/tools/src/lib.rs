@@ -1,12 +1,14 @@
 //! etcd's client `etcdctl` and its tool for files `etcdutl`, with the same commands, flags, output and exit codes.
 //!
-//! The program is one of them if its file has that name, or if its first argument is `ctl` or `util`.
+//! The program is one of them if its file has that name, or if its first argument is `ctl` or `util`. `detcd gateway` is here, too.
 mod command;
 mod completion;
 mod ctl;
+pub mod dns;
 mod error;
 mod files;
-mod go;
+mod gateway;
+pub mod go;
 mod help;
 mod json;
 mod output;
@@ -16,6 +18,7 @@ mod utl;
 
 use std::{ffi::OsString, path::Path, process::ExitCode};
 
+pub use self::ctl::registry;
 use self::{
     command::{Action, Args, Command},
     error::{BAD_ARGUMENTS, Error, Result},
@@ -39,6 +42,7 @@ fn choose(line: &[OsString]) -> Option<(&'static Command, &'static str, &[OsStri
     }
     match words.first()?.to_str()? {
         "ctl" => Some((&ctl::ETCDCTL, "detcd ctl", &words[1..])),
+        "gateway" => Some((&gateway::GATEWAY, "detcd gateway", &words[1..])),
         "util" => Some((&utl::ETCDUTL, "detcd util", &words[1..])),
         _ => None,
     }

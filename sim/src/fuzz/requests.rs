@@ -89,6 +89,8 @@ pub fn run(recovered: Recovered, inputs: impl IntoIterator<Item = Input>) -> Opt
         watch_progress_ms: 1_000,
         lease_checkpoint_ms: None,
         strict_reconfig_check: true,
+        pre_vote: true,
+        learners_max: 1,
         seed: 1,
     };
     let (mut replica, mut outputs) = (Replica::new(config, recovered), Vec::new());

@@ -99,6 +99,8 @@ fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
         lease_checkpoint_ms: None,
         // It would only leave out orders.
         strict_reconfig_check: false,
+        pre_vote: true,
+        learners_max: 1,
         seed: starts,
     };
     Replica::new(config, recovered)

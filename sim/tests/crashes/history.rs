@@ -42,7 +42,7 @@ impl History {
             let (index, term) = (Index(entry.index), Term(entry.term));
             match initial_members.get(entry.index as usize - 1) {
                 Some(member) => state_machine
-                    .apply_conf_change(index, term, ConfChange::Add(member.clone()))
+                    .apply_conf_change(index, term, ConfChange::Add(member.clone()), 1)
                     .expect("the member is new"),
                 None => {
                     let put = LoggedCommand::decode(entry.data.clone()).expect("the put is valid");

@@ -2,7 +2,7 @@
 use detcd_node::proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest};
 use detcd_tests::support::{
     Cluster,
-    net::http2::{Connection, DATA, END_STREAM, RESET, call, frame, message},
+    net::http2::{Connection, DATA, END_STREAM, Frame, HEADERS, RESET, call, frame, message},
 };
 
 /// etcd's Go client renews all leases that are due with one stream, each in a message of its own.
@@ -80,4 +80,27 @@ fn a_client_may_send_requests_that_are_answered_already() {
         client.receive_ends(1).unwrap_or_else(|error| panic!("stream {stream}: {error}"));
         client.send(&[frame(DATA, 0, stream, b"late"), frame(DATA, END_STREAM, stream, b"")].concat()).unwrap();
     }
+}
+
+/// curl drops an answer if its stream is reset.
+#[test]
+fn an_answer_before_the_end_of_its_request_does_not_reset_the_stream() {
+    const END_HEADERS: u8 = 0x4;
+    const PING: u8 = 6;
+    let cluster = Cluster::start(1);
+    let mut connection = Connection::open(cluster.members[0].address.client).expect("a connection");
+    let path = b"/v3alpha/kv/range";
+    // `:method: POST`, `:scheme: http` and `:path`.
+    let head = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
+    connection.send(&frame(HEADERS, END_HEADERS, 1, &head)).expect("it is sent");
+    let mut until = |is_last: fn(&Frame) -> bool, then: &[u8]| loop {
+        let frame = connection.receive().expect("a frame");
+        assert_ne!(frame.kind, RESET);
+        if is_last(&frame) {
+            return connection.send(then).expect("it is sent");
+        }
+    };
+    let rest = [frame(DATA, END_STREAM, 1, b"{}"), frame(PING, 0, 0, &[0; 8])].concat();
+    until(|frame| frame.stream == 1 && frame.flags & END_STREAM != 0, &rest);
+    until(|frame| frame.kind == PING, &[]);
 }

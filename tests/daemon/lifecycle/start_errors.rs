@@ -1,4 +1,4 @@
-//! A daemon that cannot start prints one line on stderr, which says what is wrong, where, and what to do. It ends with
+//! A daemon that cannot start ends its output with one line, which says what is wrong, where, and what to do. It ends with
 //! a non-zero exit code and changes nothing in the data directory: no byte, no file and no mode.
 use detcd_tests::support::{
     Addresses, Certificates, Cluster,
@@ -85,8 +85,10 @@ impl Start {
 
 #[track_caller]
 fn check_message(output: &Output, words: &[&str]) {
-    let line = output.stderr.strip_suffix('\n').unwrap_or(&output.stderr);
-    assert!(!line.is_empty() && !line.contains('\n'), "not one line: {:?}", output.stderr);
+    let lines = Vec::from_iter(output.stderr.lines());
+    let [log @ .., fatal, line] = &lines[..] else { panic!("no line of the log: {:?}", output.stderr) };
+    let is_logged = log.iter().all(|line| line.starts_with(r#"{"level":"#)) && fatal.starts_with(r#"{"level":"fatal""#);
+    assert!(is_logged && line.starts_with("detcd: "), "not the log and one line: {:?}", output.stderr);
     let missing: Vec<_> = words.iter().filter(|word| !line.contains(*word)).collect();
     assert!(missing.is_empty(), "the line does not contain {missing:?}: {line}");
     assert!(!line.contains("panicked"), "{line}");

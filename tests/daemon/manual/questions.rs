@@ -4,7 +4,6 @@ use detcd_tests::support::{binaries::tools, files, process};
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
@@ -14,30 +13,11 @@ fn dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem/questions")
 }
 
-/// Runs a bash script as root in a network of its own. When the script ends, its processes are killed.
-fn sandbox(script: &str) -> Command {
-    let mut command = Command::new("unshare");
-    command.args([
-        "--user",
-        "--map-root-user",
-        "--net",
-        "--mount",
-        "--pid",
-        "--fork",
-        "--kill-child",
-        "bash",
-        "-eu",
-        "-c",
-        script,
-    ]);
-    command
-}
-
 /// Runs a script, with the binary under test as `etcd`, `etcdctl` and `etcdutl`.
 fn ask(question: &str) {
     let home = files::temp_dir();
     let script = format!(". {}/begin.sh; . {0}/{question}.sh", dir().display());
-    let mut command = sandbox(&script);
+    let mut command = process::sandbox(&script);
     let path = std::env::var("PATH").expect("a PATH");
     command.env("PATH", format!("{}:{path}", tools().display())).current_dir(home.path());
     let output = process::run(command, "", ANSWER_BOUND);

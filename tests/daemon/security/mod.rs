@@ -54,7 +54,7 @@ fn a_port_answers_its_pages_and_no_path_of_another_port() {
     let metrics = free_port();
     let Some(cluster) = start(&[("listen-metrics-urls", &format!("http://{metrics}"))]) else { return };
     let address = &cluster.members[0].address;
-    let all = ["gRPC", "HTTP", "metrics", "peers"].map(paths_of).concat();
+    let all = ["gRPC", "HTTP", "profiles", "metrics", "peers"].map(paths_of).concat();
     for (port, site) in [("HTTP", address.client), ("metrics", metrics), ("peers", address.peer)] {
         let own = paths_of(port);
         for path in all.iter().filter(|path| !own.contains(path)) {
@@ -93,8 +93,8 @@ fn without_the_gateway_no_request_of_http_1_changes_a_key() {
 
 #[test]
 fn no_path_answers_under_a_name_that_is_not_listed() {
-    let Some(cluster) = start(&[("host-whitelist", "127.0.0.1")]) else { return };
-    for path in [paths_of("gRPC"), paths_of("HTTP")].concat() {
+    let Some(cluster) = start(&[("host-whitelist", "127.0.0.1"), ("enable-pprof", "true")]) else { return };
+    for path in ["gRPC", "HTTP", "profiles"].map(paths_of).concat() {
         for headers in [&[OTHER_NAME][..], &[OTHER_NAME, GRPC]] {
             assert_eq!(statuses(cluster.members[0].site(), &path, headers), [421; 2], "{path}");
         }
@@ -111,7 +111,7 @@ fn a_web_site_may_call_neither_grpc_nor_the_port_for_peers() {
         answer.headers.contains_key("access-control-allow-origin")
     };
     assert!(paths_of("HTTP").iter().all(|path| is_allowed(path)));
-    for path in paths_of("gRPC") {
+    for path in ["gRPC", "profiles"].map(paths_of).concat() {
         assert!(!is_allowed(&path) && !is_allowed(&format!("/{path}")), "{path}");
     }
     for path in paths_of("peers") {

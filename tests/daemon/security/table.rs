@@ -64,9 +64,13 @@ fn the_table_has_every_path_and_no_other() {
     let listed = |port| rows_of(port).map(|row| row.path).collect::<BTreeSet<_>>();
     assert_eq!(listed("gRPC"), methods().iter().map(|method| short(method)).collect());
     assert_eq!(listed("HTTP"), paths::pages().into_iter().chain(["/v3/"]).collect());
+    assert_eq!(listed("profiles"), paths::profiles().iter().copied().collect());
     assert_eq!(listed("metrics"), paths::pages().into_iter().collect());
     assert_eq!(listed("peers"), paths::of_peers().into_iter().collect());
-    assert_eq!(["gRPC", "HTTP", "metrics", "peers"].map(|port| listed(port).len()).iter().sum::<usize>(), rows().len());
+    assert_eq!(
+        ["gRPC", "HTTP", "profiles", "metrics", "peers"].map(|port| listed(port).len()).iter().sum::<usize>(),
+        rows().len()
+    );
     for (path, method) in paths::gateway() {
         assert!(listed("gRPC").contains(short(method)), "/v3/{path}");
     }

@@ -2,6 +2,8 @@
 mod client;
 mod failures;
 mod files;
+mod killed_backups;
+mod networks;
 
 use detcd_tests::support::{
     binaries::tools,

@@ -55,7 +55,7 @@ pub fn state_machine(addresses: &Addresses, cluster_version: &str) -> StateMachi
     let address = &addresses.members[0];
     let member = Member::initial(&address.name, vec![format!("http://{}", address.peer)], TOKEN);
     let mut state_machine = StateMachine::default();
-    state_machine.apply_conf_change(Index(1), Term(1), ConfChange::Add(member.clone())).expect("the first member");
+    state_machine.apply_conf_change(Index(1), Term(1), ConfChange::Add(member.clone()), 1).expect("the first member");
     let publish = Command::MemberAttributes {
         member: member.id,
         name: member.name,

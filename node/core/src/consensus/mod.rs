@@ -75,6 +75,8 @@ pub struct Timing {
     pub tick_ms: u64,
     /// The shortest election timeout.
     pub election: usize,
+    /// Whether a member asks for pre-votes before it begins an election.
+    pub pre_vote: bool,
     /// The source of all randomness in consensus.
     pub seed: u64,
     pub limits: Limits,
@@ -212,7 +214,7 @@ impl Consensus {
         (log.hard_state.term, log.hard_state.vote, log.hard_state.commit) = (state.term.0, state.vote.0, commit.0);
         log.conf_state = conf_state::of(&configuration);
         log.applied = (applied.0.0, applied.1.0);
-        let raft = Algorithm::new(Settings::new(id, timing.election, &limits), log);
+        let raft = Algorithm::new(Settings::new(id, timing.election, timing.pre_vote, &limits), log);
         let mut consensus = Consensus {
             limits,
             tick_ms: timing.tick_ms,

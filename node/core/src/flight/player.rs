@@ -56,7 +56,7 @@ impl<'a> Player<'a> {
         if crc32c::crc32c(&recording[..recording.len() - crc.len()]) != u32::from_le_bytes(*crc) {
             return Err(RecordingError::Checksum);
         }
-        let mut items = Reader::new(body);
+        let mut items = Reader::of_format(body, format);
         let (header, mut replica): (Header, Replica) = items.load()?;
         if format > 1 {
             replica.restore_frontier(items.load()?);

@@ -36,6 +36,8 @@ impl Recorded {
             watch_progress_ms: limits::WATCH_PROGRESS_MS,
             lease_checkpoint_ms: None,
             strict_reconfig_check: true,
+            pre_vote: true,
+            learners_max: 1,
             seed: 1,
         };
         let replica = Replica::new(config, bootstrap_log(&[member]));

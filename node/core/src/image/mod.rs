@@ -98,11 +98,22 @@ impl<'a> Writer<'a> {
 pub struct Reader<'a> {
     rest: &'a [u8],
     depth: usize,
+    format: u64,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(bytes: &'a [u8]) -> Reader<'a> {
-        Reader { rest: bytes, depth: 0 }
+        Reader::of_format(bytes, u64::MAX)
+    }
+
+    /// For an image that lacks the fields of later formats.
+    pub fn of_format(bytes: &'a [u8], format: u64) -> Reader<'a> {
+        Reader { rest: bytes, depth: 0, format }
+    }
+
+    /// A field that images have since this format. In earlier ones it is `before`.
+    pub fn load_since<T: Image>(&mut self, format: u64, before: T) -> Result<T, ImageError> {
+        if self.format < format { Ok(before) } else { self.load() }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -136,6 +147,8 @@ pub fn to_bytes(value: &impl Image) -> Vec<u8> {
 }
 
 /// Implements [`Image`] for a struct, or for an enum whose variants have these numbers. It does not compile if a field is missing.
+///
+/// `since 3 { field: value }` adds fields that came with format 3, each with its value in earlier images.
 #[macro_export]
 macro_rules! image {
     (enum $name:ident { $($tag:literal => $variant:ident $(($($at:ident),*))? $({ $($field:ident),* })?),* $(,)? }) => {
@@ -159,6 +172,21 @@ macro_rules! image {
                     })*
                     _ => Err($crate::image::ImageError(concat!("an unknown kind of ", stringify!($name)))),
                 }
+            }
+        }
+    };
+    ($name:ident { $($field:ident),* $(,)? } since $format:literal { $($later:ident: $before:expr),* $(,)? }) => {
+        impl $crate::image::Image for $name {
+            fn save(&self, out: &mut $crate::image::Writer<'_>) {
+                let $name { $($field,)* $($later),* } = self;
+                $($crate::image::Image::save($field, out);)*
+                $($crate::image::Image::save($later, out);)*
+            }
+
+            fn load(bytes: &mut $crate::image::Reader<'_>) -> ::std::result::Result<Self, $crate::image::ImageError> {
+                $(let $field = bytes.load()?;)*
+                $(let $later = bytes.load_since($format, $before)?;)*
+                Ok($name { $($field,)* $($later),* })
             }
         }
     };

@@ -114,7 +114,8 @@ impl Replica {
     fn apply_conf_change(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<(), String> {
         let (index, term) = (Index(entry.index), Term(entry.term));
         let (request, change) = conf_change_entry::decode(&entry.data)?;
-        let result = self.state_machine.apply_conf_change(index, term, change.clone());
+        let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(self.config.learners_max);
+        let result = self.state_machine.apply_conf_change(index, term, change.clone(), learners_max);
         if self.state_machine.membership.voters().next().is_none() {
             return Err("no voter was added before it".to_owned());
         }

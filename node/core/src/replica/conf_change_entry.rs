@@ -15,11 +15,23 @@ struct Context {
     member: Member,
     #[serde(default, rename = "isPromote", skip_serializing_if = "std::ops::Not::not")]
     promote: bool,
+    /// Only detcd writes and reads it.
+    #[serde(default, rename = "maxLearners", skip_serializing_if = "Option::is_none")]
+    learners_max: Option<usize>,
 }
 
 pub fn encode(change: ConfChange, request: RequestId) -> Entry {
+    encode_within(change, request, None)
+}
+
+/// The addition of a learner also has the limit of the member that proposes it. So all members decide alike, also while an operator changes
+/// `--max-learners`, and when they read their logs again after that.
+pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Option<usize>) -> Entry {
     let member_with = |id, peer_urls| Member { peer_urls, ..Member::undescribed(id) };
-    let json = |member, promote| serde_json::to_vec(&Context { member, promote }).expect("a member is plain data");
+    let json = |member: Member, promote| {
+        let learners_max = learners_max.filter(|_| member.is_learner);
+        serde_json::to_vec(&Context { member, promote, learners_max }).expect("a member is plain data")
+    };
     let (kind, id, context) = match change {
         ConfChange::Add(member) if member.is_learner => {
             (ConfChangeType::ConfChangeAddLearnerNode, member.id, Some(json(member, false)))
@@ -44,6 +56,23 @@ pub fn encode(change: ConfChange, request: RequestId) -> Entry {
     entry
 }
 
+/// Gives this member's limit to etcd's addition of a learner, so that another `--max-learners` does not change the decision later.
+pub fn add_missing_limit(entry: &mut Entry, limit: usize) {
+    if entry.entry_type == EntryType::EntryConfChange
+        && learners_max(&entry.data).is_none()
+        && let Ok((request, ConfChange::Add(member))) = decode(&entry.data)
+        && member.is_learner
+    {
+        entry.data = encode_within(ConfChange::Add(member), request, Some(limit)).data;
+    }
+}
+
+/// The limit in the data of an entry. etcd writes none.
+pub fn learners_max(data: &Bytes) -> Option<usize> {
+    let change = <raftpb::ConfChange as prost::Message>::decode(data.clone()).ok()?;
+    serde_json::from_slice::<Context>(change.context()).ok()?.learners_max
+}
+
 /// Decodes the data of an entry. The error says what is wrong with it.
 pub fn decode(data: &Bytes) -> Result<(RequestId, ConfChange), String> {
     use ConfChangeType::*;
@@ -56,7 +85,7 @@ pub fn decode(data: &Bytes) -> Result<(RequestId, ConfChange), String> {
     if kind == ConfChangeRemoveNode {
         return Ok((request, ConfChange::Remove(id)));
     }
-    let Context { member, promote } =
+    let Context { member, promote, .. } =
         serde_json::from_slice(change.context()).map_err(|error| format!("the context is not a member: {error}"))?;
     if member.id != id {
         return Err(format!("the conf change is for member {id}, but its context describes member {}", member.id));

@@ -53,7 +53,8 @@ impl Replica {
         } else {
             let deadline = self.ticks + self.config.conf_change_ticks();
             self.proposals.await_conf_change(request, ticket, self.ticks, deadline);
-            self.proposals.enqueue(request, conf_change_entry::encode(change, request));
+            let entry = conf_change_entry::encode_within(change, request, Some(self.config.learners_max));
+            self.proposals.enqueue(request, entry);
         }
     }
 

@@ -211,7 +211,7 @@ mod tests {
     fn loaded(applied: u64, rows: Membership) -> StateMachine {
         let mut state_machine = StateMachine::default();
         for index in 1..=applied {
-            let _ = state_machine.apply_conf_change(Index(index), Term(2), ConfChange::Promote(MemberId(99)));
+            let _ = state_machine.apply_conf_change(Index(index), Term(2), ConfChange::Promote(MemberId(99)), 1);
         }
         assert_eq!((state_machine.applied(), state_machine.store.revision()), (Index(applied), Revision(1)));
         state_machine.membership = Arc::new(rows);
@@ -318,7 +318,7 @@ mod tests {
         for stored in [Term(0), Term(5), Term(5 | 1 << 40)] {
             let mut state_machine = StateMachine::default();
             for index in 1..=2 {
-                let _ = state_machine.apply_conf_change(Index(index), stored, ConfChange::Promote(MemberId(99)));
+                let _ = state_machine.apply_conf_change(Index(index), stored, ConfChange::Promote(MemberId(99)), 1);
             }
             LogStart::default().restore_members(&mut state_machine, &entries).unwrap();
             assert_eq!(state_machine.applied_term(), Term(5));

@@ -137,6 +137,7 @@ impl Replica {
         let timing = Timing {
             tick_ms: config.heartbeat_ms,
             election: config.election_ticks() as usize,
+            pre_vote: config.pre_vote,
             seed: config.seed,
             limits: config.limits,
         };
@@ -297,10 +298,13 @@ impl Replica {
         }
     }
 
-    fn message(&mut self, message: Message, out: &mut Vec<Output>) {
+    fn message(&mut self, mut message: Message, out: &mut Vec<Output>) {
         // A removed member may not know of its removal yet.
         if self.state_machine.membership.is_removed(message.from()) {
             return;
+        }
+        for entry in message.0.entries.iter_mut() {
+            conf_change_entry::add_missing_limit(entry, self.config.learners_max);
         }
         if message.is_proposal() {
             self.pass_forwarded(self.consensus.forwarded_entries(message));

@@ -35,6 +35,10 @@ pub struct Config {
     pub lease_checkpoint_ms: Option<u64>,
     /// Whether a conf change is rejected if it could cost the quorum.
     pub strict_reconfig_check: bool,
+    /// Whether this member asks for pre-votes before it begins an election.
+    pub pre_vote: bool,
+    /// The most learners that an addition through this member may lead to. It also holds for entries that name no limit.
+    pub learners_max: usize,
     /// The source of all randomness. It must differ at every start.
     pub seed: u64,
 }
@@ -52,7 +56,7 @@ image!(Config {
     lease_checkpoint_ms,
     strict_reconfig_check,
     seed,
-});
+} since 3 { pre_vote: true, learners_max: crate::limits::LEARNERS_MAX });
 
 impl Config {
     pub(super) fn election_ticks(&self) -> u64 {
@@ -107,14 +111,15 @@ impl Recovered {
     }
 
     /// The members once all committed entries are applied.
-    pub fn committed_membership(&self) -> Membership {
+    pub fn committed_membership(&self, learners_max: usize) -> Membership {
         let unapplied = self.snapshot.0.applied().0 + 1..=self.hard_state.commit.0;
         let mut membership = (*self.snapshot.0.membership).clone();
         for entry in self.entries.iter().filter(|entry| unapplied.contains(&entry.index)) {
             if entry.entry_type == EntryType::EntryConfChange
                 && let Ok((_, change)) = conf_change_entry::decode(&entry.data)
             {
-                let _ = membership.apply(change); // an invalid change has no effect
+                let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(learners_max);
+                let _ = membership.apply_within(change, learners_max); // an invalid change has no effect
             }
         }
         membership
@@ -130,7 +135,7 @@ impl Recovered {
     ///
     /// # Errors
     /// The member was removed from its cluster, or never added.
-    pub fn remove_others(&mut self, id: MemberId) -> Result<Vec<Persist>, ConfChangeError> {
+    pub fn remove_others(&mut self, id: MemberId, learners_max: usize) -> Result<Vec<Persist>, ConfChangeError> {
         let (applied, commit) = (self.snapshot.0.applied().0, self.hard_state.commit.0);
         let mut membership = (*self.snapshot.0.membership).clone();
         let mut is_alone = applied >= commit && is_only_member(&membership, id);
@@ -145,7 +150,8 @@ impl Recovered {
                     self.entries.truncate(at);
                     break;
                 }
-                let _ = membership.apply(change); // an invalid change has no effect
+                let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(learners_max);
+                let _ = membership.apply_within(change, learners_max); // an invalid change has no effect
             }
             if entry.index == commit {
                 is_alone = is_only_member(&membership, id);

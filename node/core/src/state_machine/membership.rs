@@ -245,7 +245,12 @@ impl Membership {
         started > voters / 2
     }
 
+    /// With the default limit on learners.
     pub fn apply(&mut self, change: ConfChange) -> Result<(), ConfChangeError> {
+        self.apply_within(change, LEARNERS_MAX)
+    }
+
+    pub fn apply_within(&mut self, change: ConfChange, learners_max: usize) -> Result<(), ConfChangeError> {
         let check_exists = |id: MemberId| {
             if self.removed.contains(&id) {
                 Err(ConfChangeError::Removed(id))
@@ -268,7 +273,7 @@ impl Membership {
                 }
                 self.check_urls(member.id, &member.peer_urls)?;
                 let learners = self.members.values().filter(|member| member.is_learner).count();
-                if member.is_learner && learners >= LEARNERS_MAX {
+                if member.is_learner && learners >= learners_max {
                     return Err(ConfChangeError::TooManyLearners);
                 }
                 self.members.insert(member.id, member);

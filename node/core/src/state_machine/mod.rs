@@ -236,9 +236,15 @@ impl StateMachine {
     }
 
     /// Applies a conf change. After an error only the applied index and the digest have changed.
-    pub fn apply_conf_change(&mut self, index: Index, term: Term, change: ConfChange) -> Result<(), ConfChangeError> {
+    pub fn apply_conf_change(
+        &mut self,
+        index: Index,
+        term: Term,
+        change: ConfChange,
+        learners_max: usize,
+    ) -> Result<(), ConfChangeError> {
         let mut digest = self.begin_entry(index, term);
-        let result = Arc::make_mut(&mut self.membership).apply(change);
+        let result = Arc::make_mut(&mut self.membership).apply_within(change, learners_max);
         if result.is_ok() {
             digest.membership(&self.membership);
         }

@@ -262,7 +262,7 @@ fn the_digest_covers_each_field_of_a_member() {
     ];
     let digests = members.map(|member| {
         let mut state_machine = StateMachine::default();
-        state_machine.apply_conf_change(Index(1), Term(1), ConfChange::Add(member)).unwrap();
+        state_machine.apply_conf_change(Index(1), Term(1), ConfChange::Add(member), 1).unwrap();
         state_machine.digest().0
     });
     assert_eq!(BTreeSet::from(digests).len(), digests.len());

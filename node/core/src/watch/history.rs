@@ -77,7 +77,7 @@ impl WatchHub {
     }
 
     /// Serves watches that are behind, and removes those of closed streams, up to the limit of one step. Requests for
-    /// progress are all answered.
+    /// progress are answered as soon as they can be.
     pub fn catch_up(&mut self, store: &Store, updates: &mut Vec<WatchUpdate>) {
         self.answer_progress(store, updates);
         let work_max = self.limits.watch_updates_per_step_max;
@@ -85,6 +85,11 @@ impl WatchHub {
         let share = (work_max / 6).max(1);
         let mut work = self.remove_closed(share) + self.return_waiting(share);
         work += self.notify_progress(share, store, updates) + self.check_live(2 * share, store);
+        if let Some(delivery) = self.delivery.take_if(|_| work < work_max) {
+            work += self.go_on(delivery, work_max - work, store, updates);
+            // While clients write, this may be the only moment at which all watches of a large group have the same events.
+            self.answer_late_progress(store, updates);
+        }
         while work < work_max {
             work += match self.delivery.take() {
                 Some(delivery) => self.go_on(delivery, work_max - work, store, updates),
@@ -94,6 +99,7 @@ impl WatchHub {
                 },
             };
         }
+        self.answer_late_progress(store, updates);
     }
 
     /// Looks for live groups that need changes which [`WatchHub::applied`] did not send. They fall behind.
@@ -151,6 +157,7 @@ impl WatchHub {
             self.streams.remove(stream);
             self.with_room.remove(&stream);
             self.progress_asked.remove(&stream);
+            self.progress_unanswered.remove(&stream);
             self.closed.pop();
         }
         work
@@ -268,6 +275,7 @@ impl WatchHub {
                 let count = watches.len();
                 for slot in watches {
                     let Watch { stream, id: watch, .. } = self.watches[slot];
+                    self.ask_for_progress_anew(stream);
                     let stream = &mut self.streams[stream];
                     stream.compacted.insert(watch);
                     let stream = stream.id;
@@ -321,6 +329,8 @@ impl WatchHub {
                 continue;
             }
             stream.undelivered += bytes;
+            let unanswered = self.progress_unanswered.get_mut(&watch.stream);
+            let revision = unanswered.map_or(revision, |unanswered| unanswered.header_of(events));
             let payload = Payload::Events(events.clone());
             updates.push(WatchUpdate { stream: stream.id, watch: watch.id, revision, payload });
         }
@@ -426,6 +436,7 @@ impl WatchHub {
             if self.current_group(*slot, store).is_some_and(|group| group.last_events < self.progress_round) {
                 let watch = &self.watches[*slot];
                 let (stream, watch): (StreamSlot, WatchId) = (watch.stream, watch.id);
+                self.progress_unanswered.entry(stream).and_modify(|unanswered| unanswered.tell(store.revision()));
                 let (stream, revision) = (self.streams[stream].id, store.revision());
                 updates.push(WatchUpdate { stream, watch, revision, payload: Payload::Progress });
             }

@@ -20,6 +20,7 @@
 mod behind;
 mod events;
 mod history;
+mod progress;
 mod ranges;
 mod slots;
 mod topics;
@@ -30,6 +31,7 @@ pub use self::events::{Event, Events};
 use self::{
     behind::Behind,
     history::{Delivery, Slice},
+    progress::Unanswered,
     slots::Slots,
     topics::{TopicId, TopicKey, Topics},
 };
@@ -52,8 +54,7 @@ pub enum Request {
     Refused(&'static str),
     /// Cancels a watch. An unknown id is ignored, as in etcd.
     Cancel(WatchId),
-    /// Requests a progress notification for the whole stream. There is no response while a watch of the stream is
-    /// behind. The client then repeats the request.
+    /// Requests a progress notification for the whole stream. See `progress.rs`.
     Progress,
     /// The stream has taken this many bytes of events from its updates.
     Delivered(usize),
@@ -245,6 +246,8 @@ pub struct WatchHub {
     progress_from: Option<WatchSlot>,
     /// Counts the progress notifications, from 1.
     progress_round: u64,
+    /// Streams whose requests for progress wait for watches that are behind.
+    progress_unanswered: BTreeMap<StreamSlot, Unanswered>,
 }
 
 image!(WatchHub {
@@ -267,7 +270,7 @@ image!(WatchHub {
     with_progress,
     progress_from,
     progress_round,
-});
+} since 3 { progress_unanswered: BTreeMap::new() });
 
 impl WatchHub {
     pub fn new(limits: Limits) -> WatchHub {
@@ -275,6 +278,9 @@ impl WatchHub {
     }
 
     pub fn handle(&mut self, stream: StreamId, request: Request, store: &Store, updates: &mut Vec<WatchUpdate>) {
+        if let Some(slot) = self.stream_slots.get(&stream).filter(|_| !matches!(request, Request::Delivered(_))) {
+            self.ask_for_progress_anew(*slot);
+        }
         match request {
             Request::Create(create) => self.create(stream, create, store, updates),
             Request::Refused(reason) => {
@@ -352,25 +358,6 @@ impl WatchHub {
         stream.undelivered = stream.undelivered.saturating_sub(bytes);
         if !stream.waiting.is_empty() && stream.undelivered < self.limits.watch_stream_bytes_max {
             self.with_room.insert(*slot);
-        }
-    }
-
-    /// The answer follows at the end of the step, so that many requests look at the stream's watches once.
-    fn ask_for_progress(&mut self, stream: StreamId) {
-        if let Some(slot) = self.stream_slots.get(&stream) {
-            *self.progress_asked.entry(*slot).or_default() += 1;
-        }
-    }
-
-    /// Answers each request for progress, if the stream has received everything.
-    fn answer_progress(&mut self, store: &Store, updates: &mut Vec<WatchUpdate>) {
-        for (slot, count) in std::mem::take(&mut self.progress_asked) {
-            let Stream { id, watches, .. } = &self.streams[slot];
-            if watches.values().all(|watch| self.current_group(*watch, store).is_some()) {
-                let (stream, watch, revision) = (*id, WatchId(-1), store.revision());
-                let update = WatchUpdate { stream, watch, revision, payload: Payload::Progress };
-                updates.extend(std::iter::repeat_n(update, count));
-            }
         }
     }
 

@@ -37,13 +37,19 @@ struct Client {
     events: BTreeMap<WatchId, Vec<(i64, crate::mvcc::Key)>>,
     /// The watches that have received a part of a revision.
     incomplete: BTreeSet<WatchId>,
+    /// Those that were created after the last progress notification.
+    is_new: BTreeSet<WatchId>,
     unreported: usize,
     progress: Vec<Revision>,
+    /// The revision of the last update.
+    told: Revision,
 }
 
 impl Client {
     fn receive(&mut self, updates: &mut Vec<WatchUpdate>) {
         for update in updates.drain(..) {
+            assert!(update.revision >= self.told, "{update:?} after revision {}", self.told);
+            self.told = update.revision;
             match update.payload {
                 Payload::Events(events) => {
                     let seen = self.events.entry(update.watch).or_default();
@@ -54,6 +60,10 @@ impl Client {
                     }
                     for event in events.iter() {
                         assert!(event.record.modified() <= update.revision);
+                        assert!(
+                            self.progress.last() < Some(&event.record.modified())
+                                || self.is_new.contains(&update.watch)
+                        );
                         self.unreported += event.bytes();
                         seen.push((event.record.modified().0, event.record.key().into()));
                     }
@@ -61,8 +71,12 @@ impl Client {
                         self.incomplete.insert(update.watch);
                     }
                 }
-                Payload::Progress => self.progress.push(update.revision),
+                Payload::Progress => {
+                    self.progress.push(update.revision);
+                    self.is_new.clear();
+                }
                 Payload::Created => {
+                    self.is_new.insert(update.watch);
                     self.events.entry(update.watch).or_default();
                 }
                 Payload::Canceled(reason) => panic!("{reason:?}"),
@@ -151,6 +165,7 @@ proptest! {
             hub.handle(stream, Request::Delivered(bytes), &store, &mut updates);
         }
         prop_assert_eq!(client.incomplete, BTreeSet::new());
+        prop_assert!(hub.progress_unanswered.is_empty());
         for (n, (start, range)) in watches.iter().enumerate() {
             let expected: Vec<_> = store
                 .history(Revision(*start))
@@ -166,6 +181,38 @@ proptest! {
         hub.check(&store);
         prop_assert_eq!((hub.count(), hub.streams.len(), hub.groups.len()), (0, 0, 0));
     }
+}
+
+/// The group is served in several steps, and each step has a write. So it never has everything.
+#[test]
+fn each_request_for_progress_is_answered_while_clients_write() {
+    let mut store = Store::default();
+    let mut hub = WatchHub::new(Limits::DEFAULT);
+    let mut client = Client::default();
+    let mut updates = Vec::new();
+    let stream = StreamId(1);
+    for _ in 0..3 * WATCH_UPDATES_PER_STEP_MAX {
+        hub.handle(stream, create(all(), 0), &store, &mut updates);
+    }
+    for step in 0..400 {
+        let mut writer = store.write();
+        writer.put(b"b", b"", LeaseId(0));
+        let changes = writer.finish();
+        hub.applied(&changes, &store, &mut updates);
+        if step % 20 == 0 {
+            assert_eq!(client.progress.len(), step / 20);
+            hub.handle(stream, Request::Progress, &store, &mut updates);
+        }
+        hub.catch_up(&store, &mut updates);
+        assert!(hub.has_work(&store));
+        client.receive(&mut updates);
+        hub.handle(stream, Request::Delivered(std::mem::take(&mut client.unreported)), &store, &mut updates);
+    }
+    assert!(
+        (0..).zip(&client.progress).all(|(number, revision)| revision.0 >= 20 * number + 2),
+        "{:?}",
+        client.progress
+    );
 }
 
 /// Ten thousand watches reconnect at different revisions. No watch may wait for all others.

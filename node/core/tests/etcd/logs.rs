@@ -70,6 +70,8 @@ impl<'a> Log<'a> {
             watch_progress_ms: limits::WATCH_PROGRESS_MS,
             lease_checkpoint_ms: None,
             strict_reconfig_check: true,
+            pre_vote: true,
+            learners_max: 1,
             seed: 1,
         };
         let (mut replica, mut out) = (Replica::new(config, self.recovered()), Vec::new());

@@ -120,6 +120,8 @@ impl Cluster {
             watch_progress_ms: limits::WATCH_PROGRESS_MS,
             lease_checkpoint_ms: None,
             strict_reconfig_check: true,
+            pre_vote: true,
+            learners_max: 1,
             seed: member.starts << 8 | id,
         };
         member.replica = Some(Replica::new(config, member.disk.durable.clone()));

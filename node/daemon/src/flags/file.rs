@@ -1,79 +1,99 @@
-//! Reads etcd's configuration file: YAML or JSON, whose keys are the names of the flags.
-use std::{collections::BTreeMap, fs};
-
-use serde_json::Value;
+//! Reads etcd's configuration file: YAML or JSON, whose keys are the names of the flags in any letter case.
+use std::{collections::BTreeMap, fs, rc::Rc};
 
 use super::{
     Result,
     usage::Kind,
-    values::{Setting, canonical, find, is_switch},
+    values::{Setting, advice_for_unknown, canonical, find, is_switch},
+    yaml::{self, Node},
 };
 
-/// The sections with the flags of one kind of listener, and what their names begin with.
-const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
-/// The keys of sections that differ from the flags.
-const RENAMED: [(&str, &str); 4] = [
+/// The sections, each with the beginning of its flags' names.
+const SECTIONS: [(&str, &str); 7] = [
+    ("client-transport-security", ""),
+    ("peer-transport-security", "peer-"),
+    ("socket-options", "socket-"),
+    ("discovery-config", "discovery-"),
+    ("discovery-client", "discovery-"),
+    ("discovery-secure", "discovery-"),
+    ("discovery-auth", "discovery-"),
+];
+/// The keys that differ from the flags.
+const RENAMED: [(&str, &str); 8] = [
     ("allowed-cn", "client-cert-allowed-cn"),
     ("allowed-hostname", "client-cert-allowed-hostname"),
     ("peer-allowed-cn", "peer-cert-allowed-cn"),
     ("peer-allowed-hostname", "peer-cert-allowed-hostname"),
+    ("discovery-keep-alive-time", "discovery-keepalive-time"),
+    ("discovery-keep-alive-timeout", "discovery-keepalive-timeout"),
+    ("discovery-username", "discovery-user"),
+    ("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries"),
 ];
+/// For the others an empty text means the default.
+const MAY_BE_EMPTY: [&str; 2] = ["initial-cluster-token", "auth-token"];
+/// A section of `discovery-config` has sections.
+const SECTION_DEPTH_MAX: usize = 3;
 
 /// `shown`: the flag or variable that names the file.
 pub fn read(path: &str, shown: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>> {
-    let text = fs::read_to_string(path).map_err(|error| format!("{shown}: cannot read {path}: {error}"))?;
-    let keys = parse(&text).map_err(|error| format!("{shown}: {path} is not valid YAML: {error}"))?;
-    let mut settings = Vec::new();
-    for (key, value) in keys {
-        match (SECTIONS.iter().find(|(section, _)| *section == key), value) {
-            (Some((_, prefix)), Value::Object(section)) => {
-                for (key, value) in section {
-                    let flag = format!("{prefix}{key}");
-                    let renamed = RENAMED.iter().find(|(name, _)| *name == flag).map(|(_, flag)| (*flag).to_owned());
-                    settings.extend(setting(&key, renamed.unwrap_or(flag), value, path, warnings)?);
+    let bytes = fs::read(path).map_err(|error| format!("{shown}: cannot read {path}: {error}"))?;
+    let mut file = File { path, warnings, settings: Vec::new() };
+    match yaml::parse(&bytes).map_err(|error| format!("{shown}: {path} is not valid YAML: {error}"))? {
+        Node::Null => {}
+        Node::Map(keys) => file.read_section(&keys, "", 0)?,
+        _ => return Err(format!("{shown}: {path} is not valid YAML: expected lines such as `name: m1`")),
+    }
+    Ok(file.settings)
+}
+
+struct File<'a> {
+    path: &'a str,
+    warnings: &'a mut Vec<String>,
+    settings: Vec<Setting>,
+}
+
+impl File<'_> {
+    /// As in etcd, keys that differ only in letter case are read in the order of their bytes.
+    fn read_section(&mut self, keys: &BTreeMap<Rc<str>, Node>, prefix: &str, depth: usize) -> Result<()> {
+        for (key, value) in keys.iter().filter(|(_, value)| **value != Node::Null) {
+            let name = format!("{prefix}{}", key.to_lowercase());
+            let shown = format!("{}: {key}", self.path);
+            match (SECTIONS.iter().find(|(section, _)| *section == name), value) {
+                (Some((_, prefix)), Node::Map(keys)) if depth < SECTION_DEPTH_MAX => {
+                    self.read_section(keys, prefix, depth + 1)?
+                }
+                (Some(_), _) => return Err(format!("{shown} must have keys of its own, in the lines below it")),
+                (None, _) => {
+                    let renamed = RENAMED.iter().find(|(old, _)| *old == name).map(|(_, flag)| (*flag).to_owned());
+                    self.read_setting(renamed.unwrap_or(name), value, shown)?;
                 }
             }
-            (_, value) => settings.extend(setting(&key, key.clone(), value, path, warnings)?),
         }
+        Ok(())
     }
-    Ok(settings)
-}
 
-fn parse(text: &str) -> std::result::Result<BTreeMap<String, Value>, String> {
-    // An empty file sets nothing.
-    let keys: std::result::Result<Option<_>, _> = serde_saphyr::from_str(text);
-    // The rest of the error is an excerpt of the file.
-    keys.map(Option::unwrap_or_default).map_err(|error| {
-        let text = error.to_string();
-        text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    })
-}
-
-/// `None` if the key has no value, or if no flag has its name. As in etcd, such keys are no error.
-fn setting(key: &str, flag: String, value: Value, path: &str, warnings: &mut Vec<String>) -> Result<Option<Setting>> {
-    let shown = format!("{path}: {key}");
-    if is_switch(canonical(&flag)).is_none() {
-        if !value.is_null() {
-            warnings.push(format!("{shown} is ignored, because no flag has this name"));
+    /// As in etcd, it is no error if no flag has the name.
+    fn read_setting(&mut self, name: String, value: &Node, shown: String) -> Result<()> {
+        let Some(is_switch) = is_switch(canonical(&name)) else {
+            self.warnings
+                .push(format!("{shown} is ignored, because no flag has this name; {}", advice_for_unknown(&name)));
+            return Ok(());
+        };
+        let kind = find(canonical(&name)).map(|flag| flag.kind);
+        let text = match (value, value.switch().filter(|_| is_switch), value.integer()) {
+            (_, Some(switch), _) => Some(switch.to_string()),
+            (.., Some(number)) if kind == Some(Kind::Number) => Some(number.to_string()),
+            // etcd's file has durations in nanoseconds.
+            (.., Some(nanos)) if kind == Some(Kind::Duration) => Some(format!("{nanos}ns")),
+            (Node::List(items), ..) => {
+                items.iter().map(Node::text).collect::<Option<Vec<_>>>().map(|all| all.join(","))
+            }
+            _ => value.text().map(str::to_owned),
+        };
+        let value = text.ok_or_else(|| format!("{shown} must have a text, a number or a list of texts"))?;
+        if !value.is_empty() || MAY_BE_EMPTY.contains(&name.as_str()) {
+            self.settings.push(Setting { name, value, shown });
         }
-        return Ok(None);
-    }
-    let is_duration = find(canonical(&flag)).is_some_and(|flag| flag.kind == Kind::Duration);
-    let text = match value {
-        Value::Null => return Ok(None),
-        Value::Array(values) => values.into_iter().map(scalar).collect::<Option<Vec<_>>>().map(|all| all.join(",")),
-        // etcd's file has durations in nanoseconds.
-        Value::Number(nanos) if is_duration => Some(format!("{nanos}ns")),
-        value => scalar(value),
-    };
-    let value = text.ok_or_else(|| format!("{shown} must have a text, a number or a list of texts"))?;
-    Ok((!value.is_empty()).then_some(Setting { name: flag, value, shown }))
-}
-
-fn scalar(value: Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text),
-        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
-        Value::Null | Value::Array(_) | Value::Object(_) => None,
+        Ok(())
     }
 }

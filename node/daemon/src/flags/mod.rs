@@ -8,13 +8,17 @@
 //!
 //! May use `flight`, `jwt_key` and `log`.
 mod auth;
+pub mod bootstrap;
+mod default_host;
 mod features;
 mod file;
+mod log;
 mod settings;
 mod tls;
 mod unsupported;
 pub mod usage;
 mod values;
+mod yaml;
 
 use std::ffi::OsString;
 
@@ -22,20 +26,27 @@ use detcd_node::config::Config;
 use detcd_os::tls::TlsFlags;
 
 use self::{
+    bootstrap::Bootstrap,
     usage::{Flag, Kind},
-    values::{Setting, Values, canonical, find, is_switch},
+    values::{Setting, Values, advice_for_unknown, canonical, find, is_switch},
 };
-use crate::{flight::FlightOptions, log::LogOptions};
+use crate::{
+    flight::FlightOptions,
+    log::{LogOptions, fatal::CONFLICT},
+};
 
 #[derive(Debug)]
 pub struct Flags {
     pub config: Config,
+    pub bootstrap: Bootstrap,
     pub tls: TlsFlags,
     pub log: LogOptions,
     /// Threads that serve clients' connections; 0 if the node's own thread does.
     pub connection_threads: usize,
     /// `None` if nothing is recorded.
     pub flight: Option<FlightOptions>,
+    /// Whether clients may take profiles.
+    pub has_profiles: bool,
     /// To be logged once the log is set up.
     pub warnings: Vec<String>,
 }
@@ -59,6 +70,11 @@ impl Flags {
         let mut args = args.into_iter().map(utf8);
         while let Some(arg) = args.next() {
             let arg = arg?;
+            if arg == "--" {
+                // It ends the flags, and nothing else may follow.
+                args.next().map_or(Ok(()), |next| Err(not_a_flag(&next?, None)))?;
+                break;
+            }
             let Some(name) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|name| !name.is_empty())
             else {
                 return Err(not_a_flag(&arg, last.as_deref()));
@@ -66,7 +82,7 @@ impl Flags {
             last = Some(name.to_owned());
             match name {
                 "help" | "h" => return Ok(Request::Help),
-                "version" => return Ok(Request::Version),
+                "version" | "version=true" => return Ok(Request::Version),
                 _ => settings.push(flag(name, &mut args)?),
             }
         }
@@ -83,7 +99,7 @@ fn flag(arg: &str, rest: &mut dyn Iterator<Item = Result<String>>) -> Result<Set
         None => (arg, None),
     };
     let is_switch =
-        is_switch(canonical(name)).ok_or_else(|| format!("unknown flag --{name}; see --help for the list of flags"))?;
+        is_switch(canonical(name)).ok_or_else(|| format!("unknown flag --{name}; {}", advice_for_unknown(name)))?;
     let value = match inline {
         Some(value) => value,
         None if is_switch => "true".to_owned(),
@@ -97,7 +113,10 @@ fn flag(arg: &str, rest: &mut dyn Iterator<Item = Result<String>>) -> Result<Set
 
 /// The setting of an environment variable, unless it is empty or not meant for etcd.
 fn variable(key: String, value: String) -> Option<Setting> {
-    let name = key.strip_prefix("ETCD_")?.to_lowercase().replace('_', "-");
+    let own = key.strip_prefix("ETCD_")?;
+    // etcd looks only for names in capitals.
+    let is_spelt_so = own.chars().all(|char| char.is_ascii_uppercase() || char.is_ascii_digit() || char == '_');
+    let name = if is_spelt_so { own.to_lowercase().replace('_', "-") } else { key.clone() };
     (!value.is_empty()).then_some(Setting { name, value, shown: key })
 }
 
@@ -120,9 +139,7 @@ fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
     for variable in &variables {
         if let Some(flag) = flags.iter().find(|flag| canonical(&flag.name) == canonical(&variable.name)) {
             let (variable, flag) = (&variable.shown, &flag.shown);
-            return Err(format!(
-                "the environment variable {variable} conflicts with the flag {flag}; unset one of them"
-            ));
+            return Err(format!("{CONFLICT}{variable} conflicts with the flag {flag}; unset one of them"));
         }
     }
     for setting in flags.into_iter().chain(variables) {

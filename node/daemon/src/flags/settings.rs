@@ -3,16 +3,14 @@ use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use detcd_core::limits::{self, Limits};
 use detcd_node::config::{
-    ClusterState, Config, CorruptionChecks, Feature, InitialMember, KeepAlive, RECORDINGS_DIR, Retention, WebAccess,
-    parse_duration, parse_initial_cluster,
+    ClusterState, Config, CorruptionChecks, KeepAlive, RECORDINGS_DIR, Retention, WebAccess, parse_duration,
 };
-use tracing::Level;
 
-use super::{Flags, Result, features, values::Values};
-use crate::{
-    flight::{self, FlightOptions},
-    log::{LogOptions, Output, Rotation},
+use super::{
+    Flags, Result, default_host,
+    values::{Values, find},
 };
+use crate::flight::{self, FlightOptions};
 
 /// As in etcd, `http` and `https` URLs may have the same host and port. They become one URL `http+https`, see `net`.
 fn join_schemes(urls: &[String]) -> Vec<String> {
@@ -30,9 +28,6 @@ fn join_schemes(urls: &[String]) -> Vec<String> {
 
 impl Values {
     pub fn into_flags(mut self) -> Result<Flags> {
-        if !self.switch("pre-vote")? {
-            return Err(format!("{}=false is not implemented; leave it out", self.shown("pre-vote")));
-        }
         self.check_listeners()?;
         // As in etcd, a configuration file need not have both.
         if !self.is_file && self.is_given("listen-client-urls") && !self.is_given("advertise-client-urls") {
@@ -57,21 +52,23 @@ impl Values {
             listen_client_http_urls: self.urls("listen-client-http-urls")?,
             listen_peer_urls: self.urls("listen-peer-urls")?,
             listen_metrics_urls: self.urls("listen-metrics-urls")?,
-            advertise_client_urls: self.urls("advertise-client-urls")?,
-            advertise_peer_urls: self.urls("initial-advertise-peer-urls")?,
-            initial_cluster: self.initial_cluster(&name)?,
+            advertise_client_urls: self.advertised("advertise-client-urls", "listen-client-urls")?,
+            advertise_peer_urls: self.advertised("initial-advertise-peer-urls", "listen-peer-urls")?,
+            initial_cluster: Vec::new(),
             initial_cluster_token: self.text("initial-cluster-token"),
             heartbeat_ms,
             election_ms,
             request_bytes_max: self.number("max-request-bytes", 1, limits::CHOSEN_REQUEST_BYTES_MAX as u64)? as usize,
-            txn_ops_max: self.number("max-txn-ops", 1, 1 << 20)? as usize,
-            watch_progress_ms: self.time("watch-progress-notify-interval", 100)?,
+            txn_ops_max: self.number("max-txn-ops", 0, u64::MAX)? as usize,
+            watch_progress_ms: self.watch_progress_ms()?,
             quota_bytes: self.quota()?,
             retention: self.retention()?,
             corruption_checks: self.corruption_checks()?,
             auto_repair: self.switch("auto-repair")?,
             lease_checkpoint_ms: self.feature("LeaseCheckpoint")?.then_some(limits::LEASE_CHECKPOINT_MS),
             strict_reconfig_check: self.switch("strict-reconfig-check")?,
+            pre_vote: self.switch("pre-vote")?,
+            learners_max: self.number("max-learners", 0, i64::MAX as u64)? as usize,
             keep_alive: self.keep_alive()?,
             web: WebAccess {
                 has_gateway: self.switch("enable-grpc-gateway")?,
@@ -87,15 +84,18 @@ impl Values {
             checkpoint_bytes: limits::CHECKPOINT_BYTES,
             checkpoint_entries: self.checkpoint_entries()?,
             limits: Limits::DEFAULT,
-            extensive_metrics: self.extensive_metrics()?,
+            extensive_metrics: self.extensive_metrics(),
             features: self.features()?,
             name,
         };
-        let (tls, log) = (self.tls(&config)?, self.log()?);
+        let tls = self.tls(&config)?;
+        let log = self.log()?;
+        let bootstrap = self.bootstrap(&mut config, &tls)?;
+        let has_profiles = self.switch("enable-pprof")?;
         config.listen_client_urls = join_schemes(&config.listen_client_urls);
         let connection_threads = self.connection_threads()?;
         let flight = self.flight(&config)?;
-        Ok(Flags { config, tls, log, connection_threads, flight, warnings: self.warnings })
+        Ok(Flags { config, bootstrap, tls, log, connection_threads, flight, has_profiles, warnings: self.warnings })
     }
 
     fn flight(&mut self, config: &Config) -> Result<Option<FlightOptions>> {
@@ -179,53 +179,52 @@ impl Values {
         Ok((heartbeat, election))
     }
 
-    fn initial_cluster(&self, name: &str) -> Result<Vec<InitialMember>> {
-        let text = match self.text("initial-cluster") {
-            text if !text.is_empty() => text,
-            _ if self.is_given("initial-cluster") => {
-                return Err(format!(
-                    "{} is empty; list the members as name=http://host:port, or leave it out",
-                    self.shown("initial-cluster")
-                ));
-            }
-            _ => {
-                let own = self.urls("initial-advertise-peer-urls")?;
-                own.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
-            }
-        };
-        parse_initial_cluster(&text)
+    /// `listen`: the flag with the URLs at which the member listens for the same callers.
+    fn advertised(&self, name: &str, listen: &str) -> Result<Vec<String>> {
+        let default = find(name).expect("the flag is in the table").default;
+        Ok(default_host::advertised(self.urls(name)?, default, &self.urls(listen)?))
+    }
+
+    /// As in etcd, 0 means the default, and the shortest interval is 100 ms.
+    fn watch_progress_ms(&self) -> Result<u64> {
+        let ms = self.time("watch-progress-notify-interval")?;
+        Ok(if ms == 0 { limits::WATCH_PROGRESS_MS } else { ms.max(100) })
     }
 
     fn quota(&self) -> Result<Option<u64>> {
         let text = self.text("quota-backend-bytes");
-        match text.parse::<i64>() {
-            Ok(0) => Ok(Some(limits::QUOTA_BYTES)),
-            Ok(bytes) => Ok(u64::try_from(bytes).ok()),
-            Err(_) => Err(format!("{}={text:?} is not a number of bytes", self.shown("quota-backend-bytes"))),
+        match self.integer("quota-backend-bytes").and_then(|bytes| i64::try_from(bytes).ok()) {
+            Some(0) => Ok(Some(limits::QUOTA_BYTES)),
+            Some(bytes) => Ok(u64::try_from(bytes).ok()),
+            None => Err(format!("{}={text:?} is not a number of bytes", self.shown("quota-backend-bytes"))),
         }
     }
 
-    fn retention(&self) -> Result<Option<Retention>> {
-        let (mode, text) = (self.text("auto-compaction-mode"), self.text("auto-compaction-retention"));
-        let (number, wrong) = (text.parse::<u32>().ok(), |expected| {
-            Err(format!("{}={text:?} is not {expected}", self.shown("auto-compaction-retention")))
-        });
-        match (mode.as_str(), number) {
-            ("periodic" | "revision", Some(0)) => Ok(None),
-            ("periodic", Some(hours)) => Ok(Some(Retention::Time(Duration::from_secs(3_600 * u64::from(hours))))),
-            ("periodic", None) => match parse_duration(&text) {
-                Some(0) => Ok(None),
-                Some(ms) => Ok(Some(Retention::Time(Duration::from_millis(ms)))),
-                None => wrong("a number of hours or a duration such as 30m"),
-            },
-            ("revision", Some(revisions)) => Ok(Some(Retention::Revisions(revisions.into()))),
-            ("revision", None) => wrong("a number of revisions"),
+    fn retention(&mut self) -> Result<Option<Retention>> {
+        let mode = self.text("auto-compaction-mode");
+        let text = self.text("auto-compaction-retention");
+        let shown = self.shown("auto-compaction-retention");
+        let number = if text.is_empty() { Some(0) } else { text.parse::<u32>().ok() };
+        match (mode.as_str(), number, parse_duration(&text)) {
+            ("periodic" | "revision", Some(0), _) | ("periodic" | "revision", _, Some(0)) => Ok(None),
+            ("periodic", Some(hours), _) => Ok(Some(Retention::Time(Duration::from_secs(3_600 * u64::from(hours))))),
+            ("periodic", _, Some(ms)) => Ok(Some(Retention::Time(Duration::from_millis(ms)))),
+            ("periodic", ..) => Err(format!("{shown}={text:?} is not a number of hours or a duration such as 30m")),
+            ("revision", Some(revisions), _) => Ok(Some(Retention::Revisions(revisions.into()))),
+            ("revision", _, Some(ms)) => {
+                let revisions = (ms as i64).saturating_mul(1_000_000);
+                self.warnings.push(format!(
+                    "{shown}={text} keeps {revisions} revisions, as in etcd; a time needs the mode periodic"
+                ));
+                Ok(Some(Retention::Revisions(revisions)))
+            }
+            ("revision", ..) => Err(format!("{shown}={text:?} is not a number of revisions")),
             _ => Err(format!("{}={mode:?} is neither periodic nor revision", self.shown("auto-compaction-mode"))),
         }
     }
 
     fn corruption_checks(&self) -> Result<CorruptionChecks> {
-        let time = |name| self.time(name, 0).map(|ms| Some(Duration::from_millis(ms)).filter(|time| !time.is_zero()));
+        let time = |name| self.time(name).map(|ms| Some(Duration::from_millis(ms)).filter(|time| !time.is_zero()));
         let compactions = self.feature("CompactHashCheck")?;
         Ok(CorruptionChecks {
             at_start: self.feature("InitialCorruptCheck")?,
@@ -234,48 +233,8 @@ impl Values {
         })
     }
 
-    /// Whether a feature is turned on, by `--feature-gates` or by the flag that it had before etcd 3.6.
-    fn feature(&self, wanted: &str) -> Result<bool> {
-        let (text, shown) = (self.text("feature-gates"), self.shown("feature-gates"));
-        let mut result = None;
-        for gate in text.split(',').map(str::trim).filter(|gate| !gate.is_empty()) {
-            let (name, value) = gate.split_once('=').unwrap_or((gate, ""));
-            let value = match value {
-                "true" => true,
-                "false" => false,
-                _ => return Err(format!("{shown}: {gate:?} does not have the form Name=true or Name=false")),
-            };
-            match features::FEATURES.iter().find(|feature| feature.name == name) {
-                None => {
-                    return Err(format!("{shown}: there is no feature {name:?}; etcd 3.6 has {}", features::names()));
-                }
-                Some(feature) if feature.former.is_none() && value != feature.default => {
-                    return Err(format!("{shown}: {name}={value} is not implemented; leave it out"));
-                }
-                Some(_) => {}
-            }
-            if name == wanted {
-                result = Some(value);
-            }
-        }
-        let feature = features::FEATURES.iter().find(|feature| feature.name == wanted).expect("it is in the table");
-        match (result, feature.former) {
-            (Some(value), _) => Ok(value),
-            (None, Some(flag)) => self.switch(flag),
-            (None, None) => Ok(feature.default),
-        }
-    }
-
-    fn features(&self) -> Result<Vec<Feature>> {
-        let state = |feature: &features::Feature| {
-            let is_enabled = self.feature(feature.name)?;
-            Ok(Feature { name: feature.name, stage: feature.stage, is_enabled })
-        };
-        features::FEATURES.iter().map(state).collect()
-    }
-
     fn keep_alive(&self) -> Result<KeepAlive> {
-        let time = |name| self.time(name, 0).map(Duration::from_millis);
+        let time = |name| self.time(name).map(Duration::from_millis);
         let (interval, timeout) = (time("grpc-keepalive-interval")?, time("grpc-keepalive-timeout")?);
         // As in etcd, zero means the default of its gRPC library, and the interval is at least one second.
         if interval.is_zero() || timeout.is_zero() {
@@ -284,50 +243,13 @@ impl Values {
         Ok(KeepAlive { interval: interval.max(Duration::from_secs(1)), timeout })
     }
 
-    fn extensive_metrics(&self) -> Result<bool> {
-        match self.text("metrics").as_str() {
-            "basic" => Ok(false),
-            "extensive" => Ok(true),
-            other => Err(format!("--metrics={other:?} is neither basic nor extensive")),
+    fn extensive_metrics(&mut self) -> bool {
+        let text = self.text("metrics");
+        if !["basic", "extensive"].contains(&text.as_str()) {
+            self.warnings
+                .push(format!("{}={text:?} is neither basic nor extensive; using basic", self.shown("metrics")));
         }
-    }
-
-    fn log(&self) -> Result<LogOptions> {
-        let level = match self.text("log-level").as_str() {
-            "debug" => Level::DEBUG,
-            "info" => Level::INFO,
-            "warn" => Level::WARN,
-            "error" | "panic" | "fatal" => Level::ERROR,
-            other => return Err(format!("--log-level={other:?} is none of debug, info, warn, error, panic, fatal")),
-        };
-        let json = match self.text("log-format").as_str() {
-            "json" => true,
-            "console" => false,
-            other => return Err(format!("--log-format={other:?} is neither json nor console")),
-        };
-        if self.text("logger") != "zap" {
-            return Err(format!("{}={:?}: etcd accepts only zap", self.shown("logger"), self.text("logger")));
-        }
-        let text = self.text("log-outputs");
-        let outputs = text.split(',').map(|output| match output.trim() {
-            // What systemd starts has its journal as standard error.
-            "default" | "stderr" | "systemd/journal" => Output::Stderr,
-            "stdout" => Output::Stdout,
-            path => Output::File(path.into()),
-        });
-        let outputs: Vec<_> = outputs.collect();
-        Ok(LogOptions { level, json, rotation: self.rotation(&outputs)?, outputs })
-    }
-
-    fn rotation(&self, outputs: &[Output]) -> Result<Option<Rotation>> {
-        if !self.switch("enable-log-rotation")? {
-            return Ok(None);
-        }
-        if outputs.iter().filter(|output| matches!(output, Output::File(_))).count() != 1 {
-            return Err(format!("{} needs one file in --log-outputs", self.shown("enable-log-rotation")));
-        }
-        let (text, shown) = (self.text("log-rotation-config-json"), self.shown("log-rotation-config-json"));
-        Rotation::parse(&text).map(Some).map_err(|error| format!("{shown}={text:?} is not valid: {error}"))
+        text == "extensive"
     }
 
     fn cluster_state(&self) -> Result<ClusterState> {
@@ -340,12 +262,12 @@ impl Values {
 
     /// A number of files to keep. As in etcd, 0 keeps all.
     fn kept(&self, name: &str) -> Result<usize> {
-        Ok(self.number(name, 0, u64::from(u32::MAX))? as usize)
+        Ok(self.number(name, 0, u64::MAX)? as usize)
     }
 
-    /// `None` if the flag is not given. Then the size of the log decides when a checkpoint is due.
+    /// `None` if the flag is not given, or is 0. Then the size of the log decides when a checkpoint is due.
     fn checkpoint_entries(&self) -> Result<Option<u64>> {
         let given = self.is_given("snapshot-count");
-        given.then(|| self.number("snapshot-count", 1, u64::MAX)).transpose()
+        Ok(given.then(|| self.number("snapshot-count", 0, u64::MAX)).transpose()?.filter(|count| *count > 0))
     }
 }

@@ -5,10 +5,14 @@ use detcd_os::tls::ListenerFlags;
 
 use super::{unsupported, *};
 
+/// For a member without data.
 pub fn parse(args: &[&str], env: &[(&str, &str)]) -> Result<Flags> {
     let env = env.iter().map(|(key, value)| (key.into(), value.into()));
     match Flags::parse(args.iter().map(OsString::from), env)? {
-        Request::Run(flags) => Ok(*flags),
+        Request::Run(flags) => match flags.bootstrap {
+            Bootstrap::Impossible(error) => Err(error),
+            _ => Ok(*flags),
+        },
         other => panic!("{other:?}"),
     }
 }
@@ -43,15 +47,16 @@ fn a_variable_replaces_a_flag_but_must_not_conflict_with_it() {
 fn unsupported_flags_are_refused_or_have_no_effect() {
     // detcd never ignores a setting that would change what it serves, neither a flag nor a variable.
     let error = parse(&["--discovery=http://a"], &[]).unwrap_err();
-    assert!(error.contains("--discovery=\"http://a\"") && error.contains("not implemented yet"), "{error}");
-    let error = parse(&[], &[("ETCD_DISCOVERY_SRV", "a.example")]).unwrap_err();
-    assert!(error.contains("ETCD_DISCOVERY_SRV") && error.contains("not implemented yet"), "{error}");
+    assert!(error.contains("--discovery=\"http://a\"") && error.contains("not implemented"), "{error}");
+    let error = parse(&[], &[("ETCD_DISCOVERY", "a.example")]).unwrap_err();
+    assert!(error.contains("ETCD_DISCOVERY") && error.contains("not implemented"), "{error}");
     // The default of a flag is always accepted.
     let same = ["--compaction-sleep-interval=10ms", "--cors", "*", "--discovery=", "--name=a"];
     let flags = parse(&same, &[]).unwrap();
     assert_eq!((flags.config.name.as_str(), flags.warnings.len()), ("a", 0));
-    let flags = parse(&["--compaction-batch-limit", "7", "--enable-pprof"], &[("ETCD_MEMORY_MLOCK", "true")]).unwrap();
-    let expected = ["--compaction-batch-limit=7", "--enable-pprof=true", "ETCD_MEMORY_MLOCK=true"];
+    let flags =
+        parse(&["--compaction-batch-limit", "7", "--unsafe-no-fsync"], &[("ETCD_MEMORY_MLOCK", "true")]).unwrap();
+    let expected = ["--compaction-batch-limit=7", "--unsafe-no-fsync=true", "ETCD_MEMORY_MLOCK=true"];
     assert_eq!(flags.warnings, expected.map(|flag| format!("{flag} has no effect")));
     let former = parse(&["--experimental-watch-progress-notify-interval=5s"], &[]).unwrap();
     assert_eq!(former.config.watch_progress_ms, 5_000);
@@ -91,7 +96,7 @@ fn a_configuration_file_replaces_flags_and_variables() {
             auto-tls: true
         cipher-suites: [TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384]
         log-outputs: [stderr, stdout]
-        enable-pprof: true
+        memory-mlock: yes
         proxy: 'off'
     ";
     let flags = parse_file(text, &["--name=other"], &[("ETCD_DATA_DIR", "elsewhere"), ("ETCD_PORT", "1")]).unwrap();
@@ -106,7 +111,7 @@ fn a_configuration_file_replaces_flags_and_variables() {
     assert_eq!((own.dir.to_str(), &own.hosts), (Some("/var/lib/etcd/fixtures/peer"), &vec!["127.0.0.1".to_owned()]));
     assert_eq!((flags.tls.protocol.suites.len(), flags.log.outputs.len()), (2, 2));
     let parts =
-        ["--name is ignored", "ETCD_DATA_DIR is ignored", ".yml: enable-pprof=true has no", ".yml: proxy is ignored"];
+        ["--name is ignored", "ETCD_DATA_DIR is ignored", ".yml: memory-mlock=true has no", ".yml: proxy is ignored"];
     assert_eq!(flags.warnings.len(), parts.len(), "{:?}", flags.warnings);
     for part in parts {
         assert!(flags.warnings.iter().any(|warning| warning.contains(part)), "{part}: {:?}", flags.warnings);
@@ -121,12 +126,19 @@ fn a_configuration_file_may_be_empty_or_json() {
 }
 
 #[test]
+fn a_text_in_a_configuration_file_stays_as_it_was_written() {
+    for name in ["01", "1.10", "no", "1e3", "0x1f"] {
+        assert_eq!(parse_file(&format!("name: {name}"), &[], &[]).unwrap().config.name, name);
+    }
+}
+
+#[test]
 fn errors_name_the_wrong_key_of_the_configuration_file() {
     for (text, parts) in [
         ("name: [", &["--config-file", "not valid YAML: line 1"][..]),
         ("- name", &["not valid YAML"]),
         ("heartbeat-interval: soon", &["etcd.yml: heartbeat-interval=\"soon\" is not a number"]),
-        ("discovery: x", &["etcd.yml: discovery=", "not implemented yet"]),
+        ("discovery: x", &["etcd.yml: discovery=", "not implemented"]),
         ("name: {first: m1}", &["etcd.yml: name must have", "must have a text"]),
         ("client-transport-security: {crl-file: x, cert-file: [{}]}", &["etcd.yml: cert-file must have"]),
     ] {
@@ -169,7 +181,7 @@ fn the_quota_and_the_retention_are_those_of_etcd() {
     for (args, part) in [
         (["--quota-backend-bytes=8GB", "--name=a"], "a number of bytes"),
         (["--auto-compaction-retention=1 day", "--name=a"], "a number of hours"),
-        (["--auto-compaction-mode=revision", "--auto-compaction-retention=1h"], "a number of revisions"),
+        (["--auto-compaction-mode=revision", "--auto-compaction-retention=all"], "a number of revisions"),
         (["--auto-compaction-mode=size", "--name=a"], "neither periodic nor revision"),
     ] {
         let error = parse(&args, &[]).unwrap_err();
@@ -205,7 +217,7 @@ fn features_are_turned_on_by_their_present_and_former_names() {
     for (gates, part) in [
         ("InitialCorruptCheck", "Name=true"),
         ("Corruption=true", "no feature \"Corruption\""),
-        ("StopGRPCServiceOnDefrag=true", "not implemented"),
+        ("AllAlpha=true", "SetMemberLocalAddr=true is not implemented"),
     ] {
         let error = parse(&["--feature-gates", gates], &[]).unwrap_err();
         assert!(error.contains(part), "{error}");
@@ -216,7 +228,7 @@ fn features_are_turned_on_by_their_present_and_former_names() {
 fn metrics_are_basic_or_extensive() {
     assert!(!parse(&[], &[]).unwrap().config.extensive_metrics);
     assert!(parse(&["--metrics=extensive"], &[]).unwrap().config.extensive_metrics);
-    assert!(parse(&["--metrics=all"], &[]).unwrap_err().contains("neither basic nor extensive"));
+    assert!(parse(&["--metrics=all"], &[]).unwrap().warnings[0].contains("neither basic nor extensive"));
 }
 
 #[test]
@@ -234,7 +246,7 @@ fn errors_name_the_wrong_flag() {
         assert!(error.contains(part), "{error}");
         assert!(!error.contains('\n'));
     }
-    check(&["--nmae=a"], "unknown flag --nmae");
+    check(&["--nmae=a"], "unknown flag --nmae; did you mean name?");
     check(&["start"], "\"start\" is not a flag");
     check(&["--pre-vote", "false"], "write --pre-vote=false");
     let both =
@@ -253,13 +265,16 @@ fn errors_name_the_wrong_flag() {
     check(&["--listen-client-urls=http://a:1"], "--advertise-client-urls");
     check(&["--listen-client-urls=127.0.0.1:2379"], "--listen-client-urls: \"127.0.0.1:2379\" is not a URL");
     check(&["--listen-peer-urls=localhost:2380"], "is not a URL");
-    check(&["--listen-peer-urls="], "--listen-peer-urls: \"\" is not a URL");
+    check(&["--listen-peer-urls=http://x:1,"], "--listen-peer-urls: \"\" is not a URL");
     check(&["--listen-peer-urls=http://127.0.0.1"], "has no port");
     check(&["--listen-peer-urls=http://[::1]"], "has no port");
     check(&["--listen-peer-urls=http://127.0.0.1:99999"], "has port \"99999\"");
-    check(&["--listen-peer-urls=unix://x:1"], "has the scheme unix");
+    check(&["--listen-peer-urls=tcp://x:1"], "has the scheme tcp");
     check(&["--listen-client-urls=unix://", "--advertise-client-urls=http://x:1"], "has no path");
-    check(&["--listen-client-urls=unixs:///run/x", "--advertise-client-urls=http://x:1"], "has the scheme unixs");
+    check(
+        &["--listen-client-urls=unixs:///run/x", "--advertise-client-urls=http://x:1"],
+        "unixs:///run/x needs --cert-file",
+    );
     check(&["--listen-peer-urls=http://x:1/y"], "has a path");
     check(&["--listen-peer-urls=http://:1"], "has no host");
     check(&["--listen-peer-urls=http://::1:2380"], "without brackets");
@@ -271,7 +286,13 @@ fn errors_name_the_wrong_flag() {
     check(&["--heartbeat-interval=300"], "5 times");
     check(&["--initial-cluster-state=exiting"], "neither new nor existing");
     check(&["--log-level=loud"], "--log-level");
-    check(&["--watch-progress-notify-interval=10"], "at least 100ms");
+    check(&["--watch-progress-notify-interval=10"], "is not a duration");
+    check(&["--log-outputs=syslog://x"], "neither a path nor a URL");
+    check(
+        &["--discovery-srv=a.test", "--initial-cluster=a=http://x:1"],
+        "choose one of --initial-cluster and --discovery-srv",
+    );
+    check(&["--discovery-token=a"], "and --discovery-endpoints must be set");
 }
 
 /// Flags of a member with TLS everywhere, except those in `without`, followed by `more`.
@@ -325,7 +346,7 @@ fn durations_are_written_as_in_go() {
     assert_eq!(keep_alive("1h30m30s", "1s500ms"), Ok(custom));
     assert_eq!(keep_alive("1.5h30s", "1499999001ns"), Ok(custom));
     assert_eq!(keep_alive("0", "1s"), Ok(KeepAlive::DEFAULT));
-    for wrong in ["", "5", "s", "1h2", "1x", "-1s", "99999999999999999999s"] {
+    for wrong in ["", "5", "s", "1h2", "1x", "-s", "99999999999999999999s"] {
         let error = keep_alive(wrong, "1s").unwrap_err();
         assert!(error.contains("--grpc-keepalive-interval"), "{error}");
     }
@@ -347,7 +368,7 @@ fn certificates_may_be_restricted() {
 fn a_port_may_serve_http_and_https() {
     let urls = "--listen-client-urls=http://127.0.0.1:1,https://127.0.0.1:1,http://127.0.0.1:3";
     let flags = secured(&["listen-client-urls"], &[urls]).unwrap();
-    assert_eq!(flags.config.listen_client_urls, ["http+https://127.0.0.1:1", "http://127.0.0.1:3"]);
+    assert_eq!(flags.config.listen_client_urls, ["http://127.0.0.1:3", "http+https://127.0.0.1:1"]);
 }
 
 #[test]
@@ -409,7 +430,7 @@ fn errors_name_the_missing_tls_flag() {
 fn help_lists_every_flag_once() {
     let help = super::usage::text();
     let mut flags: Vec<_> = help.split_whitespace().filter_map(|word| word.strip_prefix("--")).collect();
-    for name in ["discovery", "enable-pprof"] {
+    for name in ["discovery", "memory-mlock"] {
         assert!(flags.contains(&name), "{name}");
         assert!(find(name).is_none() && unsupported::find(name).is_some(), "{name}");
     }

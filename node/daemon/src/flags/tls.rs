@@ -1,5 +1,5 @@
 //! Parses the flags about TLS, and checks that they fit together.
-use detcd_node::config::{Config, parse_url};
+use detcd_node::config::{Config, parse_url, socket_path};
 use detcd_os::tls::{IdentityFiles, ListenerFlags, NamedFile, Protocol, RestrictionFlags, SelfSigned, TlsFlags};
 
 use super::{Result, Values};
@@ -54,23 +54,25 @@ fn is_https(url: &str) -> bool {
     parse_url(url).is_some_and(|(_, tls)| tls)
 }
 
+/// Fails if this member could not verify one of the initial members.
+pub fn check_peers(config: &Config, flags: &TlsFlags) -> Result<()> {
+    let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
+    match others.flat_map(|member| &member.peer_urls).find(|url| is_https(url)) {
+        Some(url) if flags.peer.trusted_ca.is_none() && flags.peer.self_signed.is_none() => Err(format!(
+            "--initial-cluster: the peer {url} can be verified only with --peer-trusted-ca-file, the file of the CA that signed its certificate"
+        )),
+        _ => Ok(()),
+    }
+}
+
 impl Values {
     pub fn tls(&mut self, config: &Config) -> Result<TlsFlags> {
-        let flags = TlsFlags {
+        Ok(TlsFlags {
             client: self.side(&CLIENT, config)?,
             peer: self.side(&PEER, config)?,
             skip_address_check: self.switch("peer-skip-client-san-verification")?,
             protocol: self.protocol()?,
-        };
-        let others = config.initial_cluster.iter().filter(|member| member.name != config.name);
-        let https_peer = others.flat_map(|member| &member.peer_urls).find(|url| is_https(url));
-        match https_peer {
-            Some(url) if flags.peer.trusted_ca.is_none() && flags.peer.self_signed.is_none() => Err(format!(
-                "--initial-cluster: the peer {url} can be verified only with --peer-trusted-ca-file, the file of the \
-                 CA that signed its certificate"
-            )),
-            _ => Ok(flags),
-        }
+        })
     }
 
     fn protocol(&mut self) -> Result<Protocol> {
@@ -167,7 +169,7 @@ impl Values {
             flag: self.shown(names.auto),
             dir: config.data_dir.join("fixtures").join(names.kind),
             hosts: urls.iter().filter_map(|(_, url)| host_of(url)).map(str::to_owned).collect(),
-            years: self.number("self-signed-cert-validity", 1, 100)? as u32,
+            years: self.number("self-signed-cert-validity", u64::from(!self.is_file), 100)?.max(1) as u32,
         })
     }
 
@@ -187,8 +189,9 @@ impl Values {
             let [common_names, hosts] = [names.allowed_common_names, names.allowed_hosts].map(|name| self.shown(name));
             return Err(format!("{common_names} and {hosts} do not go together; use one of them"));
         }
-        let given =
-            [names.crl, names.allowed_common_names, names.allowed_hosts].into_iter().find(|name| self.is_given(name));
+        let given = [names.crl, names.allowed_common_names, names.allowed_hosts]
+            .into_iter()
+            .find(|name| !self.text(name).is_empty());
         match given {
             Some(name) if self.text(names.trusted_ca).is_empty() => Err(format!(
                 "{} needs --{}, because without it no {} needs a certificate",
@@ -213,10 +216,11 @@ impl Values {
 
 fn host_of(url: &str) -> Option<&str> {
     let (address, _) = parse_url(url)?;
-    Some(address.rsplit_once(':')?.0.trim_matches(['[', ']']))
+    Some(address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']))
 }
 
 fn is_loopback(url: &str) -> bool {
-    host_of(url)
-        .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback()))
+    socket_path(url).is_some()
+        || host_of(url)
+            .is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: std::net::IpAddr| ip.is_loopback()))
 }

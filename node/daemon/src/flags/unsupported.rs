@@ -20,17 +20,7 @@ const fn refused(name: &'static str, flags: &'static [(&'static str, &'static st
 }
 
 const SUBJECTS: &[Subject] = &[
-    refused(
-        "clusters",
-        &[
-            ("max-learners", "1"),
-            ("discovery", ""),
-            ("discovery-endpoints", ""),
-            ("discovery-srv", ""),
-            ("discovery-srv-name", ""),
-            ("discovery-token", ""),
-        ],
-    ),
+    refused("discovery by the v2 API", &[("discovery", "")]),
     ignored("the gateway's connection to its own member", &[("client-cert-file", ""), ("client-key-file", "")]),
     ignored(
         "etcd's backend and compaction",
@@ -63,11 +53,10 @@ const SUBJECTS: &[Subject] = &[
         ],
     ),
     ignored(
-        "warnings, tracing and profiles",
+        "warnings and tracing",
         &[
             ("warning-apply-duration", "100ms"),
             ("warning-unary-request-duration", "300ms"),
-            ("enable-pprof", "false"),
             ("enable-distributed-tracing", "false"),
             ("distributed-tracing-address", "localhost:4317"),
             ("distributed-tracing-instance-id", ""),
@@ -75,22 +64,25 @@ const SUBJECTS: &[Subject] = &[
             ("distributed-tracing-service-name", "etcd"),
         ],
     ),
+    ignored("access to a discovery service of the v2 API", &[("discovery-fallback", "exit"), ("discovery-proxy", "")]),
     ignored(
-        "access to a discovery service",
+        "what etcd ignores, too",
         &[
-            ("discovery-cacert", ""),
-            ("discovery-cert", ""),
-            ("discovery-dial-timeout", "2s"),
-            ("discovery-fallback", "exit"),
-            ("discovery-insecure-skip-tls-verify", "false"),
-            ("discovery-insecure-transport", "true"),
-            ("discovery-keepalive-time", "2s"),
-            ("discovery-keepalive-timeout", "6s"),
-            ("discovery-key", ""),
-            ("discovery-password", ""),
-            ("discovery-proxy", ""),
-            ("discovery-request-timeout", "5s"),
-            ("discovery-user", ""),
+            ("cluster-active-size", "false"),
+            ("cluster-remove-delay", "false"),
+            ("cluster-sync-interval", "false"),
+            ("config", "false"),
+            ("force", "false"),
+            ("max-result-buffer", "false"),
+            ("max-retry-attempts", "false"),
+            ("peer-election-timeout", "false"),
+            ("peer-heartbeat-interval", "false"),
+            ("retry-interval", "false"),
+            ("snapshot", "false"),
+            ("test.coverprofile", "false"),
+            ("test.outputdir", "false"),
+            ("v", "false"),
+            ("vv", "false"),
         ],
     ),
 ];
@@ -128,14 +120,14 @@ impl Unsupported {
         }
         let remedy =
             if default.is_empty() { String::new() } else { format!(", or set it to etcd's default {default:?}") };
-        Err(format!("{shown}={value:?}: this flag of etcd is not implemented yet; leave it out{remedy}"))
+        Err(format!("{shown}={value:?}: this flag of etcd is not implemented; leave it out{remedy}"))
     }
 }
 
 /// The lists for `--help`, by subject.
 pub fn help() -> String {
     let titles = [
-        (false, "Not implemented yet. These flags of etcd are accepted with etcd's default only:"),
+        (false, "Not implemented. These flags of etcd are accepted with etcd's default only:"),
         (true, "Without effect. These flags of etcd are accepted and ignored, with a warning:"),
     ];
     let list = |(is_ignored, title): (bool, &str)| {

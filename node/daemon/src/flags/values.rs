@@ -1,8 +1,7 @@
 //! The values of all flags, and their conversion to numbers, durations and URLs.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use detcd_node::config::{parse_duration, parse_switch, parse_url};
-use detcd_os::net::socket_path;
+use detcd_node::config::{normal_url, parse_duration, parse_integer, parse_switch, parse_url};
 
 use super::{
     Result, unsupported,
@@ -31,6 +30,16 @@ pub struct Values {
 
 pub fn find(name: &str) -> Option<&'static Flag> {
     FLAGS.iter().find(|flag| flag.name == name)
+}
+
+/// What to do about a name that no flag has.
+pub fn advice_for_unknown(name: &str) -> String {
+    const MISTAKES_MAX: usize = 2;
+    let near = FLAGS.iter().map(|flag| (strsim::osa_distance(&name.replace('_', "-"), flag.name), flag.name)).min();
+    match near.filter(|(mistakes, _)| *mistakes <= MISTAKES_MAX) {
+        Some((_, name)) => format!("did you mean {name}?"),
+        None => "see --help for the list of flags".into(),
+    }
 }
 
 /// Whether the flag may stand without a value, meaning true. `None` if etcd has no such flag.
@@ -67,18 +76,15 @@ pub fn canonical(name: &str) -> &str {
     name.strip_prefix("experimental-").filter(|name| ONCE_EXPERIMENTAL.contains(name)).unwrap_or(name)
 }
 
-/// Flags whose URLs may name Unix sockets.
-const MAY_BE_UNIX: [&str; 3] = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"];
-
 /// Describes what is wrong with a URL.
 fn url_error(url: &str) -> String {
     let example = "a URL such as http://127.0.0.1:2379";
     let Some((scheme, rest)) = url.split_once("://") else { return format!("is not {example}") };
-    if scheme == "unix" && rest.is_empty() {
+    if ["unix", "unixs"].contains(&scheme) {
         return "has no path; expected a URL such as unix:///run/etcd.sock".into();
     }
     if !["http", "https"].contains(&scheme) {
-        return format!("has the scheme {scheme}; expected http or https");
+        return format!("has the scheme {scheme}; expected http, https, unix or unixs");
     }
     if rest.contains('/') {
         return format!("has a path; expected {example}");
@@ -108,6 +114,8 @@ impl Values {
         };
         match self.given.get_mut(flag.name) {
             Some(features) if flag.name == "feature-gates" => features.value += &format!(",{}", setting.value),
+            // As in etcd, an empty list of URLs changes nothing.
+            Some(_) if flag.name.ends_with("-urls") && setting.value.is_empty() => {}
             _ => drop(self.given.insert(flag.name, setting)),
         }
         Ok(())
@@ -127,9 +135,16 @@ impl Values {
         self.given.get(name).map_or_else(|| format!("--{name}"), |given| given.shown.clone())
     }
 
+    /// Go takes `08` for a wrong octal number. It can only mean 8.
+    pub fn integer(&self, name: &str) -> Option<i128> {
+        let text = self.text(name);
+        parse_integer(&text).or_else(|| text.parse().ok())
+    }
+
     pub fn number(&self, name: &str, min: u64, max: u64) -> Result<u64> {
         let text = self.text(name);
-        let number = text.parse().ok().filter(|number| (min..=max).contains(number));
+        let number =
+            self.integer(name).and_then(|number| number.try_into().ok()).filter(|number| (min..=max).contains(number));
         number.ok_or_else(|| format!("{}={text:?} is not a number from {min} to {max}", self.shown(name)))
     }
 
@@ -138,18 +153,15 @@ impl Values {
         parse_switch(&text).ok_or_else(|| format!("{}={text:?} is neither true nor false", self.shown(name)))
     }
 
-    /// An empty value is allowed only if the flag's default is empty.
+    /// As in etcd, they are sorted, each is there once, and an empty value means the default.
     pub fn urls(&self, name: &str) -> Result<Vec<String>> {
-        let (text, shown) = (self.text(name), self.shown(name));
-        if text.is_empty() && find(name).is_some_and(|flag| flag.default.is_empty()) {
-            return Ok(Vec::new());
+        let text = self.text(name);
+        let text = if text.is_empty() { find(name).expect("the flag is in the table").default } else { &text };
+        let urls = BTreeSet::from_iter(text.split(',').filter(|_| !text.is_empty()).map(normal_url));
+        match urls.iter().find(|url| parse_url(url).is_none()) {
+            Some(url) => Err(format!("{}: {url:?} {}", self.shown(name), url_error(url))),
+            None => Ok(urls.into_iter().collect()),
         }
-        let is_valid = |url| parse_url(url).is_some() || MAY_BE_UNIX.contains(&name) && socket_path(url).is_some();
-        let urls = text.split(',').map(str::trim).map(|url| match is_valid(url) {
-            true => Ok(url.to_owned()),
-            false => Err(format!("{shown}: {url:?} {}", url_error(url))),
-        });
-        urls.collect()
     }
 
     /// What stands between commas.
@@ -158,11 +170,10 @@ impl Values {
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
     }
 
-    /// A duration in milliseconds.
-    pub fn time(&self, name: &str, min: u64) -> Result<u64> {
+    /// A duration in milliseconds. For each flag of etcd, a negative one means the same as 0.
+    pub fn time(&self, name: &str) -> Result<u64> {
         let text = self.text(name);
-        let wrong =
-            || format!("{}={text:?} is not a duration of at least {min}ms, such as 5s or 10m", self.shown(name));
-        parse_duration(&text).filter(|ms| *ms >= min).ok_or_else(wrong)
+        let ms = text.strip_prefix('-').map_or_else(|| parse_duration(&text), |rest| parse_duration(rest).map(|_| 0));
+        ms.ok_or_else(|| format!("{}={text:?} is not a duration such as 5s or 10m", self.shown(name)))
     }
 }

@@ -1,16 +1,24 @@
 //! Logs the events of the node that matter to an operator, in the words of etcd's log where tools look for them.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, io};
 
 use detcd_node::{
     event::{NodeEvent, Role},
-    runtime::host::{Memory, Probe, ProcessStats},
+    runtime::host::{BoxFuture, Memory, Probe, ProcessStats, Profile},
 };
-use detcd_os::{cgroups, memory, process_stats};
+use detcd_os::{cgroups, memory, process_stats, profile};
 use sd_notify::NotifyState;
 use tracing::{error, info, warn};
 
-#[derive(Default)]
-pub struct EventLog(std::sync::Mutex<Quorum>);
+pub struct EventLog {
+    quorum: std::sync::Mutex<Quorum>,
+    has_profiles: bool,
+}
+
+impl EventLog {
+    pub fn new(has_profiles: bool) -> EventLog {
+        EventLog { quorum: std::sync::Mutex::default(), has_profiles }
+    }
+}
 
 impl Probe for EventLog {
     fn note(&self, event: NodeEvent) {
@@ -20,7 +28,10 @@ impl Probe for EventLog {
             NodeEvent::RoleChanged { role: Role::Follower, term, leader } if leader.0 != 0 => {
                 info!(%term, %leader, "following a leader");
             }
-            NodeEvent::PeerConnected { peer } => info!(%peer, "peer became active"),
+            NodeEvent::PeerConnected { peer } => {
+                info!(%peer, "peer became active");
+                info!("remote-peer-id" = %peer, "established TCP streaming connection with remote peer");
+            }
             NodeEvent::PeerLost { peer } => warn!(%peer, "peer became inactive"),
             NodeEvent::SegmentStarted { sequence, first } => info!(sequence, %first, "created a new WAL segment"),
             NodeEvent::CheckpointDone { index } => info!(%index, "saved snapshot"),
@@ -49,7 +60,7 @@ impl Probe for EventLog {
         }
         // Other events are frequent, and must not wait for the lock.
         if Quorum::depends_on(&event) {
-            let notices = self.0.lock().expect("no holder of the lock panics").observe(&event);
+            let notices = self.quorum.lock().expect("no holder of the lock panics").observe(&event);
             notices.into_iter().for_each(Notice::log);
         }
     }
@@ -60,6 +71,10 @@ impl Probe for EventLog {
 
     fn memory(&self) -> Option<Memory> {
         cgroups::memory()
+    }
+
+    fn profile(&self, kind: Profile) -> Option<BoxFuture<'static, io::Result<Vec<u8>>>> {
+        self.has_profiles.then(|| Box::pin(profile::take(kind)) as BoxFuture<'static, _>)
     }
 }
 

@@ -2,8 +2,10 @@
 //!
 //! Uses no other part of this crate.
 pub mod events;
+pub mod fatal;
 mod file;
 pub mod limits;
+pub mod settings;
 
 use std::{
     fmt::{self, Write as _},
@@ -44,10 +46,9 @@ pub enum Output {
     File(PathBuf),
 }
 
-impl LogOptions {
-    /// Whether all lines go to standard error.
-    pub fn is_on_stderr(&self) -> bool {
-        self.outputs.contains(&Output::Stderr)
+impl Default for LogOptions {
+    fn default() -> LogOptions {
+        LogOptions { level: Level::INFO, json: true, outputs: vec![Output::Stderr], rotation: None }
     }
 }
 
@@ -105,6 +106,7 @@ where
         let mut fields = Fields::default();
         event.record(&mut fields);
         let level = match *metadata.level() {
+            Level::ERROR if metadata.target() == fatal::TARGET => "fatal",
             Level::ERROR => "error",
             Level::WARN => "warn",
             Level::INFO => "info",
@@ -115,12 +117,11 @@ where
         let ts = timestamp();
         let caller = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
         if self.json {
-            let mut line = Map::new();
-            for (key, value) in [("level", level), ("ts", &ts), ("caller", &caller), ("msg", message)] {
-                line.insert(key.to_owned(), value.into());
-            }
-            line.append(&mut fields.0);
-            return writeln!(out, "{}", Value::Object(line));
+            // In etcd's order, because patterns for its lines begin with `{"level":`.
+            let [caller, message] = [&caller, message].map(Value::from);
+            write!(out, r#"{{"level":"{level}","ts":"{ts}","caller":{caller},"msg":{message}"#)?;
+            fields.0.iter().try_for_each(|(key, value)| write!(out, r#","{key}":{value}"#))?;
+            return writeln!(out, "}}");
         }
         write!(out, "{ts}\t{}\t{message}", level.to_uppercase())?;
         for (key, value) in &fields.0 {
@@ -140,7 +141,9 @@ impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = String::new();
         let _ = write!(text, "{value:?}"); // a String accepts every write
-        self.0.insert(field.name().to_owned(), text.into());
+        // etcd's fields with URLs are lists.
+        let list = field.name().ends_with("-urls").then(|| serde_json::from_str(&text).ok()).flatten();
+        self.0.insert(field.name().to_owned(), list.unwrap_or_else(|| text.into()));
     }
 
     fn record_str(&mut self, field: &Field, value: &str) {

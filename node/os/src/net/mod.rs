@@ -1,25 +1,24 @@
-//! The daemon's network: TCP, with TLS where a URL has the scheme https, and Unix sockets for clients.
+//! The daemon's network: TCP and Unix sockets, with TLS where a URL has the scheme https or unixs.
 //!
-//! May use `tcp` and `tls`.
+//! May use `socket`, `tcp` and `tls`.
 mod connection_limit;
-mod unix;
 
 use std::{io, net::SocketAddr, time::Duration};
 
 use detcd_core::limits::TLS_HANDSHAKE_TIMEOUT_MS;
 use detcd_node::{
-    config::parse_url,
+    config::{parse_url, socket_path},
     runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net, Origin},
 };
 use tokio::{
-    net::{TcpListener, TcpStream, lookup_host},
+    net::{UnixStream, lookup_host},
     time::timeout,
 };
 
-pub use self::unix::socket_path;
-use self::{connection_limit::ConnectionLimit, unix::UnixListener};
+use self::connection_limit::ConnectionLimit;
 use crate::{
-    tcp::{self, Movable},
+    socket::Acceptor,
+    tcp,
     tls::{Bounds, Handshakes, Tls},
 };
 
@@ -39,21 +38,24 @@ impl Sockets {
         Sockets { tls, limit: ConnectionLimit::for_files(files_max), moves_clients, connect_timeout }
     }
 
-    async fn connect_tcp(&self, address: &str) -> io::Result<TcpStream> {
-        in_time(self.connect_timeout, tcp::connect(address)).await
+    async fn dial(&self, url: &str, address: &str) -> io::Result<Io> {
+        Ok(match socket_path(url) {
+            Some(path) => Box::new(in_time(self.connect_timeout, UnixStream::connect(path)).await?),
+            None => Box::new(in_time(self.connect_timeout, tcp::connect(address)).await?),
+        })
     }
 }
 
 impl Net for Sockets {
     fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
-            if let Some(path) = socket_path(url) {
-                return Ok(self.limit.apply(role, Box::new(UnixListener::new(path)?)));
-            }
             // A URL `http+https://` is for clients with TLS and for those without.
             let also_plain = url.strip_prefix("http+");
             let (address, is_https) = split(also_plain.unwrap_or(url))?;
-            let listener = tcp::listen(preferred(lookup_host(address).await?)?)?;
+            let listener = match socket_path(url) {
+                Some(path) => Acceptor::unix(path)?,
+                None => Acceptor::Tcp(tcp::listen(preferred(lookup_host(address).await?)?)?),
+            };
             let moves = self.moves_clients && role == ConnectionKind::Client;
             let listener: Box<dyn Listener> = if is_https {
                 let mut handshakes = Handshakes::new(listener, &self.tls, role, moves, Bounds::DEFAULT)?;
@@ -69,9 +71,9 @@ impl Net for Sockets {
     fn connect<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>> {
         Box::pin(async move {
             let (address, is_https) = split(url)?;
-            let connecting = self.connect_tcp(address);
+            let connecting = self.dial(url, address);
             if !is_https {
-                return Ok(Box::new(connecting.await?) as Io);
+                return connecting.await;
             }
             let time = self.connect_timeout + Duration::from_millis(TLS_HANDSHAKE_TIMEOUT_MS);
             in_time(time, self.tls.connect(address, connecting)).await
@@ -113,7 +115,7 @@ fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAd
 }
 
 struct PlainListener {
-    listener: TcpListener,
+    listener: Acceptor,
     /// Whether its connections are served by another thread.
     moves: bool,
 }
@@ -126,15 +128,14 @@ impl Listener for PlainListener {
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            let origin = Origin { address: Some(from), ..Origin::default() };
-            Ok((Box::new(Movable::new(stream, self.moves)?) as Io, origin))
+            Ok((stream.into_io(self.moves)?, Origin { address: from, ..Origin::default() }))
         })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::TcpSocket;
+    use tokio::net::{TcpSocket, TcpStream};
 
     use super::*;
 

@@ -1,12 +1,12 @@
 //! TLS for `etcdctl`. It accepts the same certificates as a member that connects to a peer.
-use std::{env, io, path::PathBuf, sync::Arc};
+use std::{env, fs, io, path::PathBuf, sync::Arc};
 
 use detcd_node::runtime::host::Io;
-use rustls::{CertificateError, ClientConfig, Error, client::danger::ServerCertVerifier};
+use rustls::{CertificateError, ClientConfig, Error, client::danger::ServerCertVerifier, pki_types::CertificateDer};
 use tokio_rustls::TlsConnector;
 
 use super::{
-    IdentityFiles, NamedFile, Protocol, RestrictionFlags, Result, failure, identity::Identity,
+    IdentityFiles, NamedFile, Protocol, RestrictionFlags, Result, failure, identity::Identity, pem,
     self_signed::AcceptAnyServer, server_name, verify::Verifier,
 };
 
@@ -17,6 +17,7 @@ const BUNDLES: [&str; 4] = [
     "/etc/ssl/ca-bundle.pem",
     "/etc/ssl/cert.pem",
 ];
+const DIRECTORIES: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
 
 #[derive(Debug, Clone, Default)]
 pub struct ClientFlags {
@@ -36,8 +37,10 @@ impl Connector {
         let verifier: Arc<dyn ServerCertVerifier> = if flags.skips_verification {
             Arc::new(AcceptAnyServer(provider.clone()))
         } else {
-            let file = flags.trusted_ca.clone().or_else(bundle).ok_or("this machine trusts no CA; use --cacert")?;
-            Verifier::read(&file, &RestrictionFlags::default(), &provider)?
+            match &flags.trusted_ca {
+                Some(file) => Verifier::read(file, &RestrictionFlags::default(), &provider)?,
+                None => Verifier::of_usable(authorities_of_machine()?, &provider)?,
+            }
         };
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| format!("TLS cannot be set up: {error}"))?;
@@ -65,6 +68,20 @@ fn describe(error: &io::Error) -> String {
         }
         _ => failure::describe(error, "invalid certificate"),
     }
+}
+
+/// As in Go: those of one bundle, and of all files in some directories.
+fn authorities_of_machine() -> Result<Vec<CertificateDer<'static>>> {
+    let mut all = bundle().map(|file| pem::certificates(&file)).transpose()?.unwrap_or_default();
+    let directories = env::var_os("SSL_CERT_DIR").filter(|list| !list.is_empty()).unwrap_or_else(|| DIRECTORIES.into());
+    for entry in env::split_paths(&directories).flat_map(fs::read_dir).flatten().flatten() {
+        all.extend(
+            pem::certificates(&NamedFile { flag: "SSL_CERT_DIR".into(), path: entry.path() }).unwrap_or_default(),
+        );
+    }
+    all.sort_by(|one, other| one[..].cmp(other));
+    all.dedup();
+    if all.is_empty() { Err("this machine trusts no CA; use --cacert".into()) } else { Ok(all) }
 }
 
 fn bundle() -> Option<NamedFile> {

@@ -15,7 +15,7 @@ use detcd_core::limits::{TLS_HANDSHAKE_SLOT_MS, TLS_HANDSHAKE_TIMEOUT_MS, TLS_HA
 use detcd_node::runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Origin};
 use rustls::{ServerConfig, ServerConnection};
 use tokio::{
-    net::{TcpListener, TcpStream},
+    io::Interest,
     sync::Semaphore,
     task::{AbortHandle, JoinError, JoinSet, spawn_blocking},
     time::{Instant, sleep_until, timeout},
@@ -23,10 +23,10 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{Tls, failure::describe, names, restrictions};
-use crate::tcp::Movable;
+use crate::socket::{Acceptor, Socket};
 
 pub struct Handshakes {
-    listener: TcpListener,
+    listener: Acceptor,
     handshake: Handshake,
     role: ConnectionKind,
     bounds: Bounds,
@@ -55,19 +55,19 @@ impl Bounds {
 
 struct InProgress {
     since: Instant,
-    from: SocketAddr,
+    from: Option<SocketAddr>,
     task: AbortHandle,
 }
 
 struct Outcome {
     number: u64,
-    from: SocketAddr,
+    from: Option<SocketAddr>,
     result: io::Result<(Io, Origin)>,
 }
 
 impl Handshakes {
     pub fn new(
-        listener: TcpListener,
+        listener: Acceptor,
         tls: &Tls,
         role: ConnectionKind,
         moves: bool,
@@ -95,7 +95,7 @@ impl Handshakes {
         self.handshake.accepts_plain = accepts_plain;
     }
 
-    fn start(&mut self, stream: TcpStream, from: SocketAddr) {
+    fn start(&mut self, stream: Socket, from: Option<SocketAddr>) {
         let (number, since) = (self.started, Instant::now());
         self.started += 1;
         let work = timeout(self.bounds.time, self.handshake.clone().run(stream, from));
@@ -127,7 +127,8 @@ impl Handshakes {
         );
     }
 
-    fn log_rejection(&mut self, from: SocketAddr, error: &io::Error) {
+    fn log_rejection(&mut self, from: Option<SocketAddr>, error: &io::Error) {
+        let from = from.map_or_else(|| "a Unix socket".to_owned(), |from| from.to_string());
         // Port scans and health checks close the connection at once. They are not worth a warning.
         if error.kind() == io::ErrorKind::UnexpectedEof {
             tracing::debug!("remote-addr" = %from, "a connection ended before its handshake");
@@ -167,7 +168,7 @@ impl Listener for Handshakes {
                     accepted = self.listener.accept(), if !full => {
                         let (stream, from) = accepted?;
                         // A listener for both families sees IPv4 addresses as IPv6 ones.
-                        self.start(stream, SocketAddr::new(from.ip().to_canonical(), from.port()));
+                        self.start(stream, from.map(|from| SocketAddr::new(from.ip().to_canonical(), from.port())));
                     }
                     () = sleep_until(share_ends), if full => self.cancel_oldest(),
                 }
@@ -188,27 +189,24 @@ struct Handshake {
 }
 
 impl Handshake {
-    async fn run(self, stream: TcpStream, from: SocketAddr) -> io::Result<(Io, Origin)> {
+    async fn run(self, stream: Socket, from: Option<SocketAddr>) -> io::Result<(Io, Origin)> {
         if self.accepts_plain && !begins_with_tls(&stream).await? {
-            return Ok((
-                Box::new(Movable::new(stream, self.moves)?),
-                Origin { address: Some(from), ..Origin::default() },
-            ));
+            return Ok((stream.into_io(self.moves)?, Origin { address: from, ..Origin::default() }));
         }
         let connection = self.shake_hands(&stream).await?;
         let acceptor = TlsAcceptor::from(self.config.clone());
         // The handshake is complete, so the acceptor has nothing left to do.
-        let stream = Movable::new(stream, self.moves)?;
+        let stream = stream.into_io(self.moves)?;
         let stream = acceptor.accept_with(stream, |new| *new = connection).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
         let name = certificate.as_ref().and_then(restrictions::common_name).filter(|name| !name.is_empty());
-        if let Some(certificate) = certificate.filter(|_| self.check_names) {
+        if let (Some(certificate), Some(from)) = (certificate.filter(|_| self.check_names), from) {
             names::check(&certificate, from.ip()).await?;
         }
-        Ok((Box::new(stream), Origin { address: Some(from), certificate_name: name, ..Origin::default() }))
+        Ok((Box::new(stream), Origin { address: from, certificate_name: name, ..Origin::default() }))
     }
 
-    async fn shake_hands(&self, stream: &TcpStream) -> io::Result<ServerConnection> {
+    async fn shake_hands(&self, mut stream: &Socket) -> io::Result<ServerConnection> {
         let mut connection = ServerConnection::new(self.config.clone()).map_err(io::Error::other)?;
         let mut has_signed = false;
         loop {
@@ -216,8 +214,8 @@ impl Handshake {
             if !connection.is_handshaking() {
                 return Ok(connection);
             }
-            stream.readable().await?;
-            match connection.read_tls(&mut NonBlocking(stream)) {
+            stream.ready(Interest::READABLE).await?;
+            match connection.read_tls(&mut stream) {
                 Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
@@ -247,40 +245,23 @@ impl Handshake {
     }
 }
 
-async fn begins_with_tls(stream: &TcpStream) -> io::Result<bool> {
+async fn begins_with_tls(stream: &Socket) -> io::Result<bool> {
     const HANDSHAKE: u8 = 22;
+    // Only a port can have two URLs.
+    let Socket::Tcp(stream) = stream else { return Ok(true) };
     let mut first = [0];
     Ok(stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE)
 }
 
-async fn send_all(connection: &mut ServerConnection, stream: &TcpStream) -> io::Result<()> {
+async fn send_all(connection: &mut ServerConnection, mut stream: &Socket) -> io::Result<()> {
     while connection.wants_write() {
-        stream.writable().await?;
-        match connection.write_tls(&mut NonBlocking(stream)) {
+        stream.ready(Interest::WRITABLE).await?;
+        match connection.write_tls(&mut stream) {
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
             _ => {}
         }
     }
     Ok(())
-}
-
-/// A socket whose operations fail with [`io::ErrorKind::WouldBlock`] instead of waiting.
-struct NonBlocking<'a>(&'a TcpStream);
-
-impl io::Read for NonBlocking<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        self.0.try_read(buffer)
-    }
-}
-
-impl io::Write for NonBlocking<'_> {
-    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
-        self.0.try_write(buffer)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
 }
 
 /// Limits the rate of log lines: a burst, then one line per interval.

@@ -10,7 +10,7 @@
 //!
 //! TLS 1.2 and 1.3 are supported. Sessions are not resumed, so that the certificate of every connection is verified.
 //!
-//! May use `tcp`.
+//! May use `socket` and `tcp`.
 pub mod client;
 mod failure;
 mod handshakes;
@@ -28,12 +28,11 @@ mod verify;
 
 use std::{io, path::PathBuf, sync::Arc};
 
-use detcd_node::runtime::host::{ConnectionKind, Io};
+use detcd_node::runtime::host::{ConnectionKind, Io, Stream};
 use rustls::{
     ClientConfig, ServerConfig, SupportedProtocolVersion, client::Resumption, crypto::CryptoProvider,
     pki_types::ServerName, server::NoServerSessionStorage,
 };
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 pub use self::{
@@ -117,7 +116,11 @@ impl Tls {
     }
 
     /// Does the handshake with a peer at `host:port` and verifies its certificate against the CA and the host.
-    pub async fn connect(&self, address: &str, stream: impl Future<Output = io::Result<TcpStream>>) -> io::Result<Io> {
+    pub async fn connect<S: Stream>(
+        &self,
+        address: &str,
+        stream: impl Future<Output = io::Result<S>>,
+    ) -> io::Result<Io> {
         let config = self.connector.clone().ok_or_else(|| {
             let text = "an https:// peer can be verified only with --peer-trusted-ca-file";
             io::Error::new(io::ErrorKind::Unsupported, text)

@@ -67,6 +67,19 @@ impl Verifier {
         Ok(Arc::new(Verifier { trusted, subjects, restrictions, provider: provider.clone() }))
     }
 
+    /// For the CAs of a machine. Those that cannot be used are left out.
+    pub fn of_usable(
+        mut trusted: Vec<CertificateDer<'static>>,
+        provider: &Arc<CryptoProvider>,
+    ) -> super::Result<Arc<Verifier>> {
+        trusted.retain(|certificate| {
+            parse(certificate).is_ok()
+                && RootCertStore::empty().add(policies::readable(certificate).into_owned()).is_ok()
+        });
+        let restrictions = Restrictions::load(&RestrictionFlags::default())?;
+        Ok(Arc::new(Verifier { trusted, subjects: Vec::new(), restrictions, provider: provider.clone() }))
+    }
+
     /// The CAs that may issue certificates now.
     fn authorities(&self, now: UnixTime) -> Result<RootCertStore> {
         let (mut authorities, mut expired) = (RootCertStore::empty(), None);

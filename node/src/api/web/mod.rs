@@ -1,6 +1,7 @@
 //! Plain HTTP at the URLs for clients: the JSON gateway, and the `pages` for monitoring. Browsers may be limited, as in etcd.
 pub mod gateway;
 pub mod pages;
+pub mod profiles;
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use http::{
         ORIGIN,
     },
 };
-use hyper::body::Incoming;
 use tonic::body::Body;
 
-use self::pages as plain;
+use self::{gateway::websocket, pages as plain};
 use super::Api;
+use crate::net::http2::late_data;
 
 /// What is served at a URL for clients.
 #[derive(Debug, Clone, Copy)]
@@ -26,7 +27,7 @@ pub struct Served {
     pub has_tls: bool,
 }
 
-pub async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Response<Body> {
+pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::Request>) -> Response<Body> {
     if !served.http {
         let text = "This URL serves only gRPC. Use one of --listen-client-http-urls.\n";
         return plain::text(StatusCode::NOT_FOUND, plain::PLAIN, text.to_owned());
@@ -55,6 +56,14 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) 
     };
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
+    } else if is_for_gateway && websocket::is_asked_for(&request) {
+        // A browser lets every web site open one, and read the answers.
+        if request.headers().contains_key(ORIGIN) && origin.is_none() {
+            return plain::text(StatusCode::FORBIDDEN, plain::PLAIN, "This web site is not in --cors.\n".into());
+        }
+        websocket::accept(&api, request)
+    } else if profiles::PATHS.contains(&request.uri().path()) {
+        profiles::respond(&*api.host.probe, request.uri()).await
     } else if is_for_gateway {
         gateway::respond(api, request).await
     } else {

@@ -3,7 +3,7 @@
 //! A member may answer a call before it has the whole request: a learner rejects most calls, and a stream of renewals ends when the leader is
 //! lost. If the request was dropped then, h2 would reset its stream and count every frame that was on its way against the connection. After some
 //! thousand of them, however long that takes, it would end the connection. So the rest is read until the client ends the stream, as it does when
-//! it gets the answer.
+//! it gets the answer. Some clients of plain HTTP, such as curl, also drop an answer if its stream is reset.
 use std::{
     future::{pending, poll_fn},
     pin::{Pin, pin},
@@ -75,11 +75,14 @@ pub struct Request {
     /// `None` after its end.
     body: Option<Incoming>,
     late: Arc<LateData>,
+    /// With HTTP/1, hyper ends the connection in place of the stream.
+    is_http2: bool,
 }
 
 impl Request {
-    pub fn new(body: Incoming, late: Arc<LateData>) -> Request {
-        Request { body: Some(body), late }
+    pub fn wrap(request: http::Request<Incoming>, late: Arc<LateData>) -> http::Request<Request> {
+        let is_http2 = request.version() == http::Version::HTTP_2;
+        request.map(|body| Request { body: Some(body), late, is_http2 })
     }
 }
 
@@ -107,7 +110,7 @@ impl Body for Request {
 
 impl Drop for Request {
     fn drop(&mut self) {
-        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else { return };
+        let Some(body) = self.body.take().filter(|body| self.is_http2 && !body.is_end_stream()) else { return };
         if let Some(new) = &mut *self.late.new.lock() {
             new.push(body);
             self.late.waker.wake();

@@ -15,6 +15,7 @@ use detcd_core::{
     event::NodeEvent,
     limits::{PEER_MESSAGE_BYTES_MAX, PEER_READ_BUFFER_BYTES},
     rare::{self, Rare},
+    types::MemberId,
 };
 use http::{Request, Response, StatusCode, request::Builder};
 use http_body_util::{BodyExt, Empty};
@@ -84,12 +85,23 @@ pub async fn keep_dialling(context: Context, peer: Arc<Peer>) {
                 if clock.now().saturating_sub(since) >= LOG_AFTER && logged != Some(kind) {
                     logged = Some(kind);
                     let url = peer.url(attempt);
-                    tracing::warn!(target: "peers", peer = %peer.id, url, %error, "no stream from a peer; trying again");
+                    log_failure(peer.id, &url, &error);
                 }
             }
         }
         attempt += 1;
         clock.sleep(Duration::from_millis(context.handle.limits.peer_redial_ms)).await;
+    }
+}
+
+fn log_failure(peer: MemberId, url: &str, error: &DialError) {
+    match error {
+        // Start scripts wait for etcd's words in this field.
+        DialError::Rejected { reason, .. } if reason == "cluster ID mismatch" => tracing::error!(
+            target: "peers", { "remote-peer-id" = %peer, url, error = reason, advice = "this member's data directory, or that of the peer, is of another cluster" },
+            "request sent was ignored by remote peer due to cluster ID mismatch"
+        ),
+        _ => tracing::warn!(target: "peers", %peer, url, %error, "no stream from a peer; trying again"),
     }
 }
 

@@ -233,7 +233,7 @@ impl Args {
     pub fn list(&self, name: &str) -> Vec<String> {
         let given = self.values.iter().filter(|(given, _)| *given == name).map(|(_, value)| value.to_string_lossy());
         let all = if self.is_given(name) { given.collect::<Vec<_>>().join(",") } else { self.text(name) };
-        all.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+        go::parse_list(&all)
     }
 
     /// The arguments, if there are exactly so many and all are text. `wrong` is the error for another number.

@@ -23,12 +23,12 @@ use tonic::{Request, Status, Streaming, metadata::AsciiMetadataValue};
 use super::{
     calls::{Call, Retry},
     connection::{Connection, NO_ENDPOINT, Place},
-    discovery,
     options::{Login, Options},
     status::{self, MAY_HAVE_HAPPENED, TIMED_OUT},
 };
 use crate::{
     command::Args,
+    dns,
     error::{Error, NO_CONNECTION, Result, describe, warn},
     output::Printer,
 };
@@ -79,7 +79,9 @@ pub async fn discover(args: &Args) -> Result<Options> {
     let domain = args.text("discovery-srv");
     if !domain.is_empty() {
         let is_insecure = args.switch("insecure-discovery");
-        options.endpoints = discovery::endpoints(&domain, &args.text("discovery-srv-name"), is_insecure).await?;
+        let services = dns::services("etcd-client", &args.text("discovery-srv-name"), &domain, is_insecure).await;
+        let services = services.map_err(|text| Error::failed(text).advise(dns::ADVICE))?;
+        options.endpoints = services.into_iter().map(|service| service.url).collect();
         options.server_name = Some(domain).filter(|_| !is_insecure);
     }
     if options.endpoints.iter().all(|endpoint| Place::new(endpoint, false).lacks_port()) {

@@ -1,18 +1,18 @@
 //! `etcdctl`: the list of its commands. Each runs on one thread.
 //!
-//! May use `command`, `completion`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and `utl`.
+//! May use `command`, `completion`, `dns`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and `utl`.
 mod answers;
 mod calls;
 mod child;
 mod client;
 mod commands;
 mod connection;
-mod discovery;
 mod lines;
 mod member_id;
 mod options;
 mod password;
-mod runtime;
+pub mod registry;
+pub mod runtime;
 mod status;
 mod watcher;
 

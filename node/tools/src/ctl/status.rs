@@ -43,7 +43,7 @@ member not found|the ids are in the first column of: member list
 member ID already exist|a member has these peer URLs; see: member list
 Peer URLs already exists|a member has these peer URLs; see: member list
 given member URLs are invalid|a peer URL looks like http://10.0.0.4:2380
-too many learner members|promote or remove the present learner first
+too many learner members|promote or remove a learner first, or raise --max-learners on all members
 can only promote a learner member which is in sync|start the learner, and try again when it has caught up
 unhealthy cluster|voters have been missing in the last five seconds; if a quorum is lost for good, see --force-new-cluster
 request timed out|the request may or may not have taken effect

@@ -25,7 +25,7 @@ use detcd_core::{
     },
     types::{Index, MemberId, Revision, Term},
 };
-use detcd_node::config::{RECORDINGS_DIR, parse_initial_cluster};
+use detcd_node::config::{RECORDINGS_DIR, normal_url, parse_initial_cluster};
 
 use super::{backend::Backend, rows::Rows};
 use crate::{
@@ -92,7 +92,7 @@ fn restore(args: &Args) -> Result<()> {
     let unlisted = || Error::failed(format!("couldn't find local name {name:?} in the initial cluster configuration"));
     let advice = "--name must be in --initial-cluster, with the URLs of --initial-advertise-peer-urls";
     let own = members.iter().find(|member| member.name == name).ok_or_else(|| unlisted().advise(advice))?.clone();
-    let advertised = args.list("initial-advertise-peer-urls");
+    let advertised = Vec::from_iter(args.list("initial-advertise-peer-urls").iter().map(|url| normal_url(url)));
     if !is_same_place(&advertised, &own.peer_urls) {
         let text = format!(
             "--initial-advertise-peer-urls has {}, but --initial-cluster has {}",

@@ -59,6 +59,8 @@ pub struct Availability {
     agreed_at: Nanos,
     /// The highest term of any member when the healthy members last changed.
     highest_term: u64,
+    /// Without them each candidate's term counts for that, too. `raft_rules` checks that it had not heard its leader.
+    has_pre_votes: bool,
     /// The leader was asked to transfer its leadership, or steps down because its disk stalls.
     may_step_down: bool,
     /// Commit indexes of the leader and when it had them, oldest first: those of the last [`CAUGHT_UP`], and one before.
@@ -102,6 +104,7 @@ impl Availability {
             members: PerNode::default(),
             agreed_at: Nanos(0),
             highest_term: 0,
+            has_pre_votes: config.pre_vote,
             may_step_down: false,
             committed: VecDeque::new(),
             checked_at: Nanos(0),
@@ -174,6 +177,9 @@ impl Availability {
                 let leads = *role == Role::Leader;
                 let member = &mut self.members[node];
                 (member.term, member.leads, member.follows) = (term.0, leads, leader.0);
+                if *role == Role::Candidate && !self.has_pre_votes {
+                    self.highest_term = self.highest_term.max(term.0);
+                }
                 if self.is_agreed() {
                     self.agreed_at = at;
                 }

@@ -66,7 +66,7 @@ impl Checker for Durability {
             Event::Tampered { node, damage: Damage::Replaced } => self.members[*node].log.tamper(),
             Event::Unsynced { node, persist, what } => {
                 let subject = format!("{node} reports batch {persist} durable");
-                return Violation::new(subject, "the whole batch on the disk", &**what).report();
+                return Violation::new(subject, "the whole batch on the disk", format!("{what} there")).report();
             }
             Event::Node { node, event: what } => return self.node_event(event.at, *node, what),
             _ => {}

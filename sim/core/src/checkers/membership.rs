@@ -3,8 +3,8 @@
 //! How it checks:
 //! - After the same log index, all members have the same voters and learners. They may know them from a conf change,
 //!   from a snapshot or from their files. Snapshots and files also have the ids of removed members.
-//! - A valid conf change adds, removes or changes one member, keeps at least one voter, and never adds a removed
-//!   member.
+//! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed learners, and never
+//!   adds a removed member.
 //! - A member that stands for election is a voter, as far as it has applied its log. A member that stops because it was
 //!   removed has been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A
@@ -19,14 +19,18 @@ use detcd_core::{
     types::MemberId,
 };
 
-use super::shared::{
-    finding::{CHECKED, Checker, Finding, NOTHING, Violation},
-    per_node::PerMember,
+use super::{
+    CheckerConfig,
+    shared::{
+        finding::{CHECKED, Checker, Finding, NOTHING, Violation},
+        per_node::PerMember,
+    },
 };
 use crate::history::{CHANGE_TRACE, Event, NodeNumber, OperatorError, OperatorRequest, Peer, Stamped, Text};
 
 #[derive(Default)]
 pub struct Membership {
+    learners_max: usize,
     /// The membership after each valid conf change, by its log index.
     configs: BTreeMap<u64, Config>,
     /// The log indexes of conf changes that were not valid.
@@ -145,6 +149,10 @@ fn check(is_right: bool, violation: impl FnOnce() -> Violation) -> Finding {
 }
 
 impl Membership {
+    pub fn new(config: &CheckerConfig) -> Membership {
+        Membership { learners_max: config.learners_max, ..Membership::default() }
+    }
+
     fn node_event(&mut self, node: NodeNumber, event: &NodeEvent) -> Finding {
         match event {
             NodeEvent::Proposed { trace, request } if trace.0 & CHANGE_TRACE != 0 => {
@@ -206,6 +214,9 @@ impl Membership {
         if now.voters.is_empty() || !now.voters.is_disjoint(&now.learners) || before.distance(&now) > 1 {
             let expected = format!("a change of one member that keeps a voter, from {}", before.show());
             return violation(expected, &now).report();
+        }
+        if now.learners.len() > self.learners_max {
+            return violation(format!("at most {} learners", self.learners_max), &now).report();
         }
         if let Some(id) = now.all().into_iter().find(|id| self.removed.contains_key(id)) {
             return violation(format!("that {id:x} does not return, as it was removed"), &now).report();

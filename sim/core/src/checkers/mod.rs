@@ -90,6 +90,9 @@ pub struct CheckerConfig {
     pub has_users: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
+    /// Whether members ask for pre-votes before an election.
+    pub pre_vote: bool,
+    pub learners_max: usize,
     /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came later.
     pub has_earlier_release: bool,
     /// How the scenario expects the run to end.
@@ -134,7 +137,7 @@ pub const CHECKERS: [(&str, Make); 26] = [
     ("raft_rules", |config| make(raft_rules::RaftRules::new(config))),
     ("quorums", |config| make(quorums::Quorums::new(config))),
     ("preconditions", |config| make(preconditions::Preconditions::default()).filter(|_| !config.has_earlier_release)),
-    ("membership", |_| make(membership::Membership::default())),
+    ("membership", |config| make(membership::Membership::new(config))),
     ("queues", |config| make(queues::Queues(config.limits))),
     ("bounded_latency", |config| make(bounded_latency::BoundedLatency::new(config))),
     ("availability", |config| match config.expected_outcome {

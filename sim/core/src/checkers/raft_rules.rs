@@ -9,7 +9,7 @@
 //! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate. Both
 //!   votes are durable.
 //! - A member that accepts entries has all of them on its disk.
-//! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a majority.
+//! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a majority, if those are on.
 //!   The target of a leader transfer needs no pre-votes, and gets votes while the leader is heard. A member may repeat its vote, and
 //!   does not hear a leader that it knows to be removed.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
@@ -43,6 +43,8 @@ const EARLY_TICKS: u64 = 2;
 pub struct RaftRules {
     /// A member hears from its leader for so long after a message, in nanoseconds on its own clock.
     hears_ns: u64,
+    /// Without them a member begins an election where it would ask for them.
+    has_pre_votes: bool,
     clocks: Clocks,
     members: PerMember<Member>,
     /// The members that granted a pre-vote, by the candidate and its term.
@@ -150,7 +152,11 @@ fn broken_at(index: u64, node: NodeNumber, does: String, expected: String, got: 
 impl RaftRules {
     pub fn new(config: &CheckerConfig) -> RaftRules {
         let ticks = config.election_ms / config.heartbeat_ms - EARLY_TICKS;
-        RaftRules { hears_ns: ticks * config.heartbeat_ms * 1_000_000, ..RaftRules::default() }
+        RaftRules {
+            hears_ns: ticks * config.heartbeat_ms * 1_000_000,
+            has_pre_votes: config.pre_vote,
+            ..RaftRules::default()
+        }
     }
 
     fn is_recent(&self, node: NodeNumber, heard_at: Option<Nanos>, now: Nanos) -> bool {
@@ -231,7 +237,17 @@ impl RaftRules {
                 let expected = "no election while a leader is alive".to_owned();
                 broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into())
             }
-            Role::Candidate => self.candidate(node, term),
+            Role::PreCandidate if !self.has_pre_votes => {
+                broken(node, "asks for pre-votes".into(), "none, as they are turned off".into(), "it does".into())
+            }
+            Role::Candidate if self.has_pre_votes => self.candidate(node, term),
+            Role::Candidate
+                if self.is_recent(node, heartbeat_at, at)
+                    && !self.successors.contains(&(self.members.id(node), term)) =>
+            {
+                let expected = "no election while a leader is alive".to_owned();
+                broken(node, "asks for votes".into(), expected, "it has just heard from its leader".into())
+            }
             Role::Leader => self.elected(node, term),
             _ => Ok(NOTHING),
         }

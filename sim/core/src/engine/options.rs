@@ -38,6 +38,8 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         has_copies: scenario.faults.iter().any(|entry| entry.fault.kind() == "recovery_drill"),
         has_users: has_users(scenario),
         signs_tokens: scenario.cluster.signs_tokens,
+        pre_vote: scenario.cluster.pre_vote,
+        learners_max: scenario.cluster.learners_max,
         has_earlier_release: earlier_release::LINKED.get().is_some(),
         expected_outcome: scenario.expect.outcome,
     }
@@ -75,6 +77,8 @@ pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {
         upkeep: scenario.cluster.upkeep,
         is_monitored: scenario.cluster.is_monitored,
         signs_tokens: scenario.cluster.signs_tokens,
+        pre_vote: scenario.cluster.pre_vote,
+        learners_max: scenario.cluster.learners_max,
         advertised: Vec::new(),
     }
 }

@@ -128,6 +128,12 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
 
 fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run, is_brief: bool) -> std::fmt::Result {
     match summary.result {
+        RunResult::Holds if summary.bug.is_some() => {
+            return writeln!(
+                out,
+                "verdict   holds: this seed does not show the injected bug; sweep, or take a scenario of list-bugs"
+            );
+        }
         RunResult::Holds => return writeln!(out, "verdict   holds: no checker found a violation"),
         RunResult::Undecided => {
             writeln!(out, "verdict   UNDECIDED: everything that was checked holds, but this run proves too little")?;

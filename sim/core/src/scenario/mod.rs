@@ -26,7 +26,7 @@ use std::{collections::BTreeSet, io, path::Path};
 
 use clap::ValueEnum;
 use detcd_core::limits::{
-    CHECKPOINT_BYTES, LONG_READS_DEFAULT, Limits, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
+    CHECKPOINT_BYTES, LEARNERS_MAX, LONG_READS_DEFAULT, Limits, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
 };
 use toml::de::DeTable;
 
@@ -129,6 +129,8 @@ pub struct Cluster {
     pub is_monitored: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
+    pub pre_vote: bool,
+    pub learners_max: usize,
     /// The bound of each member's flight recorder. 0 if it has none.
     pub recorded_bytes: usize,
 }
@@ -481,6 +483,8 @@ impl Cluster {
             upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
             is_monitored: fields.flag("monitored", MONITORED_DOC, false),
             signs_tokens: fields.flag("jwt", "whether members give out JWTs, and not simple tokens", false),
+            pre_vote: fields.flag("pre_vote", "whether members ask for pre-votes before an election", true),
+            learners_max: fields.number("learners_max", "the most learners at a time", 1..=6, LEARNERS_MAX),
             recorded_bytes: fields.number("recorded_bytes", RECORDED_DOC, 0..=1 << 30, 0),
         }
     }

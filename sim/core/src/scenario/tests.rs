@@ -243,6 +243,8 @@ fn mistakes_of_a_fault() {
         "kind = 'powerloss', on = 'leader', tron = true",
         "kind = 'kill'",
         "kind = 'kill', every_ms = 5_000, duration_ms = 1_000, torn = true",
+        "kind = 'kill', every_ms = 5_000, duration = 1_000",
+        "kind = 'kill', every_ms = 5_000, duration_ms = 1_000, run_ms = 9_000",
         "kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'n8'",
         "kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'n4'",
         "kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'all'",

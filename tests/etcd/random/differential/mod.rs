@@ -4,7 +4,7 @@
 //! pairs the directories lose their backend file, so that each server must apply the other one's whole log. As the answers are still the
 //! same, both have made the same store of it: each request reads it, and one in forty compares the hash of its history.
 //!
-//! Every field is compared except ids of members and times.
+//! Every field is compared except ids of members and times. Of a header, only the revision counts.
 mod messages;
 mod server;
 
@@ -211,7 +211,7 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// One pair in four makes requests whose effect in etcd depends on whether etcd replays them, see [`Messages::new`].
+/// Three pairs in four do. The fourth makes requests whose effect in etcd depends on whether etcd replays them, see [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }

@@ -35,14 +35,15 @@ pub struct Settings {
     election_timeout: usize,
     append_bytes_max: u64,
     appends_in_flight_max: usize,
+    pre_vote: bool,
 }
 
-image!(Settings { id, election_timeout, append_bytes_max, appends_in_flight_max });
+image!(Settings { id, election_timeout, append_bytes_max, appends_in_flight_max } since 3 { pre_vote: true });
 
 impl Settings {
-    pub fn new(id: MemberId, election_timeout: usize, limits: &Limits) -> Settings {
+    pub fn new(id: MemberId, election_timeout: usize, pre_vote: bool, limits: &Limits) -> Settings {
         let Limits { append_bytes_max, appends_in_flight_max, .. } = *limits;
-        Settings { id: id.0, election_timeout, append_bytes_max, appends_in_flight_max }
+        Settings { id: id.0, election_timeout, append_bytes_max, appends_in_flight_max, pre_vote }
     }
 
     fn start(self, log: Log) -> raft::Result<Raft<Log>> {
@@ -51,7 +52,7 @@ impl Settings {
             applied: log.applied.0,
             election_tick: self.election_timeout,
             heartbeat_tick: 1,
-            pre_vote: true,
+            pre_vote: self.pre_vote,
             check_quorum: true,
             max_size_per_msg: self.append_bytes_max,
             max_inflight_msgs: self.appends_in_flight_max,
@@ -197,6 +198,7 @@ impl State {
                 election_timeout: raft.election_timeout(),
                 append_bytes_max: raft.max_msg_size,
                 appends_in_flight_max: raft.max_inflight,
+                pre_vote: raft.pre_vote,
             },
             configuration: conf_state::of(&conf_state::configuration(&raft.prs().conf().to_conf_state())),
             log: log.store.clone(),

@@ -66,6 +66,8 @@ fn config(id: u64) -> Config {
         watch_progress_ms: limits::WATCH_PROGRESS_MS,
         lease_checkpoint_ms: None,
         strict_reconfig_check: true,
+        pre_vote: true,
+        learners_max: 1,
         seed: id,
     }
 }
@@ -468,12 +470,12 @@ fn a_member_that_removes_the_others_goes_on_alone_and_keeps_its_log() {
     // The last entry was committed while this member did not know it.
     files.hard_state.commit = Index(files.hard_state.commit.0 - 1);
     let (before, last) = (files.clone(), files.last());
-    let batches = files.remove_others(MemberId(1)).unwrap();
+    let batches = files.remove_others(MemberId(1), 1).unwrap();
     assert_eq!((batches.len(), files.last()), (3, Index(last.0 + 2)));
     assert_eq!(members_after_start(1, &files), [1]);
     // With the flag still set, the next start changes nothing.
-    assert_eq!(files.remove_others(MemberId(1)), Ok(Vec::new()));
-    assert_eq!(files.remove_others(MemberId(2)), Err(ConfChangeError::Unknown(MemberId(2))));
+    assert_eq!(files.remove_others(MemberId(1), 1), Ok(Vec::new()));
+    assert_eq!(files.remove_others(MemberId(2), 1), Err(ConfChangeError::Unknown(MemberId(2))));
 
     // The member loses power while it writes this. The next start completes it.
     for written in 0..=batches.len() {
@@ -486,7 +488,7 @@ fn a_member_that_removes_the_others_goes_on_alone_and_keeps_its_log() {
             if is_torn && let Some(batch) = batches.get(written) {
                 files.entries.extend(batch.entries.iter().cloned());
             }
-            files.remove_others(MemberId(1)).unwrap();
+            files.remove_others(MemberId(1), 1).unwrap();
             assert_eq!(members_after_start(1, &files), [1], "after {written} batches");
         }
     }
@@ -498,7 +500,7 @@ fn an_uncommitted_removal_does_not_keep_a_member_from_removing_the_others() {
         let mut files = recovered(0);
         let entry = conf_change_entry::encode(ConfChange::Remove(MemberId(removed)), RequestId(0));
         files.entries.push(Entry { term: 1, index: files.last().0 + 1, ..entry });
-        files.remove_others(MemberId(1)).unwrap();
+        files.remove_others(MemberId(1), 1).unwrap();
         assert_eq!(members_after_start(1, &files), [1]);
     }
 }
@@ -508,7 +510,7 @@ fn a_learner_that_removes_the_others_becomes_a_voter() {
     let mut members = [1, 2, 3].map(initial_member);
     members[2].is_learner = true;
     let mut files = bootstrap_log(&members);
-    files.remove_others(MemberId(3)).unwrap();
+    files.remove_others(MemberId(3), 1).unwrap();
     assert_eq!(members_after_start(3, &files), [3]);
 }
 

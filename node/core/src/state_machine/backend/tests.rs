@@ -99,7 +99,7 @@ fn apply(state_machine: &mut StateMachine, step: Step) -> String {
             let changes: Vec<_> = records.collect();
             format!("{:?} {:?} {changes:?}", applied.result.map(drop), applied.revision)
         }
-        _ => format!("{:?}", state_machine.apply_conf_change(index, term, change(step))),
+        _ => format!("{:?}", state_machine.apply_conf_change(index, term, change(step), 1)),
     }
 }
 
@@ -393,7 +393,7 @@ fn a_removed_member_stays_removed() {
     for (at, change) in
         [ConfChange::Add(member(1)), ConfChange::Add(member(2)), ConfChange::Remove(id)].into_iter().enumerate()
     {
-        state_machine.apply_conf_change(Index(at as u64 + 1), Term(1), change).unwrap();
+        state_machine.apply_conf_change(Index(at as u64 + 1), Term(1), change, 1).unwrap();
     }
     let loaded = load(&file(&state_machine)).unwrap();
     assert!(loaded.membership.is_removed(id) && !loaded.membership.is_removed(MemberId(1)));

@@ -84,7 +84,7 @@ const NO_LIMITS: Bounds = Bounds { in_progress: 100, share: TEST_TIMEOUT, time: 
 async fn listen(tls: &Tls, role: ConnectionKind, bounds: Bounds) -> (Handshakes, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    (Handshakes::new(listener, tls, role, true, bounds).unwrap(), address)
+    (Handshakes::new(crate::socket::Acceptor::Tcp(listener), tls, role, true, bounds).unwrap(), address)
 }
 
 /// Runs a server that echoes what each accepted connection sends.

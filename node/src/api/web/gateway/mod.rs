@@ -4,6 +4,7 @@
 //! message becomes one line.
 mod answers;
 mod requests;
+pub mod websocket;
 
 use std::{iter::from_fn, sync::Arc};
 
@@ -15,6 +16,7 @@ use http::{
 };
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
+use prost_reflect::MethodDescriptor;
 use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
@@ -91,19 +93,23 @@ fn below(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }
 
+fn method_at(path: &str) -> Option<MethodDescriptor> {
+    let path = below(path)?;
+    let (_, name) = ROUTES.iter().find(|(route, _)| *route == path)?;
+    Some(json::method(name).expect("each route is for a method of a `.proto` file"))
+}
+
 /// Answers a request for a path that [`has`] knows.
 pub async fn respond<B>(api: Arc<Api>, request: http::Request<B>) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes> + Send + Unpin + 'static,
 {
-    let path = below(request.uri().path()).unwrap_or_default();
-    let Some((_, name)) = ROUTES.iter().find(|(route, _)| *route == path) else {
+    let Some(method) = method_at(request.uri().path()) else {
         return failed(&Status::not_found("Not Found"), false);
     };
     if request.method() != Method::POST {
         return failed(&Status::unimplemented("Method Not Allowed"), false);
     }
-    let method = json::method(name).expect("each route is for a method of a `.proto` file");
     let is_stream = method.is_server_streaming();
     let answers = async {
         let mut answers = Answers::begin(api.clone(), request, &method).await?;

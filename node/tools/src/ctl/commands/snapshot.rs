@@ -1,5 +1,5 @@
 //! `snapshot save`. A file gets its name only when it is whole, checked and durable.
-use std::{fs, io::Write, path::Path, process};
+use std::io::Write;
 
 use detcd_node::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use sha2::{Digest, Sha256};
@@ -15,7 +15,7 @@ use crate::{
         status::TIMED_OUT,
     },
     error::{Error, INTERRUPTED, Result},
-    files,
+    files::{self, Part},
     output::say,
     progress::Progress,
     utl,
@@ -50,27 +50,21 @@ async fn save(args: &Args) -> Result<()> {
     // A large snapshot takes long, so the default limit holds only for its first bytes.
     let time = if args.is_given("command-timeout") { options.command_timeout } else { FOREVER };
     let client = Client::new(options).await.map_err(|error| error.with_code(INTERRUPTED))?;
-    // Two jobs may save to the same name at once.
-    let part = files::with_suffix(&path, &format!(".{}.part", process::id()));
+    let mut part = Part::create(&path).map_err(|error| error.with_code(INTERRUPTED))?;
     let saved = tokio::select! {
         biased;
         error = interruption() => Err(error),
-        received = receive(&client, &part) => received,
+        received = receive(&client, &mut part) => received,
         () = tokio::time::sleep(time) => Err(Error::failed(TIMED_OUT).advise("the snapshot needs a longer --command-timeout")),
     };
-    let saved = saved.and_then(|version| files::rename(&part, &path).map(|()| version));
-    let version = saved.map_err(|error| {
-        // It may never have been created.
-        let _ = fs::remove_file(&part);
-        error.with_code(INTERRUPTED)
-    })?;
+    let saved = saved.and_then(|version| files::rename(&part.path, &path).map(|()| version));
+    let version = saved.map_err(|error| error.with_code(INTERRUPTED))?;
     say(format_args!("Snapshot saved at {}", path.display()))?;
     if version.is_empty() { Ok(()) } else { say(format_args!("Server version {version}")) }
 }
 
 /// Returns the version of the file's format.
-async fn receive(client: &Client, path: &Path) -> Result<String> {
-    let mut file = files::create_temporary(path)?;
+async fn receive(client: &Client, Part { file, path }: &mut Part) -> Result<String> {
     let opening = Opening::new("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}, Retry::Repeat);
     let mut opened = client.open(&opening, client.deadline()).await?;
     let mut piece: SnapshotResponse = decode(opened.first)?;

@@ -48,6 +48,8 @@ const CONFIG: CheckerConfig = CheckerConfig {
     has_copies: false,
     has_users: false,
     signs_tokens: false,
+    pre_vote: true,
+    learners_max: 1,
     has_earlier_release: false,
     expected_outcome: ExpectedOutcome::Converges,
 };

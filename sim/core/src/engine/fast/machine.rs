@@ -166,6 +166,8 @@ impl World {
             watch_progress_ms: cluster.watch_progress_ms,
             lease_checkpoint_ms: Some(2 * cluster.election_ms),
             strict_reconfig_check: true,
+            pre_vote: cluster.pre_vote,
+            learners_max: cluster.learners_max,
             seed: self.seed.child("node", node.0 as u64).child("start", number).0,
         };
         self.machine(node).process = Some(Running {

@@ -40,10 +40,11 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
         format!("recovers = '{}'", if nodes >= 3 && draw.chance(50) { "quorum" } else { "all" }),
         format!(
-            "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, jwt = {}, {}, limits = {{ {} }}, upkeep = {{ {} }} }}",
+            "cluster = {{ nodes = {nodes}, spares = {spares}, heartbeat_ms = {}, election_ms = {}, jwt = {}, {}, {}, limits = {{ {} }}, upkeep = {{ {} }} }}",
             if is_quick { 100 } else { election.0 / draw.one_of(&[5, 5, 5, 6, 7, 10]) },
             election.0,
             users.has_jwts,
+            raft_options(&mut draws("raft")),
             member_options(&mut draws("files"), is_quick).join(", "),
             limits(&mut draws("limits"), election, log_tail_bytes, small_percent).join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
@@ -58,6 +59,10 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         ),
     ];
     lines.join("\n")
+}
+
+fn raft_options(draw: &mut Draw) -> String {
+    format!("pre_vote = {}, learners_max = {}", !draw.chance(10), draw.one_of(&[1, 1, 2]))
 }
 
 /// Those of the network and of the disks.

@@ -32,6 +32,7 @@ fn exit_kind(failure: &Failure) -> ExitKind {
         | Failure::Listen { .. }
         | Failure::NotInCluster { .. }
         | Failure::OldCopy { .. }
+        | Failure::TooManyLearners { .. }
         | Failure::Unsupported { .. } => ExitKind::Other,
     }
 }

@@ -62,6 +62,8 @@ pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[I
         corruption_checks: options.upkeep.corruption_checks,
         auto_repair: options.upkeep.auto_repair,
         quota_bytes: options.upkeep.quota_bytes.or(Some(QUOTA_BYTES)),
+        pre_vote: options.pre_vote,
+        learners_max: options.learners_max,
         lease_checkpoint_ms: Some(2 * options.election_ms),
         ..Config::new(&number.to_string(), "/data")
     };

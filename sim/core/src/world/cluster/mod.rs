@@ -53,6 +53,8 @@ pub struct ClusterOptions {
     pub is_monitored: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
+    pub pre_vote: bool,
+    pub learners_max: usize,
     pub drift_ppm_max: u32,
     /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
     pub turn: Delay,

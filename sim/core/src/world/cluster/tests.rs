@@ -48,6 +48,8 @@ fn options() -> ClusterOptions {
     let config = Config::new("n1", "/data");
     ClusterOptions {
         is_monitored: false,
+        pre_vote: true,
+        learners_max: 1,
         signs_tokens: false,
         nodes: 1,
         spares: 0,

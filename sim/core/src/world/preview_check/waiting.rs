@@ -65,7 +65,7 @@ mod tests {
     fn writes(key: &'static str, deleted: [&'static str; 2]) -> Command {
         let put = PutRequest { key: key.into(), ..Default::default() };
         let delete = Delete { range: KeyRange::new(deleted[0].into(), deleted[1].into()), previous: false };
-        Command::Txn(Txn { success: vec![Op::Put(put.into()), Op::Delete(delete.into())], ..Txn::default() })
+        Command::Txn(Txn { success: vec![Op::Put(put.into()), Op::Delete(delete)], ..Txn::default() })
     }
 
     #[test]

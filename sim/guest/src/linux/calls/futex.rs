@@ -19,13 +19,16 @@ impl Process {
         let clock = if is_wall { libc::CLOCK_REALTIME } else { libc::CLOCK_MONOTONIC };
         let count = |count: u64| (count as i32).max(0) as usize;
         match operation as i32 & libc::FUTEX_CMD_MASK {
+            libc::FUTEX_WAIT_BITSET | libc::FUTEX_WAKE_BITSET if third as u32 == 0 => errno(libc::EINVAL),
             libc::FUTEX_WAIT => self.wait_on(address, value as u32, ALL_BITS, timeout, None),
             libc::FUTEX_WAIT_BITSET => self.wait_on(address, value as u32, third as u32, timeout, Some(clock)),
-            libc::FUTEX_WAKE => Ok(self.wake(address, count(value), ALL_BITS)),
-            libc::FUTEX_WAKE_BITSET => Ok(self.wake(address, count(value), third as u32)),
+            // Linux wakes one even if it is asked for none.
+            libc::FUTEX_WAKE => Ok(self.wake(address, count(value).max(1), ALL_BITS)),
+            libc::FUTEX_WAKE_BITSET => Ok(self.wake(address, count(value).max(1), third as u32)),
             libc::FUTEX_CMP_REQUEUE if self.peek::<u32>(address)? != third as u32 => errno(libc::EAGAIN),
             libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => {
                 let woken = self.wake(address, count(value), ALL_BITS);
+                // The second count comes in place of a timeout.
                 let moved = self.change_waiters(address, count(timeout), ALL_BITS, |call| {
                     if let Some(Wait { on: WaitOn::Futex { address, .. }, .. }) = &mut call.wait {
                         *address = other;
@@ -43,6 +46,7 @@ impl Process {
         if self.call().is_woken {
             return Ok(0);
         }
+        // A call that waits is answered again and again. A requeue may have changed its address.
         let waiting = self.call().wait;
         let on = match waiting {
             Some(wait) => wait.on,

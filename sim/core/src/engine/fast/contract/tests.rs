@@ -49,7 +49,7 @@ fn files() -> Recovered {
         |id| ConfChange::Add(Member { id: MemberId(id), ..Member::initial("", vec![format!("http://m{id}")], "") });
     let mut files = Recovered { before: (Index(3), Term(1)), ..Recovered::default() };
     for (index, change) in (1..).zip([add(OWN), add(REMOVED), ConfChange::Remove(MemberId(REMOVED))]) {
-        files.snapshot.0.apply_conf_change(Index(index), Term(1), change).unwrap();
+        files.snapshot.0.apply_conf_change(Index(index), Term(1), change, 1).unwrap();
     }
     files.hard_state.term = Term(1);
     files.hard_state.commit = Index(3);
@@ -70,6 +70,8 @@ fn check(input: Input, outputs: &[Output], breach: &str) {
         watch_progress_ms: 1_000,
         lease_checkpoint_ms: None,
         strict_reconfig_check: true,
+        pre_vote: true,
+        learners_max: 1,
         seed: 1,
     };
     let mut contract = Contract::new(&config, &files());

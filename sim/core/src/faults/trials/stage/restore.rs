@@ -58,7 +58,14 @@ pub async fn write(all: &[Member], at: usize, backup: Backup) {
         state_machine.apply(Index(index), OLD_TERM, LoggedCommand { header: RequestId(index).into(), command }, false);
     }
     for (index, member) in (KEYS + 1..).zip(&members) {
-        state_machine.apply_conf_change(Index(index), OLD_TERM, ConfChange::Add(member.clone())).expect("it is new");
+        state_machine
+            .apply_conf_change(
+                Index(index),
+                OLD_TERM,
+                ConfChange::Add(member.clone()),
+                detcd_core::limits::LEARNERS_MAX,
+            )
+            .expect("it is new");
     }
     let (index, conf_state) = (state_machine.applied(), state_machine.membership.conf_state());
     let (mut writer, mut log) = (Writer::new(0), Vec::new());

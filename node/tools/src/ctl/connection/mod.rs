@@ -1,4 +1,6 @@
 //! One connection to one member, which carries gRPC messages as bytes.
+mod proxy;
+
 use std::{
     io,
     path::Path,
@@ -75,7 +77,7 @@ impl<'a> Place<'a> {
             (None, Some(("", port))) => Box::new(tcp::connect(format!("localhost:{port}")).await?),
             // Many guides also put an address of IPv4 in brackets.
             (None, Some((host, port))) if let Ok(port) = port.parse::<u16>() => {
-                Box::new(tcp::connect((host.trim_matches(['[', ']']), port)).await?)
+                Box::new(proxy::connect(host.trim_matches(['[', ']']), port).await?)
             }
             (None, _) => return Err(io::Error::other(NO_ENDPOINT)),
         };
@@ -133,7 +135,9 @@ impl Connection {
 fn judge(first: Result<&[u8], &io::Error>) -> Result<(), String> {
     const TLS_ALERT: u8 = 21;
     match first {
-        Ok([] | [TLS_ALERT, ..]) => Err(format!("it ends the connection; {TRY_TLS}")),
+        Ok([] | [TLS_ALERT, ..]) => {
+            Err(format!("it ends the connection, as a gateway without members does; {TRY_TLS}"))
+        }
         Ok([b'H', ..]) => Err(format!("it answers with HTTP/1; check the port, and {TRY_TLS}")),
         Ok(_) => Ok(()),
         Err(error) if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) => {

@@ -1,21 +1,14 @@
-//! Unix sockets, for clients on the same machine: `unix:///run/etcd.sock`.
+//! Unix sockets, for clients and peers on the same machine: `unix:///run/etcd.sock`.
 use std::{
     fs, io,
     os::unix::{fs::FileTypeExt, net::UnixStream},
     path::{Path, PathBuf},
 };
 
-use detcd_node::runtime::host::{BoxFuture, Io, Listener};
-
 pub struct UnixListener {
     listener: tokio::net::UnixListener,
     /// It is removed with the listener.
     path: PathBuf,
-}
-
-/// The file of such a URL.
-pub fn socket_path(url: &str) -> Option<&Path> {
-    url.strip_prefix("unix://").filter(|path| !path.is_empty()).map(Path::new)
 }
 
 impl UnixListener {
@@ -29,18 +22,16 @@ impl UnixListener {
         }
         Ok(UnixListener { listener: tokio::net::UnixListener::bind(path)?, path: path.to_owned() })
     }
+
+    pub async fn accept(&self) -> io::Result<tokio::net::UnixStream> {
+        Ok(self.listener.accept().await?.0)
+    }
 }
 
 impl Drop for UnixListener {
     fn drop(&mut self) {
         // The next start replaces it otherwise.
         let _ = fs::remove_file(&self.path);
-    }
-}
-
-impl Listener for UnixListener {
-    fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>> {
-        Box::pin(async move { Ok(Box::new(self.listener.accept().await?.0) as Io) })
     }
 }
 

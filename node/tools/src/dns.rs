@@ -1,4 +1,4 @@
-//! `--discovery-srv`: finds the endpoints in SRV records of the DNS.
+//! `--discovery-srv`: finds members in SRV records of the DNS.
 use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -12,41 +12,57 @@ use tokio::{
     time::timeout,
 };
 
-use crate::error::{Error, Result, describe};
+use crate::error::describe;
+
+/// What to do if no record is found.
+pub const ADVICE: &str = "--discovery-srv needs the whole name of a domain with such SRV records";
 
 /// Time that one name server has.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// `suffix` is that of the service. Endpoints with https come first.
-pub async fn endpoints(domain: &str, suffix: &str, allows_http: bool) -> Result<Vec<String>> {
+/// An SRV record.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Service {
+    /// The lowest comes first.
+    pub priority: u16,
+    /// With the scheme that the name of the record stands for.
+    pub url: String,
+}
+
+/// Asks the name servers of this machine for the records of `_NAME-ssl-SUFFIX._tcp.DOMAIN`, and for those without `-ssl`.
+pub async fn services(name: &str, suffix: &str, domain: &str, allows_http: bool) -> Result<Vec<Service>, String> {
     let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let servers = settings.lines().filter_map(|line| line.strip_prefix("nameserver")?.trim().parse::<IpAddr>().ok());
     let servers: Vec<_> = servers.map(|ip| SocketAddr::new(ip, 53)).collect();
-    endpoints_from(&servers, domain, suffix, allows_http).await
+    services_from(&servers, name, suffix, domain, allows_http).await
 }
 
-async fn endpoints_from(servers: &[SocketAddr], domain: &str, suffix: &str, allows_http: bool) -> Result<Vec<String>> {
+/// Those with https come first.
+async fn services_from(
+    servers: &[SocketAddr],
+    name: &str,
+    suffix: &str,
+    domain: &str,
+    allows_http: bool,
+) -> Result<Vec<Service>, String> {
     let dash = if suffix.is_empty() { "" } else { "-" };
-    let mut endpoints = Vec::new();
+    let mut services = Vec::new();
     let mut failures = Vec::new();
-    for (scheme, service) in [("https", "etcd-client-ssl"), ("http", "etcd-client")] {
+    for (scheme, ssl) in [("https", "-ssl"), ("http", "")] {
         if scheme == "https" || allows_http {
-            let name = format!("_{service}{dash}{suffix}._tcp.{}", domain.trim_end_matches('.'));
+            let name = format!("_{name}{ssl}{dash}{suffix}._tcp.{}", domain.trim_end_matches('.'));
+            let service = |(priority, address)| Service { priority, url: format!("{scheme}://{address}") };
             match look_up(servers, &name).await {
-                Ok(addresses) => endpoints.extend(addresses.iter().map(|address| format!("{scheme}://{address}"))),
+                Ok(records) => services.extend(records.into_iter().map(service)),
                 Err(why) => failures.push(format!("lookup {name}: {why}")),
             }
         }
     }
-    if endpoints.is_empty() {
-        let error = Error::failed(format!("dns lookup errors: {}", failures.join(" and ")));
-        return Err(error.advise("--discovery-srv needs the whole name of a domain with such SRV records"));
-    }
-    Ok(endpoints)
+    if services.is_empty() { Err(format!("dns lookup errors: {}", failures.join(" and "))) } else { Ok(services) }
 }
 
-/// The addresses in the records, by their priority.
-async fn look_up(servers: &[SocketAddr], name: &str) -> std::result::Result<Vec<String>, String> {
+/// The priority and the address of each record, in that order.
+async fn look_up(servers: &[SocketAddr], name: &str) -> Result<Vec<(u16, String)>, String> {
     let mut query = Packet::new_query(std::process::id() as u16);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
     let name = Name::new(name).map_err(|_| "this is no valid name")?;
@@ -86,7 +102,7 @@ async fn ask(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-fn addresses(answer: &[u8]) -> Vec<String> {
+fn addresses(answer: &[u8]) -> Vec<(u16, String)> {
     let records = Packet::parse(answer).map(|answer| answer.answers).unwrap_or_default();
     let found = records.into_iter().filter_map(|record| match record.rdata {
         RData::SRV(service) => Some((service.priority, format!("{}:{}", service.target, service.port))),
@@ -94,7 +110,7 @@ fn addresses(answer: &[u8]) -> Vec<String> {
     });
     let mut found: Vec<_> = found.collect();
     found.sort();
-    found.into_iter().map(|(_, address)| address).collect()
+    found
 }
 
 #[cfg(test)]
@@ -149,11 +165,15 @@ mod tests {
     #[tokio::test]
     async fn records_become_endpoints_also_if_they_do_not_fit_into_a_datagram() {
         let servers = [server().await];
+        let endpoints = async |domain, suffix, allows_http| {
+            let services = services_from(&servers, "etcd-client", suffix, domain, allows_http).await?;
+            Ok::<_, String>(Vec::from_iter(services.into_iter().map(|service| service.url)))
+        };
         let secure = ["https://soon:2379", "https://late:2379"];
-        assert_eq!(endpoints_from(&servers, "example.com.", "a", false).await.unwrap(), secure);
-        let all = endpoints_from(&servers, "example.com", "a", true).await.unwrap();
+        assert_eq!(endpoints("example.com.", "a", false).await.unwrap(), secure);
+        let all = endpoints("example.com", "a", true).await.unwrap();
         assert_eq!(all, [secure, ["http://soon:2379", "http://late:2379"]].concat());
-        let error = endpoints_from(&servers, "example.com", "", false).await.unwrap_err();
-        assert_eq!(error.text, "dns lookup errors: lookup _etcd-client-ssl._tcp.example.com: no such host");
+        let error = endpoints("example.com", "", false).await.unwrap_err();
+        assert_eq!(error, "dns lookup errors: lookup _etcd-client-ssl._tcp.example.com: no such host");
     }
 }

@@ -1,0 +1,86 @@
+//! Finds the initial members, in the way that the flags ask for.
+use std::{collections::BTreeSet, mem::replace};
+
+use detcd_core::state_machine::membership::Member;
+use detcd_node::{
+    config::{ClusterState, Config, parse_initial_cluster},
+    runtime::host::Net,
+};
+use detcd_tools::{dns, registry::Registry};
+
+use crate::flags::{
+    Flags,
+    bootstrap::{Bootstrap, own_entry, set_members},
+};
+
+/// Puts them into the configuration. A member with data needs them only if its log has none yet, or for a repair, so it goes on without.
+pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> Result<(), String> {
+    let Flags { config, tls, .. } = flags;
+    let found = match replace(&mut flags.bootstrap, Bootstrap::Listed) {
+        Bootstrap::Listed => return Ok(()),
+        Bootstrap::Impossible(error) => Err(error),
+        Bootstrap::Dns { domain, suffix } => by_dns(config, net, &domain, &suffix).await,
+        Bootstrap::Registry { .. } if has_data => return Ok(()),
+        Bootstrap::Registry { .. } if config.initial_cluster_state == ClusterState::Existing => {
+            Err("--discovery-endpoints only finds the members of a new cluster; to join one, use --initial-cluster"
+                .into())
+        }
+        Bootstrap::Registry { flags, token } => {
+            let registry = Registry::new(&flags, &token).map_err(|error| format!("--discovery-endpoints: {error}"))?;
+            let id = Member::initial(&config.name, config.advertise_peer_urls.clone(), &token).id;
+            config.initial_cluster_token = token;
+            registry.join(id, &own_entry(config)).await
+        }
+    };
+    match found.and_then(|members| parse_initial_cluster(&members)) {
+        Ok(members) => set_members(config, tls, members),
+        Err(error) if has_data => {
+            tracing::warn!(error, "ignored the flags for a first start, because this member has data");
+            Ok(())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// As the value of `--initial-cluster`. The records have no names, so the others are numbered until they tell theirs.
+async fn by_dns(config: &Config, net: &dyn Net, domain: &str, suffix: &str) -> Result<String, String> {
+    let services =
+        dns::services("etcd-server", suffix, domain, true).await.map_err(|text| format!("{text}; {}", dns::ADVICE))?;
+    let has_tls = |url: &str| url.starts_with("https:");
+    let mut own = BTreeSet::new();
+    for url in &config.advertise_peer_urls {
+        let address = net
+            .resolve(url)
+            .await
+            .map_err(|error| format!("cannot resolve {url}: {error}; check --initial-advertise-peer-urls"))?;
+        own.insert((address, has_tls(url)));
+    }
+    let mut entries = Vec::new();
+    let mut is_listed = false;
+    let mut numbers = (0..).map(|number: u32| number.to_string()).filter(|number| *number != config.name);
+    for dns::Service { url, .. } in &services {
+        match net.resolve(url).await {
+            Ok(address) if own.contains(&(address, has_tls(url))) => {
+                is_listed = true;
+                entries.push(format!("{}={url}", config.name));
+            }
+            // The record is for this member's port, with a scheme that it does not have.
+            Ok(address) if own.contains(&(address, !has_tls(url))) => {}
+            resolved => {
+                // etcd leaves it out, so that members that start at different times may found different clusters.
+                if let Err(error) = resolved {
+                    tracing::warn!(url, %error, "an SRV record has no address, and counts as a member; remove it if it is stale");
+                }
+                entries.extend(numbers.next().map(|number| format!("{number}={url}")));
+            }
+        }
+    }
+    if !is_listed {
+        let urls = Vec::from_iter(services.into_iter().map(|service| service.url)).join(", ");
+        return Err(format!(
+            "cannot find local etcd member {:?} in SRV records; --initial-advertise-peer-urls must have the scheme, address and port of one of {urls}",
+            config.name
+        ));
+    }
+    Ok(entries.join(","))
+}

@@ -1,0 +1,22 @@
+//! The address that a member advertises if it listens on all addresses and names none.
+use std::net::{IpAddr, Ipv4Addr, UdpSocket};
+
+/// No network has this address (RFC 5737), so only the default route leads there.
+const NOWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
+
+/// As in etcd: if the first of `listen` is at `0.0.0.0` and `advertised` is only the flag's `default`, the machine's own address is advertised.
+pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> Vec<String> {
+    let port = listen.first().and_then(|url| url.split_once("://0.0.0.0:")).map(|(_, port)| port);
+    match port.filter(|_| advertised == [default]).and_then(|port| Some((own_address()?, port))) {
+        Some((address, port)) => vec![format!("http://{address}:{port}")],
+        None => advertised,
+    }
+}
+
+/// That of the default route of IPv4.
+fn own_address() -> Option<IpAddr> {
+    // This only chooses the route, and sends nothing.
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
+    socket.connect((NOWHERE, 9)).ok()?;
+    Some(socket.local_addr().ok()?.ip())
+}

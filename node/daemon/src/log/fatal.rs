@@ -1,0 +1,54 @@
+//! The line of the log about an error that ends the process. Programs match etcd's words in `msg` and `error`, so ours are in `advice`.
+use std::io;
+
+use detcd_node::{config::parse_url, error::Failure};
+use tracing::error;
+
+/// Errors with this target have the level `fatal`.
+pub const TARGET: &str = "fatal";
+/// How the error begins if a variable and a flag set the same. The name of the variable follows.
+pub const CONFLICT: &str = "the environment variable ";
+
+pub fn of_flags(text: &str) {
+    match text.strip_prefix(CONFLICT).and_then(|rest| rest.split(' ').next()) {
+        Some(variable) => error!(
+            target: TARGET, { "environment-variable" = variable, advice = text },
+            "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
+        ),
+        None => of("failed to verify flags", text),
+    }
+}
+
+/// Our errors say what to do behind their first semicolon.
+pub fn of(message: &str, text: &str) {
+    let (error, advice) = text.split_once("; ").unzip();
+    error!(target: TARGET, error = error.unwrap_or(text), advice, "{message}");
+}
+
+pub fn of_failure(failure: &Failure) {
+    // etcd has this message for every error of its start.
+    let (message, error) = match failure {
+        Failure::Listen { url, error, .. } => ("discovery failed", listen_error(url, error)),
+        Failure::AlreadyBootstrapped { member, .. } => {
+            ("discovery failed", format!("member {member} has already been bootstrapped"))
+        }
+        Failure::Join { reason, .. } => {
+            ("discovery failed", format!("cannot fetch cluster info from peer urls: {reason}"))
+        }
+        Failure::Removed { .. } => ("server error", "the member has been permanently removed from the cluster".into()),
+        _ => return of("server error", &failure.to_string()),
+    };
+    error!(target: TARGET, error, advice = %failure, "{message}");
+}
+
+fn listen_error(url: &str, error: &io::Error) -> String {
+    let reason = error.to_string().to_lowercase();
+    let reason = reason.split(" (os error").next().unwrap_or_default();
+    match url.split_once("://") {
+        Some(("unix" | "unixs", path)) => format!("listen unix {path}: bind: {reason}"),
+        _ => format!(
+            "listen tcp {}: bind: {reason}",
+            parse_url(url.trim_start_matches("http+")).map_or(url, |(address, _)| address)
+        ),
+    }
+}

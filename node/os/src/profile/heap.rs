@@ -1,0 +1,98 @@
+//! The heap's profile. jemalloc samples about one allocation in each 512 KiB, and writes those that are still in use as text:
+//!
+//! ```text
+//! heap_v2/524288
+//! @ 0x55d0 0x55e8
+//!   t*: 2: 4096 [0: 0]
+//! ```
+use std::{
+    ffi::{CStr, CString, c_void},
+    fs, io,
+    os::unix::ffi::OsStrExt,
+    ptr::null_mut,
+    time::Duration,
+};
+
+use super::format::{Frame, Writer};
+
+/// A profile has only what is allocated after this call.
+pub fn sample_allocations() -> io::Result<()> {
+    // SAFETY: jemalloc's manual gives this option this type.
+    unsafe { control(c"prof.active", true) }
+}
+
+pub fn profile() -> io::Result<Vec<u8>> {
+    let file = tempfile::NamedTempFile::new()
+        .map_err(|error| io::Error::other(format!("{error}; TMPDIR must name a directory")))?;
+    let path = CString::new(file.path().as_os_str().as_bytes())?;
+    // SAFETY: this option takes a string, which outlives the call.
+    unsafe { control(c"prof.dump", path.as_ptr()) }?;
+    let mut writer = Writer::new([("inuse_objects", "count"), ("inuse_space", "bytes")], Duration::ZERO);
+    for (stack, values) in samples(&fs::read_to_string(file.path())?) {
+        let frames = stack.into_iter().flat_map(frames_at).collect::<Vec<_>>();
+        // The allocator's own frames would be the top of every list.
+        let own = frames.iter().rposition(|frame| frame.function.contains("_rjem_")).map_or(0, |last| last + 1);
+        writer.add(frames.into_iter().skip(own).skip_while(is_allocator), values);
+    }
+    Ok(writer.finish())
+}
+
+/// Inlined functions may have only their short names, and a release has no files.
+fn is_allocator(frame: &Frame) -> bool {
+    let name = frame.function.trim_start_matches('<');
+    ["jemalloc", "/library/alloc/", "/library/core/"].iter().any(|part| frame.file.contains(part))
+        || ["alloc::", "tikv_jemalloc", "__rust"].iter().any(|start| name.starts_with(start))
+}
+
+/// # Safety
+/// The option must have the type `T`.
+unsafe fn control<T>(option: &CStr, mut value: T) -> io::Result<()> {
+    // SAFETY: the pointers are valid, and the length is that of the value.
+    match unsafe {
+        tikv_jemalloc_sys::mallctl(option.as_ptr(), null_mut(), null_mut(), (&raw mut value).cast(), size_of::<T>())
+    } {
+        0 => Ok(()),
+        code => Err(io::Error::from_raw_os_error(code)),
+    }
+}
+
+/// Each stack, with the estimated number and bytes of all its allocations.
+fn samples(text: &str) -> Vec<(Vec<usize>, [i64; 2])> {
+    let interval = text.lines().next().and_then(|line| line.strip_prefix("heap_v2/")?.parse::<f64>().ok());
+    let sample = |block: &str| {
+        let mut lines = block.lines();
+        let addresses =
+            lines.next()?.split_whitespace().map(|address| usize::from_str_radix(address.get(2..)?, 16).ok());
+        let mut numbers = lines.next()?.split([':', ' ']).filter_map(|word| word.parse::<f64>().ok());
+        let count = numbers.next().filter(|count| *count > 0.0)?;
+        let bytes = numbers.next()?;
+        let chance = 1.0 - (-bytes / count / interval?).exp();
+        Some((addresses.collect::<Option<_>>()?, [count, bytes].map(|sampled| (sampled / chance) as i64)))
+    };
+    text.split("\n@").skip(1).filter_map(sample).collect()
+}
+
+/// There are several if functions were inlined.
+fn frames_at(address: usize) -> Vec<Frame> {
+    let mut frames = Vec::new();
+    backtrace::resolve(address as *mut c_void, |symbol| {
+        frames.push(Frame {
+            function: symbol.name().map_or_else(|| format!("{address:#x}"), |name| format!("{name:#}")),
+            file: symbol.filename().map(|file| file.display().to_string()).unwrap_or_default(),
+            line: symbol.lineno().unwrap_or(0),
+        });
+    });
+    frames
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_allocation_stands_for_many() {
+        let text = "heap_v2/1000\n  t*: 3: 0 [0: 0]\n@ 0x1f 0x20\n  t*: 1: 10 [0: 0]\n  t0: 1: 10 [0: 0]\n\
+                    @ 0x30\n  t*: 2: 200000 [0: 0]\n@ 0x40\n  t*: 0: 0 [0: 0]\n\nMAPPED_LIBRARIES:\n";
+        assert_eq!(samples(text), [(vec![0x1f, 0x20], [100, 1_005]), (vec![0x30], [2, 200_000])]);
+    }
+}
