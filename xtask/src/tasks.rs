@@ -257,6 +257,14 @@ const BUILDS: &[Task] = &[
         programs: &["unshare", "ip"],
         also_needs: &["root", "dpkg for the package"],
     },
+    Task {
+        name: "arm64",
+        script: "xtask/scripts/arm64",
+        summary: "Builds the daemon and the simulator for arm64, and runs them under emulation",
+        takes: "about 10 min",
+        programs: &["aarch64-linux-gnu-gcc", "qemu-aarch64", "unshare", "ip", "python3"],
+        also_needs: &["rustup target add aarch64-unknown-linux-gnu"],
+    },
 ];
 
 #[cfg(test)]
