@@ -89,6 +89,13 @@ fn a_snapshot_may_replace_the_log_before_the_preview_comes() {
     assert_eq!(row["result"], "holds", "{row}");
 }
 
+/// A call that demands a leader waits for the member's first one, which then loses its quorum.
+#[test]
+fn the_waits_of_one_call_do_not_add_up() {
+    let row = run(&["run", "scenarios/mixed/swarm.toml", "--seed", "20261229820064", "--json"]);
+    assert_eq!(row["result"], "holds", "{row}");
+}
+
 #[test]
 fn runs_without_a_bug_have_no_violation() {
     let others = ["scenarios/crash/all-lose-power.toml", "scenarios/network/isolated-member-reads.toml"];

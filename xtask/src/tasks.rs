@@ -274,10 +274,11 @@ mod tests {
     use super::*;
 
     /// Scripts that only another script, a test or dpkg starts, or their folders.
-    const PARTS: [&str; 10] = [
+    const PARTS: [&str; 11] = [
         "deploy/debian",
         "examples/python",
         "tests/ecosystem/clients",
+        "tests/ecosystem/installations",
         "tests/ecosystem/questions",
         "tests/ecosystem/runbook",
         "tests/ecosystem/guests/objects.py",

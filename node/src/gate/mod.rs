@@ -22,7 +22,7 @@ mod refusals;
 mod tests;
 mod watches;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
@@ -37,6 +37,7 @@ use detcd_core::{
     },
     types::{MemberId, TraceId},
 };
+use futures::future::{Either, select};
 
 pub use self::{
     credentials::Credentials,
@@ -189,12 +190,16 @@ impl Gate {
     /// A linearizable read of what the action names. Nothing is decided yet.
     async fn read_across_elections(&self, read: Action<'_>) -> Result<View, RequestError> {
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
-        loop {
-            match self.handle.read_for(read).await {
-                Err(RequestError::LeaderChanged) if self.clock.now() < end => {}
-                result => return result,
-            }
+        let mut result = self.handle.read_for(read).await;
+        while matches!(result, Err(RequestError::LeaderChanged)) {
+            // Each read would have the whole time again.
+            let timeout = self.clock.sleep(end.saturating_sub(self.clock.now()));
+            result = match select(pin!(self.handle.read_for(read)), timeout).await {
+                Either::Left((result, _)) => result,
+                Either::Right(..) => Err(RequestError::Timeout),
+            };
         }
+        result
     }
 
     /// The cluster's present users and roles.

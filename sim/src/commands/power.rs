@@ -225,7 +225,7 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
          runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
          those until then, with {at_a_time}.\n\n\
          Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of these bugs. \
-         [planted.md](planted.md) says how many are found of those that a tool plants.\n\n\
+         [planted.md](planted.md) says how many are found of those that others plant.\n\n\
          The first {FEW_RUNS} runs find {at_once}. The others take longer:\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );

@@ -54,10 +54,8 @@ pub fn draw(seed: u64) -> Case {
     let is_file = rng.u8(..100) < 45;
     let mut settings = usual();
     let mut marks = Vec::new();
-    if rng.u8(..100) < 15 {
-        settings.retain(|setting| setting.name != "initial-cluster");
-        marks.extend((name == "default").then_some(OWN_CLUSTER));
-    }
+    let has_no_list = rng.u8(..100) < 15;
+    settings.retain(|setting| !has_no_list || setting.name != "initial-cluster");
     for _ in 0..rng.usize(1..7) {
         let is_text = rng.bool();
         let table = if is_text { TEXTS } else { [FLAGS, YAML][usize::from(is_file)] };
@@ -66,6 +64,9 @@ pub fn draw(seed: u64) -> Case {
         settings.push(Setting { name, value: pick(&mut rng, values), is_text });
         marks.push(mark);
     }
+    // In these cases etcd keeps the default URL in its list.
+    let has_suffix = settings.iter().any(|setting| setting.name == "discovery-srv-name" && !setting.value.is_empty());
+    marks.extend((has_no_list && (name == "default" || has_suffix)).then_some(OWN_CLUSTER));
     rng.shuffle(&mut settings);
     let settings = if is_file { as_file(&mut rng, &settings) } else { as_flags(&mut rng, &settings) };
     let earlier = (rng.u8(..100) < 30).then(|| Settings {
@@ -123,8 +124,8 @@ fn as_file(rng: &mut Rng, settings: &[Setting]) -> Settings {
     let mut text = pick(rng, &["", "", "---\n", "# etcd\n\n", "name: old\n"]).to_owned();
     let has_capitals = rng.u8(..100) < 25 && !text.starts_with("name");
     for Setting { name, value, is_text } in settings {
-        // etcd looks for its old names a second time, and then in small letters only.
-        let key = if has_capitals && rng.bool() && !name.starts_with("experimental") {
+        // etcd looks for its old names a second time, and then in small letters only. It takes `Cors` for a field of another type.
+        let key = if has_capitals && rng.bool() && !name.starts_with("experimental") && *name != "cors" {
             capitalised(rng, name)
         } else {
             (*name).into()

@@ -15,7 +15,7 @@ use tower::Service;
 
 use super::{decompression::shortened, status::status};
 use crate::{
-    api::Api,
+    api::{Api, FIRST_LEADER_CHECK},
     metrics::{Call, Method, count_messages},
     proto::{
         etcdserverpb::{cluster_server::ClusterServer, maintenance_server::MaintenanceServer},
@@ -47,7 +47,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
         None => request,
     };
     let request = shortened(request, api.message_bytes_max, &api.decoders);
-    let response = call_service(api, request);
+    let may_wait_twice = method.is_some_and(Method::is_unary) && may_wait_twice(&api, &request);
+    let response = if may_wait_twice { in_one_timeout(api, request) } else { call_service(api, request) };
     let response = match timeout {
         None => response.await,
         // The client ends the call itself at its deadline.
@@ -61,6 +62,25 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
         Some(call) => call.respond(response),
         None => response,
     }
+}
+
+/// Whether the call waits for this member's first leader, and then for a quorum. Those that wait for a lock have no timeout.
+fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    !api.overview.has_known_leader()
+        && request.headers().get("hasleader").is_some_and(|value| value == "true")
+        && !["etcdserverpb.Cluster", "etcdserverpb.Maintenance", "detcdpb.Repair"].contains(&service_of(path))
+        && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&path)
+}
+
+/// The time ends a little after the first wait, so that a call that has found no leader says so.
+fn in_one_timeout(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
+    let time = Duration::from_millis(api.overview.limits.request_timeout_ms) + 2 * FIRST_LEADER_CHECK;
+    let timeout = api.host.clock.sleep(time);
+    Box::pin(select(call_service(api, request), timeout).map(|first| match first {
+        Either::Left((response, _)) => response,
+        Either::Right(..) => status(RequestError::Timeout).into_http(),
+    }))
 }
 
 /// Passes a request to its service. The future is boxed, because hyper keeps room for it as long as the response lasts.

@@ -78,7 +78,7 @@ pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) ->
         draw.one_of(nodes),
         ms / 5,
         member_options(draw, true).join(", "),
-        limits(draw, election, log_tail_bytes, 0).join(", "),
+        limits(draw, election, log_tail_bytes, 0, 20).join(", "),
         ms / 5,
         draw.one_of(&[400, 1_000, 20 * ms])
     )

@@ -38,9 +38,13 @@ pub struct Load {
 }
 
 impl Load {
-    pub fn draw(&self, draw: &mut Draw) -> Vec<String> {
+    /// The calls that a client may have open.
+    pub fn draw_calls_at_once(&self, draw: &mut Draw) -> u64 {
+        if self.is_quick { 1 } else { draw.one_of(if self.is_busy { &[20] } else { &[1, 1, 4, 20] }) }
+    }
+
+    pub fn draw(&self, draw: &mut Draw, at_once: u64) -> Vec<String> {
         let Load { election: Election(ms), run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy } = *self;
-        let at_once = if is_quick { 1 } else { draw.one_of(if is_busy { &[20] } else { &[1, 1, 4, 20] }) };
         let bytes = if is_quick || has_quota { 100 } else { draw.one_of(&[0, 100, 2_000, 20_000]) };
         let rests = draw.chance(20);
         let has_edges = draw.chance(60);

@@ -31,6 +31,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let may_rest = faults::occurrences(&faults, run_ms) >= 10;
     let is_busy = theme.is_some_and(|theme| theme.is_busy);
     let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy };
+    let mut workload = draws("workload");
+    let at_once = load.draw_calls_at_once(&mut workload);
     let may_try = !is_quick && users.count == 0 && !has_quota;
     match theme.and_then(|theme| theme.trial) {
         Some(trial) => faults.extend(may_try.then(|| scaled(trial, election))),
@@ -46,11 +48,11 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
             users.has_jwts,
             raft_options(&mut draws("raft")),
             member_options(&mut draws("files"), is_quick).join(", "),
-            limits(&mut draws("limits"), election, log_tail_bytes, small_percent).join(", "),
+            limits(&mut draws("limits"), election, log_tail_bytes, small_percent, at_once).join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
         ),
         speeds(&mut draws("speeds"), election, is_quick),
-        format!("workload = {{ {} }}", load.draw(&mut draws("workload")).join(", ")),
+        format!("workload = {{ {} }}", load.draw(&mut workload, at_once).join(", ")),
         fault_list(&faults),
         // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
         format!(

@@ -33,7 +33,13 @@ pub fn member_options(draw: &mut Draw, is_quick: bool) -> Vec<String> {
 
 /// Each of [`SMALL_LIMITS`] is small with this probability, so that little data reaches it. The timeouts are in the same proportion to the
 /// election timeout as by default.
-pub fn limits(draw: &mut Draw, Election(ms): Election, log_tail_bytes: u64, small_percent: u64) -> Vec<String> {
+pub fn limits(
+    draw: &mut Draw,
+    Election(ms): Election,
+    log_tail_bytes: u64,
+    small_percent: u64,
+    calls_at_once: u64,
+) -> Vec<String> {
     let mut limits = vec![
         format!("log_tail_bytes = {log_tail_bytes}"),
         format!("read_retry_ms = {}", ms / 2),
@@ -56,7 +62,9 @@ pub fn limits(draw: &mut Draw, Election(ms): Election, log_tail_bytes: u64, smal
         // A snapshot may take the answer of a large write, and the next one waits for it. No bound applies to that,
         // so this limit is small only with the longest log tail, where snapshots are rare.
         let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
-        if draw.chance(small_percent) && may_be_small {
+        // These let one write pass in a round trip. A hundred writes at once would take longer than the bound, with no fault of the store.
+        let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
+        if draw.chance(small_percent) && may_be_small && !overloads {
             limits.push(format!("{name} = {value}"));
         }
     }

@@ -38,7 +38,7 @@ pub fn draw(seed: u64) -> String {
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
             member_options(&mut draw, false).join(", "),
-            limits(&mut draw, election, log_tail_bytes, 25).join(", ")
+            limits(&mut draw, election, log_tail_bytes, 25, 4).join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
         format!(

@@ -3,7 +3,7 @@
 //! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of its state machine, the
 //! *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must be the shadow's.
 //!
-//! A read of keys that the long command does not name must get its answer from the preview.
+//! A read or write of keys that the long command does not name must get its answer from the preview.
 //!
 //! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug` shows each comparison.
 mod compare;
@@ -58,7 +58,7 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
                     let shadow = self.shadow.as_ref().expect("a preview follows the event of its entry");
                     let before = self.replica.borrow().state_machine().store.revision();
                     compare::reads(preview, shadow, before).map_err(|how| format!("after entry {index}, {how}"))?;
-                    waiting::reads(preview, &self.written).map_err(|how| format!("after entry {index}, {how}"))?;
+                    waiting::calls(preview, &self.written).map_err(|how| format!("after entry {index}, {how}"))?;
                     tracing::debug!(target: "previews", "the answers to reads after entry {index} are right");
                 }
                 Output::Note(NodeEvent::Applied { index, digest, .. }) => {

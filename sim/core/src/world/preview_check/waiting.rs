@@ -1,12 +1,15 @@
-//! Checks that a read waits for a long command only if the command names one of its keys.
+//! Checks that a call waits for a long command only if the command names one of its keys.
 use bytes::Bytes;
 use detcd_core::{
     long_work::Preview,
     mvcc::{KeyRange, RangeEnd},
+    proto::etcdserverpb::PutRequest,
     state_machine::{
         StateMachine,
-        command::{Command, Op},
+        auth::Action,
+        command::{Command, Delete, Header, LoggedCommand, Op},
     },
+    types::{Index, RequestId},
 };
 
 use super::compare;
@@ -34,11 +37,18 @@ pub fn written(before: &StateMachine, command: &Command) -> Vec<KeyRange> {
     ranges
 }
 
-/// Each gap between the `written` keys must be offered to all kinds of reads.
-pub fn reads(preview: &Preview, written: &[KeyRange]) -> Result<(), String> {
-    let offered = |gap: KeyRange| match gap.is_empty() || compare::views(preview, &gap).iter().all(Option::is_some) {
-        true => Ok(()),
-        false => Err(format!("a read of {gap:?} waits, although the long command writes none of these keys")),
+/// Each gap between the `written` keys must be offered to all kinds of reads, and its first key to a put and to a deletion.
+pub fn calls(preview: &Preview, written: &[KeyRange]) -> Result<(), String> {
+    let offered = |gap: KeyRange| {
+        let waits =
+            |kind| Err(format!("a {kind} of {gap:?} waits, although the long command writes none of these keys"));
+        if gap.is_empty() {
+            return Ok(());
+        }
+        if compare::views(preview, &gap).iter().any(Option::is_none) {
+            return waits("read");
+        }
+        if takes_writes(preview, &gap.start) { Ok(()) } else { waits("write") }
     };
     let mut start = Bytes::from_static(&[0]);
     for range in written {
@@ -52,13 +62,19 @@ pub fn reads(preview: &Preview, written: &[KeyRange]) -> Result<(), String> {
     offered(KeyRange { start, end: RangeEnd::Unbounded })
 }
 
+fn takes_writes(preview: &Preview, key: &Bytes) -> bool {
+    let term = preview.view(Action::Inspect).expect("it names no key").applied_term();
+    let put = PutRequest { key: key.clone(), prev_kv: true, ..PutRequest::default() };
+    let delete = Delete { range: KeyRange::single(key.clone()), previous: false };
+    [Command::Put(put.into()), Command::Delete(delete)].into_iter().all(|command| {
+        let logged = LoggedCommand { header: Header::from(RequestId(0)), command: Ok(command) };
+        preview.clone().apply(Index(preview.index().0 + 1), term, logged, false).is_some()
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use detcd_core::{
-        proto::etcdserverpb::PutRequest,
-        state_machine::command::{Delete, Txn},
-        types::Term,
-    };
+    use detcd_core::{state_machine::command::Txn, types::Term};
 
     use super::*;
 
@@ -72,7 +88,7 @@ mod tests {
     fn a_preview_that_holds_back_other_keys_is_found() {
         let state = StateMachine::default();
         let preview = Preview::new(&state, Term(1), &state.auth.root(), &writes("x", ["b", "d"]));
-        let check = |command| reads(&preview, &written(&state, &command));
+        let check = |command| calls(&preview, &written(&state, &command));
         assert_eq!(check(writes("x", ["b", "d"])), Ok(()));
         assert_eq!(check(writes("c", ["a", "\0"])), Ok(()));
         for narrower in [writes("y", ["b", "d"]), writes("x", ["c", "d"]), writes("x", ["b", "c"])] {

@@ -98,10 +98,10 @@ impl<'a> DiskCopy<'a> {
     fn stage(&self, name: &str, seed: Seed) -> Stage<'a> {
         let target = self.injection.target();
         let mut stage = Stage::new(self.injection, format!("a copy of {target}: {name}"), seed);
-        // The shortest time to live of a lease follows from these.
-        let Config { heartbeat_ms, election_ms, .. } = self.injection.context.cluster.config(target);
+        // The shortest time to live of a lease follows from the two times.
+        let Config { heartbeat_ms, election_ms, learners_max, .. } = self.injection.context.cluster.config(target);
         let config = member::config("copy", node_ip(target.0), &peer_url(target));
-        let member = stage.add(node_ip(target.0), Config { heartbeat_ms, election_ms, ..config });
+        let member = stage.add(node_ip(target.0), Config { heartbeat_ms, election_ms, learners_max, ..config });
         member.machine.disk().restore(&self.image);
         member.inherited = files::names(member.machine.disk(), SNAPSHOTS);
         stage.define("ID", format!("{:x}", self.member));
