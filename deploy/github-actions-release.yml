@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v4
       - name: the tag is the version
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: rustup default 1.95
+      - run: rustup default 1.95 && rustup component add llvm-tools
       - run: deploy/release
       - run: sudo xtask/scripts/installations archive package image
       - name: build the simulator's image

@@ -82,20 +82,6 @@ fn answers_from_previews_are_compared_and_a_wrong_one_ends_the_run() {
     assert!(code == Some(1) && text.contains("a preview is wrong: after entry"), "{text}");
 }
 
-/// The moment between a long command and its preview is so short that only a seed of the swarm meets it.
-#[test]
-fn a_snapshot_may_replace_the_log_before_the_preview_comes() {
-    let row = run(&["run", "scenarios/mixed/swarm.toml", "--seed", "20261229600136", "--json"]);
-    assert_eq!(row["result"], "holds", "{row}");
-}
-
-/// A call that demands a leader waits for the member's first one, which then loses its quorum.
-#[test]
-fn the_waits_of_one_call_do_not_add_up() {
-    let row = run(&["run", "scenarios/mixed/swarm.toml", "--seed", "20261229820064", "--json"]);
-    assert_eq!(row["result"], "holds", "{row}");
-}
-
 #[test]
 fn runs_without_a_bug_have_no_violation() {
     let others = ["scenarios/crash/all-lose-power.toml", "scenarios/network/isolated-member-reads.toml"];

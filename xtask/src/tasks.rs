@@ -196,7 +196,7 @@ const MEASUREMENTS: &[Task] = &[
         summary: "Measures detcd beside etcd, and replaces the tables of reports/bench.md",
         takes: "1 hour",
         programs: &["go", "python3"],
-        also_needs: &["pip", "12 GB of memory", "perf for the profile"],
+        also_needs: &["pip", "rustup's llvm-tools", "12 GB of memory", "perf for the profile"],
     },
     Task {
         name: "bench-calls",
@@ -242,12 +242,20 @@ const BUILDS: &[Task] = &[
         also_needs: &[],
     },
     Task {
+        name: "pgo",
+        script: "bench/pgo",
+        summary: "Builds the daemon of a release, optimised with a profile of the benchmarks",
+        takes: "about 20 min",
+        programs: &[],
+        also_needs: &["rustup's llvm-tools"],
+    },
+    Task {
         name: "release",
         script: "deploy/release",
         summary: "Builds the archive, the Debian package and the image",
-        takes: "about 10 min",
+        takes: "about 30 min",
         programs: &["git"],
-        also_needs: &["dpkg-deb for the package", "docker or buildah for the image"],
+        also_needs: &["rustup's llvm-tools", "dpkg-deb for the package", "docker or buildah for the image"],
     },
     Task {
         name: "installations",

@@ -20,6 +20,7 @@ use std::{
 };
 
 use detcd_core::{
+    consensus::Message,
     event::NodeEvent,
     rare::{self, Rare},
     replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Replica, Snapshot, Status, Work},
@@ -33,7 +34,7 @@ use crate::{
     error::{ExitReason, Failure},
     long_work::{background, fair_queue::Place, poll_again},
     metrics::Metrics,
-    peers::Peers,
+    peers::{Commits, Peers},
     runtime::host::{BoxFuture, Computation, Host, Sleep},
     shared::{
         inbox::{DriverInput, Handle, Newest, Reply},
@@ -96,6 +97,7 @@ pub struct Driver {
     host: Host,
     handle: Handle,
     peers: Peers,
+    commits: Commits,
     metrics: Arc<Metrics>,
     /// `None` while `writing` owns it.
     storage: Option<Storage>,
@@ -146,6 +148,7 @@ impl Driver {
             host,
             handle,
             peers,
+            commits: Commits::default(),
             metrics,
             log_bytes: storage.log_bytes(),
             storage: Some(storage),
@@ -192,6 +195,8 @@ impl Driver {
             poll_again::after_io(cx);
         }
         self.inbox_empty(cx);
+        let due = self.commits.poll_due(&*self.host.clock, cx);
+        self.send(due);
     }
 
     fn step(&mut self, input: Input) {
@@ -219,6 +224,8 @@ impl Driver {
             }
             DriverInput::Message(message) => {
                 self.note(message.received());
+                let due = self.commits.received(&message);
+                self.send(due);
                 self.step(Input::Message(message));
             }
             DriverInput::Unreachable(member) => self.step(Input::Unreachable(member)),
@@ -325,12 +332,16 @@ impl Driver {
         for output in outputs.drain(..) {
             match output {
                 Output::Note(event) => self.note(event),
-                Output::Send(message) => {
+                Output::Send(mut message) => {
                     self.note(message.sent());
                     if message.kind() == "heartbeat" {
                         self.metrics.heartbeat_sent(message.to(), message.term(), self.host.clock.now());
                     }
-                    self.peers.send(&message, || self.replica.status().term);
+                    if self.waiters.is_empty() && self.streams.is_empty() {
+                        message.say_nobody_waits();
+                    }
+                    let due = self.commits.send(message);
+                    self.send(due);
                 }
                 Output::Persist(persist) => self.unwritten.push(persist),
                 Output::Apply(command) => self.apply(command),
@@ -371,6 +382,12 @@ impl Driver {
         self.outputs = outputs;
     }
 
+    fn send(&mut self, messages: impl IntoIterator<Item = Message>) {
+        for message in messages {
+            self.peers.send(&message, || self.replica.status().term);
+        }
+    }
+
     fn apply(&self, mut command: LongCommand) {
         let handle = self.handle.clone();
         let threads = self.host.threads.clone();
@@ -407,6 +424,8 @@ impl Driver {
         }
         let removes = self.membership.members().any(|member| membership.get(member.id).is_none());
         if removes && !std::mem::replace(&mut self.removal_seen, true) {
+            let due = self.commits.reset();
+            self.send(due);
             poll_again::after_io(cx);
             return;
         }

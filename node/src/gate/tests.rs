@@ -183,3 +183,17 @@ async fn callers_without_a_log_in_cannot_fill_the_users_queue_for_decoding() {
     assert_eq!(gate.wait_to_decode(&nobody, 1).await.err(), Some(RequestError::TooManyRequests));
     assert!(gate.wait_to_decode(&ann, WAITING_WRITES_BYTES_MAX).await.is_ok());
 }
+
+#[test]
+fn a_read_that_is_repeated_for_a_new_leader_does_not_get_the_whole_time_again() {
+    let host = Host { clock: Arc::new(testing::TimesOut), ..testing::host() };
+    let gate = Gate::new(testing::handle(), &host);
+    let mut cx = Context::from_waker(Waker::noop());
+    let mut read = pin!(gate.present_auth());
+    assert!(read.as_mut().poll(&mut cx).is_pending());
+    let mut inputs = VecDeque::new();
+    gate.handle.drain(&mut cx, &mut inputs);
+    let Some(DriverInput::Read { reply }) = inputs.pop_front() else { panic!("the call asks for a read") };
+    drop(reply.send(Err(RequestError::LeaderChanged)));
+    assert!(matches!(read.poll(&mut cx), Poll::Ready(Err(RequestError::Timeout))));
+}

@@ -239,6 +239,24 @@ impl Clock for Ticks {
     }
 }
 
+/// A clock on which the whole timeout of a request passes at once. Shorter sleeps last forever.
+pub struct TimesOut;
+
+impl Clock for TimesOut {
+    fn now(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn wall(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn sleep(&self, time: Duration) -> Sleep {
+        let is_timeout = time >= Duration::from_millis(Limits::DEFAULT.request_timeout_ms);
+        if is_timeout { Box::pin(async {}) } else { Box::pin(std::future::pending()) }
+    }
+}
+
 /// Accepts one connection, then none.
 pub struct Once(pub Option<Io>);
 

@@ -7,7 +7,9 @@
 #
 #   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd cargo xtask kubernetes
 #
-# With DETCD_KEEP set, the data and the logs are kept.
+# With DETCD_KEEP set, the data and the logs are kept. KUBE_APISERVER names a binary to take instead of building one.
+#
+# With the arguments ETCD CHART.svg it measures both stores instead, as `cargo xtask bench kubernetes` does.
 set -euo pipefail
 
 fail() {
@@ -16,19 +18,26 @@ fail() {
 }
 
 store=$(realpath --canonicalize-missing "${DETCD_BIN:-$(dirname "$0")/../../../target/release/detcd}")
+apiserver=$(realpath --canonicalize-missing "${KUBE_APISERVER:-$(dirname "$0")/bin/kube-apiserver}")
+case $# in
+0) ;;
+2) set -- "$(realpath --canonicalize-missing "$1")" "$(realpath --canonicalize-missing "$2")" ;;
+*) fail 'give no argument, or ETCD CHART.svg' ;;
+esac
 cd "$(dirname "$0")"
 command -v go >/dev/null || fail 'kube-apiserver is built with Go: install Go 1.26 or later'
 export GOFLAGS=-mod=readonly CGO_ENABLED=0
 
 # The stamp holds the checksum of the files that pin the release. An interrupted or outdated build has no such stamp.
 pins=$(cat go.mod go.sum | cksum)
-if [ "$(cat bin/stamp 2>/dev/null)" != "$pins" ]; then
+if [ -z "${KUBE_APISERVER:-}" ] && [ "$(cat bin/stamp 2>/dev/null)" != "$pins" ]; then
   echo 'kubernetes: building kube-apiserver; this takes five minutes or more the first time' >&2
   rm -rf bin
   go build -trimpath -ldflags='-s -w' -o bin/ k8s.io/kubernetes/cmd/kube-apiserver ||
     fail 'go build of kube-apiserver failed, see above; it needs the Go module proxy or a filled module cache'
   echo "$pins" >bin/stamp
 fi
+go test -trimpath ./checks >&2 || fail 'a test of the checks failed, see above'
 go build -trimpath -o bin/ ./checks || fail 'go build of the checks failed, see above'
 
 if [ ! -x "$store" ]; then
@@ -39,7 +48,7 @@ fi
 dir=$(mktemp -d)
 # With job control the checks and all servers that they start are one process group.
 set -m
-bin/checks "$store" bin/kube-apiserver "$dir" &
+bin/checks "$store" "$apiserver" "$dir" "$@" &
 checks=$!
 set +m
 finish() {

@@ -176,7 +176,13 @@ fn reword_too_large(mut response: Response<Body>) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use bytes::Bytes;
+    use http_body_util::Full;
+
     use super::*;
+    use crate::{config::Config, runtime::host::Host, shared::testing};
 
     #[test]
     fn timeouts_are_read_as_grpc_defines_them() {
@@ -192,5 +198,17 @@ mod tests {
         check("123456789m", None);
         check("S", None);
         check("5x", None);
+    }
+
+    #[tokio::test]
+    async fn the_wait_for_the_first_leader_counts_towards_the_timeout_of_a_call() {
+        let host = Host { clock: Arc::new(testing::TimesOut), ..testing::host() };
+        let config = Config::new("n1", Path::new("/data"));
+        let api = Api::new(&config, &host, &testing::handle(), testing::directory(), Arc::default(), Arc::default());
+        let empty_message = Body::new(Full::new(Bytes::from_static(&[0; 5])));
+        let request = Request::post("/etcdserverpb.Lease/LeaseGrant").header("hasleader", "true");
+        let response = answer(Arc::new(api), request.body(empty_message).unwrap()).now_or_never();
+        let error = Status::from_header_map(response.expect("the call ends").headers()).unwrap();
+        assert_eq!(error.message(), status(RequestError::Timeout).message());
     }
 }

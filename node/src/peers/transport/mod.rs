@@ -2,6 +2,7 @@
 //!
 //! May use `client` and `identity`.
 pub mod appends;
+pub mod commits;
 pub mod dial;
 pub mod outgoing;
 pub mod requests;

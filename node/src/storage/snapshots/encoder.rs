@@ -9,8 +9,8 @@ use crate::{
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Of a client's snapshot. It is larger, because after each chunk three threads wake each other, which takes long on a busy machine.
-const CLIENT_CHUNK_BYTES: usize = 2 << 20;
+/// Of a snapshot that somebody waits for. After each chunk three threads wake each other, which takes long on a busy machine.
+const LARGE_CHUNK_BYTES: usize = 2 << 20;
 
 pub struct SnapshotEncoder {
     /// `None` while a chunk is being encoded.
@@ -37,11 +37,11 @@ impl SnapshotEncoder {
 
     /// For the last checkpoint before a member stops.
     pub async fn of_stopping_member(snapshot: Snapshot) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), CHUNK_BYTES, None).await
+        SnapshotEncoder::start(move || View::new(*snapshot.0), LARGE_CHUNK_BYTES, None).await
     }
 
     pub async fn for_client(snapshot: Snapshot, limit: Budget) -> SnapshotEncoder {
-        SnapshotEncoder::start(move || View::new(*snapshot.0), CLIENT_CHUNK_BYTES, Some(limit)).await
+        SnapshotEncoder::start(move || View::new(*snapshot.0), LARGE_CHUNK_BYTES, Some(limit)).await
     }
 
     async fn start(

@@ -366,7 +366,7 @@ impl Snapshots {
         let mut file = NewFile::create(&*self.disk, &db).await?;
         file.allocate(encoder.total_len()).await?;
         let mut begun = clock.map(Clock::now);
-        while let Some(chunk) = encoder.next().await {
+        while let Some(chunk) = if is_last { encoder.next_and_go_on().await } else { encoder.next().await } {
             file.append(chunk).await?;
             if file.len() < encoder.total_len()
                 && let (Some(clock), Some(before)) = (clock, begun)

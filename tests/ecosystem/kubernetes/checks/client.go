@@ -59,7 +59,7 @@ type client struct {
 
 func newClient(url string) *client {
 	// The API server makes its own certificate, and listens on loopback only.
-	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: 8}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, MaxIdleConnsPerHost: 200}
 	return &client{url, http.Client{Transport: transport, Timeout: time.Minute}}
 }
 

@@ -25,19 +25,31 @@ const (
 	token              = "checks"
 )
 
+// apiSettings are those of an API server that differ between the checks and the measurement.
+type apiSettings struct {
+	environment, flags []string
+}
+
+var forChecks = apiSettings{flags: []string{
+	"--event-ttl=" + eventTTL.String(), "--etcd-compaction-interval=" + compactionInterval.String(),
+	// So each request for configmaps reaches the store. Those for custom resources use the API server's cache.
+	"--watch-cache-sizes=configmaps#0",
+}}
+
 // process is a running program. Its output goes to a log.
 type process struct {
 	command *exec.Cmd
 	ended   chan struct{}
 }
 
-func start(log, binary string, arguments ...string) *process {
+func start(log, binary string, environment []string, arguments ...string) *process {
 	output, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		fail("no log: %v", err)
 	}
 	defer output.Close()
 	started := &process{exec.Command(binary, arguments...), make(chan struct{})}
+	started.command.Env = append(os.Environ(), environment...)
 	started.command.Stdout, started.command.Stderr = output, output
 	if err := started.command.Start(); err != nil {
 		fail("%s does not start: %v", binary, err)
@@ -71,7 +83,7 @@ type member struct {
 	process     *process
 }
 
-func (m *member) start() { m.process = start(m.log, m.binary, m.arguments...) }
+func (m *member) start() { m.process = start(m.log, m.binary, nil, m.arguments...) }
 
 func (m *member) kill() { m.process.kill() }
 
@@ -115,7 +127,7 @@ type cluster struct {
 	api       *client
 }
 
-func startCluster(binaries [2]string, dir string, size int) *cluster {
+func startCluster(binaries [2]string, dir string, size int, api apiSettings) *cluster {
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		fail("no directory: %v", err)
 	}
@@ -142,27 +154,24 @@ func startCluster(binaries [2]string, dir string, size int) *cluster {
 	for _, member := range started.members {
 		eventually("the member is healthy", startBound, member.healthy)
 	}
-	started.startAPI(binaries[1], dir, urls)
+	started.startAPI(binaries[1], dir, urls, api)
 	return started
 }
 
-func (c *cluster) startAPI(binary, dir string, urls []string) {
+func (c *cluster) startAPI(binary, dir string, urls []string, api apiSettings) {
 	address := freeAddress()
 	host, port, _ := net.SplitHostPort(address)
 	log, key, tokens := dir+"/kube-apiserver.log", dir+"/service-account.pem", dir+"/tokens.csv"
 	writeKey(key)
 	write(tokens, []byte(token+",checks,1,system:masters\n"))
-	c.apiserver = start(log, binary,
-		"--etcd-servers="+strings.Join(urls, ","),
-		"--bind-address="+host, "--advertise-address="+host, "--secure-port="+port,
-		"--cert-dir="+dir+"/certificates", "--token-auth-file="+tokens, "--authorization-mode=AlwaysAllow",
-		"--service-account-issuer=https://checks.test", "--service-account-key-file="+key,
-		"--service-account-signing-key-file="+key, "--service-cluster-ip-range=10.0.0.0/24",
+	c.apiserver = start(log, binary, api.environment, append([]string{
+		"--etcd-servers=" + strings.Join(urls, ","),
+		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port,
+		"--cert-dir=" + dir + "/certificates", "--token-auth-file=" + tokens, "--authorization-mode=AlwaysAllow",
+		"--service-account-issuer=https://checks.test", "--service-account-key-file=" + key,
+		"--service-account-signing-key-file=" + key, "--service-cluster-ip-range=10.0.0.0/24",
 		"--endpoint-reconciler-type=none",
-		"--event-ttl="+eventTTL.String(), "--etcd-compaction-interval="+compactionInterval.String(),
-		// So each request for configmaps reaches the store. Those for custom resources use the API server's cache.
-		"--watch-cache-sizes=configmaps#0",
-	)
+	}, api.flags...)...)
 	c.api = newClient("https://" + address)
 	eventually("the API server is ready", startBound, func() bool {
 		if !c.apiserver.runs() {

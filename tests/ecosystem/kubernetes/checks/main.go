@@ -2,6 +2,10 @@
 //
 //	checks STORE KUBE-APISERVER DIRECTORY
 //
+// With two more arguments it measures the store beside etcd instead:
+//
+//	checks STORE KUBE-APISERVER DIRECTORY ETCD CHART.svg
+//
 // All data and logs go to the directory. run.sh removes it, and ends processes that are left over if this program fails.
 package main
 
@@ -73,7 +77,7 @@ func checkAll(scope string, on *suite) {
 func oneMember(binaries [2]string, dir string) {
 	const scope = "one member"
 	var on *cluster
-	if !check(scope, "the store and the API server start", func() { on = startCluster(binaries, dir, 1) }) {
+	if !check(scope, "the store and the API server start", func() { on = startCluster(binaries, dir, 1, forChecks) }) {
 		return
 	}
 	defer on.stop()
@@ -89,7 +93,7 @@ func oneMember(binaries [2]string, dir string) {
 func threeMembers(binaries [2]string, dir string) {
 	const scope = "three members"
 	var on *cluster
-	if !check(scope, "the store and the API server start", func() { on = startCluster(binaries, dir, 3) }) {
+	if !check(scope, "the store and the API server start", func() { on = startCluster(binaries, dir, 3, forChecks) }) {
 		return
 	}
 	defer on.stop()
@@ -131,11 +135,18 @@ func threeMembers(binaries [2]string, dir string) {
 }
 
 func main() {
-	if len(os.Args) != 4 {
-		fmt.Fprintln(os.Stderr, "usage: checks STORE KUBE-APISERVER DIRECTORY; run.sh does this")
+	if len(os.Args) != 4 && len(os.Args) != 6 {
+		fmt.Fprintln(os.Stderr, "usage: checks STORE KUBE-APISERVER DIRECTORY [ETCD CHART.svg]; run.sh does this")
 		os.Exit(64)
 	}
 	binaries, dir := [2]string{os.Args[1], os.Args[2]}, os.Args[3]
+	if len(os.Args) == 6 {
+		if reason := catch(func() { measure([2]string{binaries[0], os.Args[4]}, binaries[1], dir, os.Args[5]) }); reason != "" {
+			fmt.Fprintln(os.Stderr, "FAILED", reason)
+			os.Exit(1)
+		}
+		return
+	}
 	oneMember(binaries, dir+"/one")
 	threeMembers(binaries, dir+"/three")
 	if failed.Load() {
