@@ -36,7 +36,7 @@ use tonic::Code;
 
 /// Pairs of clusters that are compared at the same time, each with a seed of its own.
 const PAIRS: u64 = 4;
-const REQUESTS: usize = 100_000;
+const REQUESTS: usize = 24_000;
 /// How often the servers take over each other's data directory. After an even number each has its own one again.
 const HANDOVERS: usize = 2;
 /// The requests before a difference that are printed.

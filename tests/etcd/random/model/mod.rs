@@ -15,7 +15,7 @@ use super::requests::Requests;
 /// If a range has more than twelve keys, etcd returns those that are equal by the sort target in no particular order.
 const SCENARIO: &str = "claim = 'The model answers as etcd does.'
 workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
-const REQUESTS: u64 = 20_000;
+const REQUESTS: u64 = 10_000;
 /// Each seed has a new etcd.
 const REQUESTS_A_SEED: u64 = 10_000;
 

@@ -391,8 +391,7 @@ fn key_linearizability_needs_no_index_and_no_revision() {
     for (what, change) in changes {
         let (mut violations, mut applicable) = (0, 0);
         for seed in 0..super::SEEDS {
-            let (events, states) = cluster::history(seed, 3);
-            let mut history = History { events, states };
+            let mut history = super::correct(seed);
             applicable += u64::from(change(&mut history));
             history.events.retain_mut(|event| match &mut event.event {
                 Event::Call { .. } | Event::Return { .. } => true,

@@ -4,11 +4,7 @@ use detcd_core::{
     types::{Digest, Index, MemberId, RequestId, Revision, Term},
 };
 
-use super::{
-    super::Verdict,
-    CONFIG, History, breaks_both, check,
-    cluster::{self, MS},
-};
+use super::{super::Verdict, CONFIG, History, breaks_both, check, cluster::MS};
 use crate::history::{Event, ExitKind, Host, Lease, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped};
 
 const AVAILABILITY: &str = "availability";
@@ -40,8 +36,7 @@ fn a_healthy_leader_that_stops_leading_breaks_availability() {
 fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_election_timeout() {
     // The packets of so many followers are delayed between these times, in election timeouts before it steps down.
     let is_violated = |followers: usize, from: f64, to: f64| {
-        let (events, states) = cluster::history(1, 3);
-        let mut history = History { events, states };
+        let mut history = super::correct(1);
         let (leader, deposed_at) = depose(&mut history).expect("it has a leader");
         let before = |elections: f64| Nanos(deposed_at.0 - (elections * (CONFIG.election_ms * MS) as f64) as u64);
         for follower in (1..=3).map(NodeNumber).filter(|node| *node != leader).take(followers) {

@@ -128,8 +128,7 @@ fn a_rejected_change_that_takes_effect_breaks_membership() {
     breaks(MEMBERSHIP, |history| made(history, true, true));
     breaks(MEMBERSHIP, |history| made(history, false, true));
     // If the outcome is unknown, the change may take effect.
-    let (events, states) = super::cluster::history(0, 3);
-    let mut history = History { events, states };
+    let mut history = super::correct(0);
     made(&mut history, true, false);
     let verdict = super::check(MEMBERSHIP, &history.events);
     assert!(matches!(verdict, super::Verdict::Holds { .. }), "{verdict:?}");

@@ -63,6 +63,10 @@ static CORRECT: LazyLock<Vec<History>> = LazyLock::new(|| {
     correct.map(|(events, states)| History { events, states }).collect()
 });
 
+fn correct(seed: u64) -> History {
+    CORRECT[seed as usize].clone()
+}
+
 /// A history that a test changes.
 #[derive(Clone)]
 struct History {
@@ -88,8 +92,9 @@ fn check_all(config: &CheckerConfig, history: &[Stamped]) -> Vec<(&'static str, 
 
 /// The verdict of one checker.
 fn check(checker: &str, history: &[Stamped]) -> Verdict {
-    let mut verdicts = check_all(&CONFIG, history).into_iter();
-    verdicts.find(|(name, _)| *name == checker).expect("every run has this checker").1
+    let mut checkers = Checkers::new(all(&CONFIG).into_iter().filter(|(name, _)| *name == checker).collect());
+    history.iter().for_each(|event| checkers.observe(event));
+    checkers.finish().pop().expect("every run has this checker").1
 }
 
 #[test]

@@ -172,8 +172,7 @@ fn a_store_without_some_version_breaks_state_machine_safety() {
         holds(history, revision + 1, content);
         true
     });
-    let (events, states) = super::cluster::history(1, 3);
-    let mut history = History { events, states };
+    let mut history = super::correct(1);
     let (revision, content) = self::content(&history);
     holds(&mut history, revision, content);
     let verdict = check(STATE, &history.events);

@@ -63,8 +63,7 @@ fn a_cluster_that_does_not_recover_breaks_recovery() {
 #[test]
 fn recovery_needs_a_quorum_of_the_newest_configuration() {
     let verdict = |index: u64| {
-        let (events, states) = cluster::history(1, 3);
-        let mut history = History { events, states };
+        let mut history = super::correct(1);
         let from = phase(&history, Phase::Recovery);
         let leads =
             |event: &NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. }).then_some(());
@@ -148,8 +147,7 @@ fn a_late_answer_breaks_bounded_latency() {
 /// Returns the verdict on each history.
 fn late_with_delays(duration_ms: u64, connections: impl Fn(&Parties) -> Vec<(Host, Host)>) -> Vec<Verdict> {
     let verdicts = (0..SEEDS).filter_map(|seed| {
-        let (events, states) = cluster::history(seed, 3);
-        let mut history = History { events, states };
+        let mut history = super::correct(seed);
         let at = calm_return(&history)?;
         let done = history.done().into_iter().find(|done| done.at == at).expect("it is one of them");
         let late = Nanos(history.events[at].at.0 + 100 * cluster::MS);
@@ -241,8 +239,7 @@ fn a_client_that_gives_up_because_of_the_network_leaves_its_call_undecided() {
 #[test]
 fn learners_may_reject_what_only_voters_answer() {
     let verdict = |promoted_ms_before: Option<u64>, why: &str| {
-        let (events, states) = cluster::history(0, 3);
-        let mut history = History { events, states };
+        let mut history = super::correct(0);
         let at = calm_return(&history).expect("there is a calm");
         let done = history.done().into_iter().find(|done| done.at == at).expect("just seen");
         let Event::Return { outcome, .. } = &mut history.events[at].event else { unreachable!() };
@@ -286,8 +283,7 @@ fn latency_is_not_checked_while_no_quorum_is_healthy() {
 
 #[test]
 fn one_failed_call_too_many_breaks_failed_calls() {
-    let (events, states) = cluster::history(1, 3);
-    let mut history = History { events, states };
+    let mut history = super::correct(1);
     let holds = |allowed: u64, events: &[Stamped]| {
         let verdicts = check_all(&CheckerConfig { failed_calls_max: Some(allowed), ..CONFIG }, events);
         let verdict =

@@ -4,10 +4,7 @@ use detcd_core::{
     types::{Digest, Index, MemberId, Revision, Term},
 };
 
-use super::{
-    History, SEEDS, breaks, breaks_both, check,
-    cluster::{self, MS},
-};
+use super::{History, SEEDS, breaks, breaks_both, check, cluster::MS};
 use crate::{
     checkers::Verdict,
     history::{
@@ -222,8 +219,7 @@ fn calm_watches(history: &History) -> Vec<(WatcherId, usize, usize)> {
 /// the verdict on each history.
 fn ended(reason: &str, before: impl Fn(&mut History, WatcherId, NodeNumber, usize)) -> Vec<Verdict> {
     let verdicts = (0..SEEDS).filter_map(|seed| {
-        let (events, states) = cluster::history(seed, 3);
-        let mut history = History { events, states };
+        let mut history = super::correct(seed);
         let (watcher, asked, ended) = calm_watches(&history).pop()?;
         let what = Watched::Ended { reason: reason.into(), wanted: false, compacted: 0 };
         history.events[ended].event = Event::Watch { watcher, what };

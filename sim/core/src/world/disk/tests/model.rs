@@ -173,9 +173,13 @@ impl ModelFile {
 
     /// Whether a power loss may leave these bytes.
     fn may_become(&self, bytes: &[u8]) -> bool {
+        let mut tried = BTreeSet::new();
         (0..=self.events.len()).any(|lengths| {
             let until = ModelFile { events: self.events[..lengths].to_vec(), ..self.clone() };
+            // The sectors depend on `lengths` only through these.
+            let resizes = until.events.iter().filter(|event| matches!(event, Event::Resize { .. })).count();
             until.seen().len() == bytes.len()
+                && tried.insert(resizes)
                 && (0..bytes.len().div_ceil(S)).all(|sector| {
                     let found = &bytes[sector * S..bytes.len().min((sector + 1) * S)];
                     (0..=self.events.len()).any(|writes| self.sector(sector, writes, lengths)[..found.len()] == *found)
