@@ -214,9 +214,12 @@ fn exit_by(signal: i32) -> ExitCode {
     }
     let status = std::process::ExitStatus::from_raw(signal);
     debug_assert_eq!(status.signal(), Some(signal));
-    restore_default(signal);
-    // SAFETY: the call is defined for every signal number.
-    unsafe { libc::raise(signal) };
+    // A build with counters, as bench/pgo makes it, writes them to this file only if `main` returns.
+    if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
+        restore_default(signal);
+        // SAFETY: the call is defined for every signal number.
+        unsafe { libc::raise(signal) };
+    }
     ExitCode::from(u8::try_from(128 + signal).unwrap_or(u8::MAX))
 }
 
