@@ -16,8 +16,9 @@ import (
 const (
 	// Turns of each store. Short turns let a change in the machine's speed hit both alike.
 	turns = 12
-	// By default the API server compacts every five minutes, which a run would not see.
-	measuredCompactionInterval = time.Minute
+	// By default the API server compacts every five minutes, which a run would not see. With this interval, every other compaction
+	// falls into a store's own turn.
+	measuredCompactionInterval = 5 * leaseInterval
 	// Of /proc/PID/stat.
 	tick = 10 * time.Millisecond
 )
@@ -40,10 +41,11 @@ type competitor struct {
 	*cluster
 	load load
 	// When the first turn began.
-	cpu      time.Duration
 	requests histogram
-	// Of the whole machine, during this store's turns.
-	machine time.Duration
+	// The CPU time of the members and of the whole machine, during this store's turns.
+	cpu, machine time.Duration
+	// The most that the members had after a turn.
+	kilobytes float64
 }
 
 // measure gives two stores the same load in turns. It prints a table, and writes a chart.
@@ -61,14 +63,11 @@ func measure(stores [2]string, apiserver, dir, chart string) {
 	}
 	for _, each := range both {
 		each.requests = each.storeRequests()
-		each.cpu = each.cpuTime()
 	}
 	for turn := range turns {
 		fmt.Fprintf(os.Stderr, "turn %d of %d\n", turn+1, turns)
 		for _, each := range both {
-			before := machineTime()
-			each.load.turn()
-			each.machine += machineTime() - before
+			each.turn()
 		}
 	}
 	results := [2]figures{both[0].figures(), both[1].figures()}
@@ -76,22 +75,32 @@ func measure(stores [2]string, apiserver, dir, chart string) {
 	write(chart, []byte(barChart(results)))
 }
 
-// figures counts the CPU time between the store's turns, too, because it may do work later.
-func (c *competitor) figures() figures {
-	cpu := c.cpuTime() - c.cpu
+func (c *competitor) turn() {
+	cpu := c.cpuTime()
+	machine := machineTime()
+	c.load.turn()
+	c.cpu += c.cpuTime() - cpu
+	c.machine += machineTime() - machine
 	var kilobytes float64
+	for _, member := range c.members {
+		// By this measure the pages of the program, which the members share, count once.
+		_, resident, _ := strings.Cut(member.procFile("smaps_rollup"), "\nPss:")
+		kilobytes += number(strings.Fields(resident)[0])
+	}
+	c.kilobytes = max(c.kilobytes, kilobytes)
+}
+
+func (c *competitor) figures() figures {
 	for _, member := range c.members {
 		if member.metric("etcd_debugging_mvcc_compact_revision") == 0 {
 			fail("the API server has not compacted the store, see %s", member.log)
 		}
-		_, resident, _ := strings.Cut(member.procFile("status"), "VmHWM:")
-		kilobytes += number(strings.Fields(resident)[0])
 	}
 	requests := c.storeRequests().since(c.requests)
 	latencies := slices.Sorted(slices.Values(c.load.latencies))
 	return figures{
-		cores:        cpu.Seconds() / (turns * leaseInterval).Seconds(),
-		megabytes:    kilobytes * 1024 / 1e6,
+		cores:        c.cpu.Seconds() / (turns * leaseInterval).Seconds(),
+		megabytes:    c.kilobytes * 1024 / 1e6,
 		storeMean:    1e3 * requests.sum / requests.buckets[math.Inf(1)],
 		storeP99:     1e3 * requests.quantile(0.99),
 		apiP99:       1e3 * latencies[len(latencies)*99/100].Seconds(),

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"debug/buildinfo"
 	"fmt"
 	"os/exec"
 	"regexp"
@@ -20,10 +21,10 @@ var rows = []struct {
 	of                func(figures) float64
 }{
 	{"CPU of the three members", "CPU", "cores", 2, func(f figures) float64 { return f.cores }},
-	{"their peak resident memory", "memory", "MB", 0, func(f figures) float64 { return f.megabytes }},
-	{"the API server's calls to the store, mean", "", "ms", 1, func(f figures) float64 { return f.storeMean }},
-	{"the same, p99", "p99 at the API server", "ms", 1, func(f figures) float64 { return f.storeP99 }},
-	{"writes to the API server, p99", "", "ms", 1, func(f figures) float64 { return f.apiP99 }},
+	{"their memory (PSS)", "memory", "MB", 0, func(f figures) float64 { return f.megabytes }},
+	{"the API server's calls to the store, mean", "mean store call", "ms", 1, func(f figures) float64 { return f.storeMean }},
+	{"the same, p99 by its histogram", "", "ms", 1, func(f figures) float64 { return f.storeP99 }},
+	{"writes to the API server, p99", "p99 of API writes", "ms", 1, func(f figures) float64 { return f.apiP99 }},
 	{"CPU of the whole machine", "", "cores", 2, func(f figures) float64 { return f.machineCores }},
 }
 
@@ -35,7 +36,12 @@ func version(binary string) string {
 	if err != nil || found == nil {
 		fail("%s --version prints no version: %v", binary, err)
 	}
-	return found[len(found)-1]
+	last := found[len(found)-1]
+	// Kubernetes knows its version only if its own scripts have built it.
+	if built, err := buildinfo.ReadFile(binary); err == nil && last == "0.0.0" {
+		return built.Main.Version
+	}
+	return last
 }
 
 func table(results [2]figures, apiserver string, stores [2]string) string {
