@@ -38,6 +38,8 @@ const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
 /// Fewer failed writes prove nothing, because a write also fails if its client's connection breaks.
 const FAILED_MIN: u64 = 5;
+/// A few steps of a client's own tasks take less than this many nanoseconds.
+const UNSENT_NS: u64 = 2_000;
 const CAUGHT_UP: u64 = 20;
 const ENDED: u64 = 3;
 
@@ -216,6 +218,8 @@ impl Availability {
         match outcome.trouble() {
             // A fault may have broken the connection, and the client learns that only now.
             Some(error) if is_first && is_broken_connection(error) => return Ok(NOTHING),
+            // It was never sent: the client had not yet replaced the broken connection.
+            Some(error) if at.0 - called_at.0 < UNSENT_NS && is_broken_connection(error) => return Ok(NOTHING),
             Some(error) if !model::is_refusal(error) => {}
             _ => {
                 (self.served_at, self.failed_writes) = (at, None);

@@ -112,7 +112,7 @@ fn a_removed_member_that_goes_on_breaks_availability() {
 #[test]
 fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
     let node = NodeNumber(1);
-    let is_violated = |clients: u64, error: &str| {
+    let is_violated = |clients: u64, error: &str, took_ns: u64| {
         let voters = vec![MemberId(1)];
         let change = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: vec![], valid: true };
         let leads = NodeEvent::RoleChanged { role: Role::Leader, term: Term(2), leader: MemberId(1) };
@@ -125,17 +125,18 @@ fn only_the_first_writes_of_a_client_may_find_their_connection_broken() {
         for number in 1..=6 {
             let client = number % clients;
             let op = OpId::new(client, number);
-            let ms = 3 * number * CONFIG.election_ms;
+            let ns = 3 * number * CONFIG.election_ms * MS;
             events.push((
-                ms,
+                ns,
                 Event::Call { op, client, node, request: Request::Revoke(Lease { lease: 1 }), token: None },
             ));
-            events.push((ms + 1, Event::Return { op, outcome: Outcome::Unknown(error.into()) }));
+            events.push((ns + took_ns, Event::Return { op, outcome: Outcome::Unknown(error.into()) }));
         }
-        let events = events.into_iter().map(|(ms, event)| Stamped { at: Nanos(ms * MS), sequence: 0, event });
+        let events = events.into_iter().map(|(ns, event)| Stamped { at: Nanos(ns), sequence: 0, event });
         matches!(check(AVAILABILITY, &events.collect::<Vec<_>>()), Verdict::Violated(_))
     };
-    assert!(!is_violated(6, "Unknown: connection error"));
-    assert!(is_violated(1, "Unknown: connection error"));
-    assert!(is_violated(6, "Unavailable: etcdserver: request timed out"));
+    assert!(!is_violated(6, "Unknown: connection error", MS));
+    assert!(is_violated(1, "Unknown: connection error", MS));
+    assert!(!is_violated(1, "no connection: operation was canceled", 300), "these were never sent");
+    assert!(is_violated(6, "Unavailable: etcdserver: request timed out", MS));
 }
