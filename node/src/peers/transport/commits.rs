@@ -1,4 +1,4 @@
-//! Lets the news of a commit travel with the next message, if nobody waits for it.
+//! Lets the news of a commit travel with the next message, if no client waits for it.
 //!
 //! A leader announces each commit by an append without entries. That is a third of the messages of a single put, and each wakes a
 //! follower. So a follower says in its acknowledgements if it has no call and no watch. Such an append to it then waits for the next
@@ -20,7 +20,7 @@ const DELAY: Duration = Duration::from_millis(1);
 /// Each method returns the messages that must be sent now, in order.
 #[derive(Default)]
 pub struct Commits {
-    /// The followers whose last message said that nobody waits there.
+    /// The followers whose last message said that no client waits there.
     unhurried: BTreeSet<MemberId>,
     postponed: BTreeMap<MemberId, Message>,
     /// Ends when the oldest of `postponed` is due.

@@ -9,7 +9,7 @@ use crate::{
 
 /// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Of a snapshot that somebody waits for. After each chunk three threads wake each other, which takes long on a busy machine.
+/// Of a snapshot that a client or a stop waits for. After each chunk three threads wake each other, which is slow on a busy machine.
 const LARGE_CHUNK_BYTES: usize = 2 << 20;
 
 pub struct SnapshotEncoder {
