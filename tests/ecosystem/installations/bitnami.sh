@@ -6,12 +6,13 @@ root=(--user root:secret --endpoints "$others")
 # pod NUMBER [VARIABLE=VALUE...]: starts a member, with all settings in variables. Their list of members ends with a comma.
 pod() {
   local host=10.0.1.1$1
+  : >"infra$1.log" # here, because the caller may read it before the member runs
   env ETCD_NAME="infra$1" ETCD_DATA_DIR="infra$1.etcd" ETCD_LOG_LEVEL=info ETCD_AUTO_TLS=false ETCD_CLIENT_CERT_AUTH=false \
     ETCD_LISTEN_CLIENT_URLS="http://$host:2379" ETCD_ADVERTISE_CLIENT_URLS="http://$host:2379,http://etcd.test:2379" \
     ETCD_LISTEN_PEER_URLS="http://$host:2380" ETCD_INITIAL_ADVERTISE_PEER_URLS="http://$host:2380" \
     ETCD_INITIAL_CLUSTER=infra0=http://10.0.1.10:2380,infra1=http://10.0.1.11:2380,infra2=http://10.0.1.12:2380, \
     ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s ETCD_AUTH_TOKEN=simple ETCD_CERT_FILE= ETCD_ON_K8S=yes ETCD_ROOT_PASSWORD=secret \
-    ETCD_DISASTER_RECOVERY=no "${@:2}" etcd >"infra$1.log" 2>&1 &
+    ETCD_DISASTER_RECOVERY=no "${@:2}" etcd >>"infra$1.log" 2>&1 &
   last=$!
 }
 
