@@ -26,7 +26,7 @@ use crate::{
     runtime::host::BoxFuture,
 };
 
-/// The methods that a learner answers. Of the ranges it answers only serializable ones, see `kv.rs`.
+/// The methods that a learner answers. Of the ranges it answers only serializable ones, see `services/kv`.
 const FOR_LEARNERS: [&str; 4] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
@@ -73,7 +73,7 @@ fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
         && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&path)
 }
 
-/// The time ends a little after the first wait, so that a call that has found no leader says so.
+/// Gives both waits one request timeout. It ends a little after the wait for the first leader, so that a call that has found none says so.
 fn in_one_timeout(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
     let time = Duration::from_millis(api.overview.limits.request_timeout_ms) + 2 * FIRST_LEADER_CHECK;
     let timeout = api.host.clock.sleep(time);

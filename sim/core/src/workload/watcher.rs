@@ -58,7 +58,7 @@ pub struct WatchClient {
     known: SharedKnown,
     users: u64,
     bug: Option<InjectedBug>,
-    /// That of the current stream, with its text. The other clients log in.
+    /// The token of the current stream, and its text. This client never logs in: it takes a token of another client.
     token: Option<(Token, Text)>,
 }
 
@@ -226,13 +226,18 @@ impl WatchClient {
                 return Err(NO_ANSWER.to_owned());
             }
             let acts_at = self.watchers.iter().map(|watcher| watcher.acts_at).min().unwrap_or(until);
-            let mut sleep = self.time.sleep_until(acts_at.min(until).min(progress_at));
+            let wakes_at = acts_at.min(until).min(progress_at);
+            let mut sleep = self.time.sleep_until(wakes_at);
             while let Either::Left((response, _)) = select(std::pin::pin!(next(&mut responses)), &mut sleep).await {
                 stream.heard_at = self.time.now();
                 self.take(response?, &mut stream)?;
                 if self.is_slow {
                     let pause = Duration::from_millis(draw.below(SLOW_MS));
                     self.time.sleep_until(self.time.now() + pause).await;
+                    // `select` prefers a response, so a client with a backlog would never act.
+                    if self.time.now() >= wakes_at {
+                        break;
+                    }
                 }
             }
         }

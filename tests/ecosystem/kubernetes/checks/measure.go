@@ -2,11 +2,8 @@ package main
 
 import (
 	"fmt"
-	"maps"
 	"math"
-	"net/http"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -40,7 +37,7 @@ type figures struct {
 type competitor struct {
 	*cluster
 	load load
-	// When the first turn began.
+	// The API server's calls to the store before the first turn.
 	requests histogram
 	// The CPU time of the members and of the whole machine, during this store's turns.
 	cpu, machine time.Duration
@@ -50,7 +47,7 @@ type competitor struct {
 
 // measure gives two stores the same load in turns. It prints a table, and writes a chart.
 func measure(stores [2]string, apiserver, dir, chart string) {
-	// An API server has a machine of its own elsewhere. With less garbage collection and without queues, it leaves room on this one.
+	// In production the API server has its own machine. Here it shares the stores' cores, so it collects less garbage and queues no requests.
 	environment := []string{"GOGC=800"}
 	flags := []string{"--enable-priority-and-fairness=false", "--etcd-compaction-interval=" + measuredCompactionInterval.String()}
 	var both [2]*competitor
@@ -148,54 +145,4 @@ func number(text string) float64 {
 		fail("%v", err)
 	}
 	return value
-}
-
-// histogram is one of Prometheus.
-type histogram struct {
-	// How many values were at most as large as the key.
-	buckets map[float64]float64
-	sum     float64
-}
-
-var (
-	requestsBucket = regexp.MustCompile(`(?m)^etcd_request_duration_seconds_bucket\{.*\ble="([^"]+)"\} (\S+)$`)
-	requestsSum    = regexp.MustCompile(`(?m)^etcd_request_duration_seconds_sum\{.*\} (\S+)$`)
-)
-
-// storeRequests returns the seconds that the API server's calls to the store took, by its own metric.
-func (c *cluster) storeRequests() histogram {
-	status, metrics := c.api.send("GET", "/metrics", nil)
-	all := histogram{buckets: map[float64]float64{}}
-	for _, line := range requestsBucket.FindAllStringSubmatch(string(metrics), -1) {
-		all.buckets[number(line[1])] += number(line[2])
-	}
-	for _, line := range requestsSum.FindAllStringSubmatch(string(metrics), -1) {
-		all.sum += number(line[1])
-	}
-	if status != http.StatusOK || all.sum == 0 {
-		fail("GET /metrics: status %d, and no etcd_request_duration_seconds", status)
-	}
-	return all
-}
-
-func (h histogram) since(before histogram) histogram {
-	difference := histogram{map[float64]float64{}, h.sum - before.sum}
-	for bound, count := range h.buckets {
-		difference.buckets[bound] = count - before.buckets[bound]
-	}
-	return difference
-}
-
-// quantile interpolates within a bucket, as Prometheus does.
-func (h histogram) quantile(share float64) float64 {
-	rank := share * h.buckets[math.Inf(1)]
-	var lower, below float64
-	for _, bound := range slices.Sorted(maps.Keys(h.buckets)) {
-		count := h.buckets[bound]
-		if count >= rank {
-			return lower + (bound-lower)*(rank-below)/(count-below)
-		}
-		lower, below = bound, count
-	}
-	return lower
 }

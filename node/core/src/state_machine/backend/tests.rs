@@ -145,7 +145,7 @@ fn clean(store: &mut Store) {
     (0..2).for_each(|_| store.remove_obsolete(usize::MAX));
 }
 
-/// Everything that can be read from a state machine.
+/// Everything that can be read from a state machine, except its users and roles.
 fn state(state_machine: &StateMachine) -> impl PartialEq + std::fmt::Debug + use<> {
     // What a compaction made obsolete is removed later, or when the store is loaded.
     let mut store = state_machine.store.clone();
@@ -162,7 +162,7 @@ fn state(state_machine: &StateMachine) -> impl PartialEq + std::fmt::Debug + use
         reads.collect::<Vec<_>>(),
         (store.revision(), store.compacted(), store.bytes(), store.keys()),
         state_machine.leases.iter().map(|(id, lease)| (id, lease.clone())).collect::<Vec<_>>(),
-        (state_machine.membership.clone(), state_machine.cluster_version.clone()),
+        (state_machine.membership.clone(), state_machine.cluster_version.clone(), state_machine.downgrade),
         (state_machine.alarms.iter().collect::<Vec<_>>(), state_machine.unused_rows.clone()),
         (
             state_machine.applied(),
@@ -192,7 +192,6 @@ proptest! {
 
     #[test]
     fn rows_can_be_read_from_any_row_on(steps in steps()) {
-        use crate::format::bbolt::Row as _;
         let view = View::new(state_machine(&steps));
         for bucket in view.buckets() {
             let keys = |after: Option<&[u8]>| -> Vec<Vec<u8>> {
@@ -276,8 +275,8 @@ fn a_stored_digest_is_valid_only_at_its_own_index() {
 #[test]
 fn a_compaction_at_revision_0_is_loaded() {
     let mut state_machine = state_machine(&[(0, 1, 1, 5)]);
+    state_machine.store.compact(Revision(0)).unwrap();
     for cleaned in [false, true] {
-        let _ = state_machine.store.compact(Revision(0));
         if cleaned {
             clean(&mut state_machine.store);
         }
@@ -290,7 +289,6 @@ fn an_unfinished_compaction_is_completed() {
     let mut state_machine =
         state_machine(&[(0, 1, 1, 5), (0, 1, 2, 5), (8, 0, 0, 0), (0, 2, 1, 5), (0, 2, 2, 5), (0, 2, 4, 5)]);
     let rows = |view: &View| -> Vec<(Vec<u8>, Vec<u8>)> {
-        use crate::format::bbolt::Row as _;
         let row = |row: Row<'_>| {
             let mut value = Vec::new();
             row.put_value(&mut value);
@@ -369,7 +367,6 @@ fn errors_name_the_row_or_the_bucket_that_is_inconsistent() {
 
 #[test]
 fn all_buckets_exist_and_the_storage_version_is_that_of_the_cluster() {
-    use crate::format::bbolt::Row as _;
     #[track_caller]
     fn check(cluster_version: Option<&str>, expected: &[&str]) {
         let mut state_machine = state_machine(&[(0, 1, 1, 1)]);

@@ -70,15 +70,16 @@ pub fn quiet(seed: u64) -> String {
 pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);
+    let nodes = draw.one_of(nodes);
+    let options = member_options(draw, true);
     format!(
         "run_ms = {run_ms}\nrecovery_phase_ms = {}\n\
-         cluster = {{ nodes = {}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}\n\
+         cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}\n\
          network = {{ retransmission_ms = {}, latency_us_mean = {} }}",
         30 * ms,
-        draw.one_of(nodes),
         ms / 5,
-        member_options(draw, true).join(", "),
-        limits(draw, election, log_tail_bytes, 0, 20).join(", "),
+        options.fields.join(", "),
+        limits(draw, election, log_tail_bytes, 0, 20, options.computation_us).join(", "),
         ms / 5,
         draw.one_of(&[400, 1_000, 20 * ms])
     )

@@ -38,6 +38,7 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         Some(trial) => faults.extend(may_try.then(|| scaled(trial, election))),
         None => faults.extend(faults::trial(&mut draws("trial"), election, run_ms, !may_try)),
     }
+    let options = member_options(&mut draws("files"), is_quick);
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * election.0),
         format!("recovers = '{}'", if nodes >= 3 && draw.chance(50) { "quorum" } else { "all" }),
@@ -47,8 +48,9 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
             election.0,
             users.has_jwts,
             raft_options(&mut draws("raft")),
-            member_options(&mut draws("files"), is_quick).join(", "),
-            limits(&mut draws("limits"), election, log_tail_bytes, small_percent, at_once).join(", "),
+            options.fields.join(", "),
+            limits(&mut draws("limits"), election, log_tail_bytes, small_percent, at_once, options.computation_us)
+                .join(", "),
             upkeep(&mut draws("upkeep"), election, has_quota).join(", ")
         ),
         speeds(&mut draws("speeds"), election, is_quick),

@@ -124,6 +124,21 @@ mod tests {
     }
 
     #[test]
+    fn writes_do_not_queue_for_slow_computations() {
+        let mut queueing = 0;
+        for seed in (0..2_000).chain([20261230010748]) {
+            let drawn: toml::Table = draw(seed).parse().expect("valid TOML");
+            let cluster = &drawn["cluster"];
+            if cluster.get("limits").is_some_and(|limits| limits.get("parallel_write_work_max").is_some()) {
+                let number = |name: &str| cluster[name].as_integer().expect("an integer");
+                assert!(number("computation_us") < 100 * number("election_ms"), "seed {seed}: {cluster}");
+                queueing += 1;
+            }
+        }
+        assert!(queueing > 20, "{queueing}");
+    }
+
+    #[test]
     fn no_scenario_has_only_faults_that_may_miss() {
         for kind in ["one_io_error", "refused_removal", "latency", "loss", "pause"] {
             assert!(!is_sure(&format!("kind = '{kind}', on = 'any'")), "{kind}");

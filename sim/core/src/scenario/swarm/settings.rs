@@ -14,21 +14,29 @@ pub fn retransmissions(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
     ]
 }
 
-/// Options of the members that are neither limits nor timeouts. Files are small, so that they change often.
-pub fn member_options(draw: &mut Draw, is_quick: bool) -> Vec<String> {
+/// Options of the members that are neither limits nor timeouts.
+pub struct MemberOptions {
+    pub fields: Vec<String>,
+    pub computation_us: u64,
+}
+
+/// Files are small, so that they change often.
+pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
     let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);
-    vec![
+    let computation_us = if is_quick { 100 } else { computation_us };
+    let fields = vec![
         format!("segment_bytes = {}", draw.one_of(&[4_096, 8_192, 65_536])),
         format!("checkpoint_bytes = {}", draw.one_of(&[512, 2_048, 8_192, 65_536])),
         format!("files_kept = {}", draw.between(1, 5)),
         format!("long_reads = {}", draw.between(1, 4)),
         format!("watch_progress_ms = {}", draw.one_of(&[100, 500, 600_000])),
         format!("turn_us_mean = {}", if is_quick { 20 } else { turn_us }),
-        format!("computation_us = {}", if is_quick { 100 } else { computation_us }),
+        format!("computation_us = {computation_us}"),
         format!("monitored = {}", draw.chance(15) && !is_quick),
         format!("recorded_bytes = {}", if draw.chance(8) { draw.one_of(&[100, 2_000, 30_000]) } else { 0 }),
-    ]
+    ];
+    MemberOptions { fields, computation_us }
 }
 
 /// Each of [`SMALL_LIMITS`] is small with this probability, so that little data reaches it. The timeouts are in the same proportion to the
@@ -39,6 +47,7 @@ pub fn limits(
     log_tail_bytes: u64,
     small_percent: u64,
     calls_at_once: u64,
+    computation_us: u64,
 ) -> Vec<String> {
     let mut limits = vec![
         format!("log_tail_bytes = {log_tail_bytes}"),
@@ -64,7 +73,9 @@ pub fn limits(
         let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
         // These let one write pass in a round trip. A hundred writes at once would take longer than the bound, with no fault of the store.
         let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
-        if draw.chance(small_percent) && may_be_small && !overloads {
+        // Long writes are encoded one at a time. If each takes a tenth of an election timeout, a queue of fifty exceeds the bound, too.
+        let is_too_slow = name == "parallel_write_work_max" && computation_us >= 100 * ms;
+        if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow {
             limits.push(format!("{name} = {value}"));
         }
     }

@@ -32,13 +32,14 @@ pub fn draw(seed: u64) -> String {
         let times = format!("every_ms = {every_ms}, duration_ms = [{}, {}]", ms / 10, ms / 2);
         format!("  {{ name = '{name}', {fault}, on = '{on}', {times}, keep_quorum = false }},")
     };
+    let options = member_options(&mut draw, false);
     let lines = [
         format!("run_ms = {run_ms}\nrecovery_phase_ms = {}", 30 * ms),
         format!(
             "cluster = {{ nodes = {nodes}, heartbeat_ms = {}, election_ms = {ms}, {}, limits = {{ {} }} }}",
             ms / 5,
-            member_options(&mut draw, false).join(", "),
-            limits(&mut draw, election, log_tail_bytes, 25, 4).join(", ")
+            options.fields.join(", "),
+            limits(&mut draw, election, log_tail_bytes, 25, 4, options.computation_us).join(", ")
         ),
         format!("network = {{ {}, latency_us_mean = 400 }}", retransmissions(&mut draw, election).join(", ")),
         format!(

@@ -12,3 +12,10 @@ func TestAQuantileIsInterpolatedAmongTheValuesSinceTheStart(t *testing.T) {
 		t.Errorf("the p99 is %v, and not halfway through the second bucket", p99)
 	}
 }
+
+func TestAQuantileBeyondTheLastBoundIsThatBound(t *testing.T) {
+	slow := histogram{map[float64]float64{0.005: 10, 0.025: 50, math.Inf(1): 100}, 90}
+	if p99 := slow.quantile(0.99); p99 != 0.025 {
+		t.Errorf("the p99 is %v", p99)
+	}
+}
