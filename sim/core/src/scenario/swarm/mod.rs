@@ -130,8 +130,7 @@ mod tests {
             let drawn: toml::Table = draw(seed).parse().expect("valid TOML");
             let cluster = &drawn["cluster"];
             if cluster.get("limits").is_some_and(|limits| limits.get("parallel_write_work_max").is_some()) {
-                let number = |name: &str| cluster[name].as_integer().expect("an integer");
-                assert!(number("computation_us") < 100 * number("election_ms"), "seed {seed}: {cluster}");
+                assert!(cluster["computation_us"].as_integer().is_some_and(|us| us <= 1_000), "seed {seed}: {cluster}");
                 queueing += 1;
             }
         }

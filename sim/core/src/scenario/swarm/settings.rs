@@ -73,8 +73,8 @@ pub fn limits(
         let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
         // These let one write pass in a round trip. A hundred writes at once would take longer than the bound, with no fault of the store.
         let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
-        // Long writes are encoded one at a time. If each takes a tenth of an election timeout, a queue of fifty exceeds the bound, too.
-        let is_too_slow = name == "parallel_write_work_max" && computation_us >= 100 * ms;
+        // A leader pauses for two ticks after a long write during which a tick has passed. If that is common, ten writes exceed the bound.
+        let is_too_slow = name == "parallel_write_work_max" && computation_us > 1_000;
         if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow {
             limits.push(format!("{name} = {value}"));
         }
