@@ -75,6 +75,9 @@ pub async fn run_with(
             Either::Right(..) => tracing::warn!(target: "repair", "stopping, to start again with a repair"),
         }
         shutdown.send(&*host.clock, Duration::from_millis(handle.limits.request_timeout_ms)).await;
+        // A client may have its answer before this member knows of the commit. The last checkpoint must have that write, because
+        // operators copy it as a backup. Without a quorum there is no answer.
+        select(pin!(handle.read()), host.clock.sleep(Duration::from_millis(config.heartbeat_ms))).await;
         handle.push(DriverInput::Stop);
     });
     let reason = (&mut driver).await;

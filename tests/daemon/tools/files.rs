@@ -1,8 +1,10 @@
 //! `etcdutl` with the files of etcd 3.4 to 3.7 and of detcd, and with damaged ones.
 use super::{assert_fails, ours, output, run_in};
+use detcd_node::proto::etcdserverpb::PutRequest;
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,
     binaries::{detcd, tools},
+    clients::calls::{kv, make_leader, runtime},
     files,
     script::{await_storage_version, mask::without_remarks},
 };
@@ -254,4 +256,29 @@ fn migrate_takes_a_directory_of_37_back_to_36() {
     let dir = unpack("3.7.3/data-dir.tar.xz", root.path());
     output(&format!("etcdutl migrate --data-dir {} --target-version 3.6", dir.display()));
     assert!(output(&format!("etcdutl snapshot status {}/member/snap/db", dir.display())).ends_with(", 3.6.0\n"));
+}
+
+/// A follower learns of a commit after the client does.
+#[test]
+fn the_file_of_a_stopped_follower_has_the_last_write() {
+    let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));
+    for member in &mut cluster.members {
+        // A member that stops waits so long for its leader. This is for a busy machine.
+        member.set("heartbeat-interval", "600");
+        member.set("election-timeout", "3000");
+    }
+    cluster.start_all();
+    let runtime = runtime();
+    runtime.block_on(make_leader(&cluster, 0));
+    let mut leader = runtime.block_on(kv(cluster.members[0].site()));
+    for number in [1, 2, 1, 2] {
+        let put = runtime.block_on(leader.put(PutRequest { key: "last".into(), ..Default::default() }));
+        let revision = put.expect("a put").into_inner().header.expect("a header").revision;
+        let follower = cluster.member(number);
+        follower.stop();
+        let status = output(&format!("etcdutl snapshot status {}/member/snap/db", follower.data_dir.display()));
+        assert_eq!(status.split(", ").nth(1), Some(revision.to_string().as_str()), "{status}");
+        follower.restart();
+        cluster.catch_up();
+    }
 }

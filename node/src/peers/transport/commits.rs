@@ -4,7 +4,7 @@
 //! follower. So a follower says in its acknowledgements if it has no call and no watch. Such an append to it then waits for the next
 //! message, or for [`DELAY`], so that serializable reads there lag only a little.
 //!
-//! If the leader stops meanwhile, the append is lost, as any message may be. A follower of etcd never says so, and a leader of etcd ignores it.
+//! If the leader is killed meanwhile, the append is lost, as any message may be. A follower of etcd never says so, and a leader of etcd ignores it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     task::Context,

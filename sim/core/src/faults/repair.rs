@@ -1,4 +1,6 @@
 //! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
+use std::time::Duration;
+
 use tonic::async_trait;
 
 use super::{Fault, FaultFields, Injection, Properties, Targets};
@@ -48,6 +50,20 @@ impl Fault for Repair {
             context.start(&stopped);
         }
         injection.wait_for_end().await;
+        wait_for_repair(injection).await;
         u64::from(is_ordered && cluster.incarnation(target) > incarnation)
+    }
+}
+
+/// A member is not healthy while it waits for a quorum to confirm the data, which other faults may delay. It gives up after its join timeout.
+async fn wait_for_repair(injection: &Injection<'_>) {
+    let (context, target) = (injection.context, injection.target());
+    let config = context.cluster.config(target);
+    let given_up_at = context.time.now() + Duration::from_millis(config.limits.join_timeout_ms);
+    let until = given_up_at.min(context.end).min(injection.dropped_at);
+    let dir = config.data_dir.join("member");
+    let has_order = || context.disk(target).names(&dir).is_ok_and(|names| names.iter().any(|name| name == "repair"));
+    while context.time.now() < until && !injection.is_told_to_end() && has_order() {
+        injection.sleep_until((context.time.now() + context.election).min(until)).await;
     }
 }
