@@ -135,6 +135,9 @@ async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapsh
     for (from, answer) in answers.iter().filter_map(|(from, answer)| Some((*from, (*answer)?))).chain([(source, own)]) {
         host.probe.note(NodeEvent::HashReceived { from, revision: answer.hash.revision, hash: answer.hash.hash });
     }
+    if let Some(alternative) = hash.alternative {
+        host.probe.note(NodeEvent::HashReceived { from: source, revision: hash.revision, hash: alternative });
+    }
     let comparison = Comparison::new(membership, (source, own), &answers, |_| false);
     let all_agree = membership.voters().all(|voter| voter.id == ids.member || comparison.is_same(voter.id));
     comparison.is_same(source) && (all_agree || comparison.can_spare(membership, ids.member))

@@ -2,9 +2,9 @@
 //!
 //! raft-rs draws a random timeout of its own whenever a member changes its role. This module replaces that timeout
 //! before a tick can read it.
-use raft::{Raft, StateRole};
+use raft::{Raft, StateRole, eraftpb::Message};
 
-use super::{Timing, log::Log};
+use super::{Consensus, Timing, log::Log};
 use crate::{image, types::MemberId};
 
 #[derive(Clone)]
@@ -54,6 +54,19 @@ impl ElectionTimer {
         // as their ids would always draw the same timeout.
         let random = mix(mix(self.seed ^ mix(self.id.0)) ^ mix(raft.term) ^ self.draws);
         raft.set_randomized_election_timeout(self.min_timeout + (random % self.min_timeout as u64) as usize);
+    }
+}
+
+impl Consensus {
+    /// raft-rs restarts the timer with each new term, and the Raft paper only with a granted vote. Without pre-votes, a candidate whose log is
+    /// too short would keep restarting the timers of those that can win.
+    pub(super) fn step_vote(&mut self, request: Message) {
+        let candidate = request.from;
+        let waited = (self.raft.state != StateRole::Leader).then_some(self.raft.election_elapsed);
+        self.raft.receive(request);
+        if let Some(ticks) = waited.filter(|_| self.raft.vote != candidate) {
+            self.raft.election_elapsed = ticks;
+        }
     }
 }
 

@@ -424,6 +424,8 @@ impl Consensus {
         let (from, commit) = (MemberId(message.from), Index(message.commit));
         if message.msg_type == MessageType::MsgRequestPreVote {
             self.step_pre_vote(message);
+        } else if message.msg_type == MessageType::MsgRequestVote && !self.raft.pre_vote {
+            self.step_vote(message);
         } else if message.msg_type == MessageType::MsgAppend {
             self.step_append(message);
         } else {

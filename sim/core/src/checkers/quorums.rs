@@ -213,8 +213,14 @@ impl Quorums {
         let Member { id, hashes, .. } = &self.members[node];
         let Some((_, voters)) = self.configs.range(..=index).next_back() else { return Ok(NOTHING) };
         let others: Vec<_> = voters.iter().copied().filter(|voter| voter.0 != *id).collect();
-        let agreeing = |hash| Vec::from_iter(others.iter().copied().filter(|voter| hashes.contains(&(*voter, hash))));
-        let most = hashes.iter().map(|(_, hash)| agreeing(*hash)).max_by_key(Vec::len).unwrap_or_default();
+        // Data without keys has two hashes at one revision, and a peer may tell either.
+        let agreeing = |(source, (revision, _)): &(MemberId, (i64, u32))| {
+            let own = || hashes.iter().filter(|(from, (at, _))| from == source && at == revision);
+            Vec::from_iter(
+                others.iter().copied().filter(|voter| own().any(|(_, hash)| hashes.contains(&(*voter, *hash)))),
+            )
+        };
+        let most = hashes.iter().map(agreeing).max_by_key(Vec::len).unwrap_or_default();
         if most.len() > voters.len() / 2 || most == others {
             return Ok(CHECKED);
         }

@@ -14,6 +14,7 @@ use crate::{
 };
 
 mod congestion;
+mod elections;
 mod leader_queue;
 mod leases;
 mod long_commands;

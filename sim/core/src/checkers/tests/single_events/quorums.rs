@@ -94,3 +94,16 @@ fn a_repair_needs_one_hash_from_a_quorum_or_from_all_others() {
     repairs(5, &[7, 7, 8]).breaks(QUORUMS, "the same hash");
     repairs(3, &[7]).breaks(QUORUMS, "the same hash");
 }
+
+#[test]
+fn both_hashes_of_a_source_count_at_one_revision() {
+    let repairs = |later: i64| {
+        let hashes = [(2, 9, 7), (3, 9, 7), (2, later, 8), (4, later, 8)];
+        let told = hashes.into_iter().fold(Story::of_voters(5), |story, (from, revision, hash)| {
+            story.at(1, NodeEvent::HashReceived { from: MemberId(from), revision: Revision(revision), hash })
+        });
+        told.at(1, NodeEvent::Repairing { index: Index(9), term: TERM })
+    };
+    repairs(9).holds(QUORUMS);
+    repairs(10).breaks(QUORUMS, "the same hash");
+}

@@ -1,0 +1,26 @@
+//! Elections without pre-votes.
+use super::*;
+
+/// Whether member 1 campaigns within two election timeouts, while member 2 asks for its vote in a new term before each tick.
+fn campaigns_beside_a_candidate(last_index: u64, last_term: u64) -> bool {
+    let mut member = cluster(3).remove(0);
+    let initial_members: Vec<_> = (1..=3).map(initial_member).collect();
+    member.replica = Replica::new(Config { pre_vote: false, ..config(1) }, bootstrap_log(&initial_members));
+    (0..2 * limits::ELECTION_MS / limits::HEARTBEAT_MS).any(|_| {
+        let term = member.replica.status().term.0 + 1;
+        let mut request =
+            eraftpb::Message { to: 1, from: 2, term, index: last_index, log_term: last_term, ..Default::default() };
+        request.set_msg_type(MessageType::MsgRequestVote);
+        member.receive([request]);
+        assert_eq!(member.replica.status().term.0, term);
+        member.sync(1);
+        member.tick();
+        member.role() == Role::Candidate
+    })
+}
+
+#[test]
+fn only_a_granted_vote_restarts_the_election_timer() {
+    assert!(campaigns_beside_a_candidate(1, 1), "this log is too short");
+    assert!(!campaigns_beside_a_candidate(100, 1));
+}
