@@ -57,7 +57,8 @@ impl Fault for Repair {
 
 /// A member is not healthy while it waits for a quorum to confirm the data, which other faults may delay. It gives up after its join timeout.
 async fn wait_for_repair(injection: &Injection<'_>) {
-    let (context, target) = (injection.context, injection.target());
+    let context = injection.context;
+    let target = injection.target();
     let config = context.cluster.config(target);
     let given_up_at = context.time.now() + Duration::from_millis(config.limits.join_timeout_ms);
     let until = given_up_at.min(context.end).min(injection.dropped_at);
