@@ -126,7 +126,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let directory =
         DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, beginning(metadata, &recovered)).await?;
     let directory = Arc::new(directory);
-    let remembered = directory.remember(&identities, |_| false).await;
+    let remembered = directory.remember(&identities, None, |_| false).await;
     remembered.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     log_identity(config, metadata);
     host.probe.note(recovered.event());

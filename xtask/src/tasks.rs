@@ -60,7 +60,7 @@ const CHANGES: &[Task] = &[
         name: "test",
         script: "xtask/scripts/test",
         summary: "Runs every test, also those beside real etcds",
-        takes: "18 min, the first time 30",
+        takes: "25 min, the first time 45",
         programs: &["go", "python3"],
         also_needs: &["pip"],
     },

@@ -20,11 +20,13 @@ use super::{Context, Peer, cluster_id, hex};
 use crate::{
     error::Failure,
     runtime::tasks,
-    storage::directory_id::{DirectoryId, Identities, Identity},
+    storage::directory_id::{DirectoryId, Identities, Identity, Sender},
 };
 
 /// `MEMBER=DIRECTORY.RUN,MEMBER=DIRECTORY.RUN`, in hexadecimal.
 pub const IDENTITIES: &str = "X-Detcd-Identities";
+/// The sender's [`DirectoryId::runs`].
+const RUNS: &str = "X-Detcd-Runs";
 /// The revision with which the sender's log began, if it knows: see [`DirectoryId::first_revision`].
 const FIRST_REVISION: &str = "X-Detcd-First-Revision";
 /// `MEMBER,MEMBER`, in hexadecimal: those that have run in the sender's cluster, as far as it has applied its log. Only a member sends it
@@ -78,6 +80,7 @@ fn add_to(context: &Context, headers: &mut HeaderMap) {
     let membership = context.table.lock().membership.clone();
     let identities = identities(context.member, &context.directory, |member| membership.is_removed(member));
     headers.insert(IDENTITIES, identities.parse().expect("hexadecimal digits"));
+    headers.insert(RUNS, context.directory.runs().into());
     if let Some(first) = context.directory.first_revision() {
         headers.insert(FIRST_REVISION, first.into());
         let applied = context.handle.membership();
@@ -144,18 +147,18 @@ pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Re
         return Ok(());
     }
     let mut theirs = current_identities(context, headers);
-    let Some(own_of_peer) = theirs.get(&peer.id).copied() else {
+    if !theirs.contains_key(&peer.id) {
         return Err(format!("its header {IDENTITIES} does not have its own identity"));
-    };
-    // Of other members only what is new: they tell themselves in which run they are.
-    let (known, membership) = (context.directory.peers(), context.table.lock().membership.clone());
-    theirs.retain(|member, _| membership.get(*member).is_some() && !known.contains_key(member));
-    theirs.remove(&context.member);
-    theirs.insert(peer.id, own_of_peer);
+    }
+    let membership = context.table.lock().membership.clone();
+    theirs.retain(|member, _| *member == peer.id || *member != context.member && membership.get(*member).is_some());
+    let runs = headers.get(RUNS).and_then(|runs| runs.to_str().ok()?.parse().ok());
+    let sender = Some(Sender { member: peer.id, runs });
     // A task of its own, because a half-written file must not be left when the connection breaks.
     let directory = context.directory.clone();
     let remembered =
-        tasks::spawn_for(async move { directory.remember(&theirs, |id| membership.is_removed(id)).await }).await;
+        tasks::spawn_for(async move { directory.remember(&theirs, sender, |id| membership.is_removed(id)).await })
+            .await;
     match remembered.map_err(|_| "the member is stopping")?.map_err(|error| error.to_string()) {
         Ok(true) => Ok(()),
         Ok(false) => Err("another peer has just told of another data directory".to_owned()),
@@ -295,7 +298,7 @@ mod tests {
         let directory = DirectoryId::open(Arc::<Memory>::default(), Path::new("/data"), 7, Beginning::WithCluster(1))
             .await
             .unwrap();
-        directory.remember(&parse(known).unwrap(), |_| false).await.unwrap();
+        directory.remember(&parse(known).unwrap(), None, |_| false).await.unwrap();
         directory
     }
 

@@ -15,6 +15,7 @@
 //!
 //! Invariants:
 //! - A peer's identity is durable here before any raft message of that peer is processed.
+//! - A run of which a peer has told itself is replaced only by a later one, if the peer counts its runs.
 //! - The end of a confirmation is durable before a snapshot of another member is used.
 //! - The file is replaced as a whole: it is either as before a change or as after it.
 use std::{
@@ -52,6 +53,14 @@ pub struct Identity {
 
 /// The last known identity of each member.
 pub type Identities = BTreeMap<MemberId, Identity>;
+
+/// The member that tells of identities, its own among them.
+#[derive(Debug, Clone, Copy)]
+pub struct Sender {
+    pub member: MemberId,
+    /// Its [`DirectoryId::runs`]. Earlier releases do not tell them.
+    pub runs: Option<usize>,
+}
 
 /// How a directory came to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +101,8 @@ pub struct DirectoryId {
     content: Mutex<Content>,
     /// Held while the file is written, so that writes follow each other. It is true if a change has failed, which the file may have nevertheless.
     writing: tokio::sync::Mutex<bool>,
+    /// The most runs that each peer has told of. They need not be durable, because no connection outlasts this process.
+    runs_of_peers: Mutex<BTreeMap<MemberId, usize>>,
     /// The index of the newest snapshot that another member has sent in this run.
     copied_until: Mutex<Index>,
     copied: Notify,
@@ -161,6 +172,7 @@ impl DirectoryId {
             path,
             content: Mutex::new(content),
             writing: Default::default(),
+            runs_of_peers: Mutex::default(),
             copied_until: Mutex::default(),
             copied: Notify::new(),
         };
@@ -180,6 +192,11 @@ impl DirectoryId {
     pub fn own(&self) -> Identity {
         let content = self.content.lock();
         Identity { directory: content.directory, run: *content.runs.last().expect("a run has begun") }
+    }
+
+    /// How many runs this directory knows. Of two runs the later one has more, until the directory forgets runs and believes any.
+    pub fn runs(&self) -> usize {
+        self.content.lock().runs.len()
     }
 
     /// Whether this directory was in that run.
@@ -265,14 +282,22 @@ impl DirectoryId {
         self.content.lock().peers.iter().map(|(member, identity)| (MemberId(*member), *identity)).collect()
     }
 
-    /// Remembers these identities. They are durable when this returns `Ok(true)`. Returns `false`, and remembers nothing, if
-    /// one of the members is already known with another directory. Forgets removed members, because their ids never return.
-    pub async fn remember(&self, new: &Identities, is_removed: impl Fn(MemberId) -> bool) -> io::Result<bool> {
-        let is_known = |(member, identity): (&MemberId, _)| self.content.lock().peers.get(&member.0) == Some(identity);
-        if new.iter().all(is_known) {
+    /// Remembers the members that are not known yet, and the run of `sender`. They are durable when this returns `Ok(true)`. Returns
+    /// `false`, and remembers nothing, if one of the members is already known with another directory. Forgets removed members,
+    /// because their ids never return.
+    pub async fn remember(
+        &self,
+        told: &Identities,
+        sender: Option<Sender>,
+        is_removed: impl Fn(MemberId) -> bool,
+    ) -> io::Result<bool> {
+        if self.news(told, sender).is_empty() {
+            self.count_runs(sender);
             return Ok(true); // without the lock, because a disk that hangs must not cut off peers that are known
         }
         let _writing = self.writing.lock().await;
+        // Others may have written meanwhile.
+        let new = self.news(told, sender);
         let mut content = self.content.lock().clone();
         let differs = |(member, identity): (&MemberId, &Identity)| {
             content.peers.get(&member.0).is_some_and(|known| known.directory != identity.directory)
@@ -289,7 +314,32 @@ impl DirectoryId {
             result => result?,
         }
         *self.content.lock() = content;
+        self.count_runs(sender);
         Ok(true)
+    }
+
+    /// What the file lacks of `told`. What a sender says of the runs of others may be out of date, and so is a message of an earlier
+    /// run that the network has delayed.
+    fn news(&self, told: &Identities, sender: Option<Sender>) -> Identities {
+        let current = sender.filter(|sender| {
+            sender
+                .runs
+                .is_none_or(|runs| self.runs_of_peers.lock().get(&sender.member).is_none_or(|most| runs >= *most))
+        });
+        let content = self.content.lock();
+        let mut new = told.clone();
+        new.retain(|member, identity| match content.peers.get(&member.0) {
+            Some(known) if current.is_some_and(|sender| sender.member == *member) => known != identity,
+            Some(known) => known.directory != identity.directory,
+            None => true,
+        });
+        new
+    }
+
+    fn count_runs(&self, sender: Option<Sender>) {
+        if let Some(Sender { member, runs: Some(runs) }) = sender {
+            self.runs_of_peers.lock().entry(member).and_modify(|most| *most = runs.max(*most)).or_insert(runs);
+        }
     }
 
     async fn write(&self, content: &Content) -> io::Result<()> {
@@ -347,13 +397,48 @@ mod tests {
         let first = open(&disk, 7).await;
         let peers = Identities::from([(MemberId(2), Identity { directory: 20, run: 21 })]);
         let removed = Identities::from([(MemberId(3), Identity { directory: 30, run: 31 })]);
-        first.remember(&removed, |_| false).await.unwrap();
-        first.remember(&peers, |member| member == MemberId(3)).await.unwrap();
+        first.remember(&removed, None, |_| false).await.unwrap();
+        first.remember(&peers, None, |member| member == MemberId(3)).await.unwrap();
         let second = open(&disk, 8).await;
         assert_eq!((second.own().directory, second.peers()), (first.own().directory, peers));
         assert!(second.knows_run(first.own().run) && second.knows_run(second.own().run));
         assert!(!first.knows_run(second.own().run), "a copy from before the restart is an older one");
         assert_ne!(open(&Arc::default(), 9).await.own().directory, first.own().directory);
+    }
+
+    /// `sender`, which has had so many runs, tells that member 2 is in this run.
+    async fn tell(directory: &DirectoryId, sender: u64, runs: Option<usize>, run: u64) {
+        let told = Identities::from([(MemberId(2), Identity { directory: 20, run })]);
+        let sender = Sender { member: MemberId(sender), runs };
+        assert!(directory.remember(&told, Some(sender), |_| false).await.unwrap());
+    }
+
+    #[tokio::test]
+    async fn the_run_of_a_peer_is_replaced_only_by_a_later_one() {
+        let directory = open(&Arc::default(), 7).await;
+        let run = || directory.peers()[&MemberId(2)].run;
+        tell(&directory, 3, Some(9), 22).await;
+        assert_eq!(run(), 22, "nothing better is known");
+        tell(&directory, 2, Some(2), 22).await;
+        tell(&directory, 2, Some(1), 21).await;
+        assert_eq!(run(), 22, "a message of the first run was delayed");
+        tell(&directory, 2, Some(3), 23).await;
+        tell(&directory, 3, Some(9), 22).await;
+        assert_eq!(run(), 23, "member 3 has not met the third run");
+        tell(&directory, 2, None, 24).await;
+        assert_eq!(run(), 24, "the peer runs an earlier release");
+    }
+
+    #[tokio::test]
+    async fn an_earlier_run_that_waits_for_the_disk_does_not_replace_a_later_one() {
+        for sender in [2, 3] {
+            let directory = open(&Arc::default(), 7).await;
+            let writing = directory.writing.lock().await;
+            let later = tell(&directory, 2, Some(2), 22);
+            let earlier = tell(&directory, sender, Some(1), 21);
+            futures::future::join3(later, earlier, async { drop(writing) }).await;
+            assert_eq!(directory.peers()[&MemberId(2)].run, 22, "told by member {sender}");
+        }
     }
 
     #[tokio::test]
@@ -363,12 +448,13 @@ mod tests {
             let first = open(&disk, 7).await;
             let identity = |run| Identity { directory: 20, run };
             let peer = |member, run| Identities::from([(MemberId(member), identity(run))]);
-            first.remember(&peer(2, 21), |_| false).await.unwrap();
+            first.remember(&peer(2, 21), None, |_| false).await.unwrap();
             *disk.full.lock() = Some(reason);
             let second = open(&disk, 8).await;
             assert_eq!(second.own(), first.own(), "it continues the last run");
-            assert!(second.remember(&peer(2, 22), |_| false).await.unwrap(), "the peer has only restarted");
-            assert_eq!(second.remember(&peer(3, 31), |_| false).await.unwrap_err().kind(), reason);
+            let sender = Some(Sender { member: MemberId(2), runs: Some(2) });
+            assert!(second.remember(&peer(2, 22), sender, |_| false).await.unwrap(), "the peer has only restarted");
+            assert_eq!(second.remember(&peer(3, 31), None, |_| false).await.unwrap_err().kind(), reason);
         }
     }
 

@@ -218,6 +218,8 @@ impl Availability {
         match outcome.trouble() {
             // A fault may have broken the connection, and the client learns that only now.
             Some(error) if is_first && is_broken_connection(error) => return Ok(NOTHING),
+            // It was never sent: the client had not yet replaced the broken connection.
+            Some(error) if at.0 - called_at.0 < UNSENT_NS && is_broken_connection(error) => return Ok(NOTHING),
             Some(error) if !model::is_refusal(error) => {}
             _ => {
                 (self.served_at, self.failed_writes) = (at, None);
@@ -227,7 +229,7 @@ impl Availability {
         // A failed write counts if its member was healthy all the time, and if no write has succeeded since it was called.
         // One that failed at once was never sent, because its client's connection had broken.
         let was_healthy = self.healthy.since(node).is_some_and(|since| since <= called_at);
-        let counts = was_healthy && called_at >= self.served_at && at.0 - called_at.0 >= UNSENT_NS;
+        let counts = was_healthy && called_at >= self.served_at && called_at < at;
         let Some(quorum_since) = self.healthy.quorum_since(&self.latest_config).filter(|_| counts) else {
             return Ok(NOTHING);
         };

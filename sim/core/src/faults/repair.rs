@@ -1,6 +1,4 @@
 //! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
-use std::time::Duration;
-
 use tonic::async_trait;
 
 use super::{Fault, FaultFields, Injection, Properties, Targets};
@@ -55,14 +53,13 @@ impl Fault for Repair {
     }
 }
 
-/// A member is not healthy while it waits for a quorum to confirm the data, which other faults may delay. It gives up after its join timeout.
+/// A member is not healthy while it waits for a quorum to confirm the data, which other faults may delay. It removes the order
+/// also if it gives up.
 async fn wait_for_repair(injection: &Injection<'_>) {
     let context = injection.context;
     let target = injection.target();
-    let config = context.cluster.config(target);
-    let given_up_at = context.time.now() + Duration::from_millis(config.limits.join_timeout_ms);
-    let until = given_up_at.min(context.end).min(injection.dropped_at);
-    let dir = config.data_dir.join("member");
+    let until = context.end.min(injection.dropped_at);
+    let dir = context.cluster.config(target).data_dir.join("member");
     let has_order = || context.disk(target).names(&dir).is_ok_and(|names| names.iter().any(|name| name == "repair"));
     while context.time.now() < until && !injection.is_told_to_end() && has_order() {
         injection.sleep_until((context.time.now() + context.election).min(until)).await;

@@ -1,7 +1,7 @@
 //! The service `etcdserverpb.Auth`: users, roles and log-ins.
 pub mod passwords;
 
-use std::mem::take;
+use std::{mem::take, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use detcd_core::{
@@ -13,6 +13,7 @@ use detcd_core::{
     },
     types::TraceId,
 };
+use futures::future::{Either, select};
 use prost::Message;
 use tonic::{Status, body::Body};
 
@@ -125,14 +126,21 @@ impl Api {
             self.gate.admit_root(who).await.map_err(status)?;
             *hash = self.hash_password(password).await?;
         }
-        if !self.overview.auth().is_enabled()
-            && let Some(member) = member_without_users(&self.host, &self.overview).await
-        {
+        let applied = pin!(self.apply(who, Command::Auth(change), trace));
+        if self.overview.auth().is_enabled() {
+            return Ok(applied.await.map_err(status)?.0);
+        }
+        // The wait for the other members is a part of the request's time.
+        let end = self.host.clock.now() + Duration::from_millis(self.overview.limits.request_timeout_ms);
+        if let Some(member) = member_without_users(&self.host, &self.overview).await {
             return Err(Status::failed_precondition(format!(
                 "etcdserver: member {member} runs a release without users and roles, and would stop; upgrade it first"
             )));
         }
-        Ok(self.apply(who, Command::Auth(change), trace).await.map_err(status)?.0)
+        match select(applied, self.host.clock.sleep(end.saturating_sub(self.host.clock.now()))).await {
+            Either::Left((applied, _)) => Ok(applied.map_err(status)?.0),
+            Either::Right(..) => Err(status(RequestError::Timeout)),
+        }
     }
 
     async fn authenticate(&self, name: String, password: Password, trace: TraceId) -> Result<Answer, Status> {
