@@ -30,8 +30,12 @@ pub async fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
     }
     for missing in missing.into_iter().rev() {
         disk.create_dir_all(missing).await.map_err(|error| failed("create", dir, error))?;
-        if let Some(parent) = missing.parent() {
-            disk.sync_dir(parent).await.map_err(|error| failed("sync", parent, error))?;
+        if let Some(parent) = missing.parent()
+            && let Err(error) = disk.sync_dir(parent).await
+        {
+            // A later sync may succeed without writing the name. So the next start has to create it again.
+            let _ = disk.remove(missing).await;
+            return Err(failed("sync", parent, error));
         }
     }
     disk.create_dir_all(dir).await.map_err(|error| failed("create", dir, error))

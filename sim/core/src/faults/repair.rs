@@ -1,7 +1,12 @@
 //! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
+use std::time::Duration;
+
 use tonic::async_trait;
 
 use super::{Fault, FaultFields, Injection, Properties, Targets};
+
+/// A repair that lasts longer after the end of all faults is left to the checkers.
+const OVERTIME_MAX: Duration = Duration::from_secs(120);
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
     vec![Box::new(Repair { without_quorum: false })]
@@ -53,15 +58,17 @@ impl Fault for Repair {
     }
 }
 
-/// A member is not healthy while it waits for a quorum to confirm the data, which other faults may delay. It removes the order
-/// also if it gives up.
+/// A member is not healthy while it waits for a quorum to confirm the data. Other faults may delay that beyond their own end. It removes the
+/// order also if it gives up.
 async fn wait_for_repair(injection: &Injection<'_>) {
     let context = injection.context;
     let target = injection.target();
-    let until = context.end.min(injection.dropped_at);
+    let until = context.end.saturating_add(OVERTIME_MAX).min(injection.dropped_at);
     let dir = context.cluster.config(target).data_dir.join("member");
     let has_order = || context.disk(target).names(&dir).is_ok_and(|names| names.iter().any(|name| name == "repair"));
-    while context.time.now() < until && !injection.is_told_to_end() && has_order() {
+    // Another fault may start the member at its own end.
+    let may_go_on = || context.time.now() <= context.end || context.cluster.is_running(target);
+    while context.time.now() < until && !injection.is_told_to_end() && has_order() && may_go_on() {
         injection.sleep_until((context.time.now() + context.election).min(until)).await;
     }
 }

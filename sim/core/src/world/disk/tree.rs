@@ -188,8 +188,10 @@ impl Tree {
 
     pub fn remove(&mut self, path: &Path) -> io::Result<()> {
         match self.entry(path)? {
-            (key, Entry::File(_)) => self.change(Some(key), None),
-            (_, Entry::Dir(_)) => return Err(io::ErrorKind::IsADirectory.into()),
+            (_, Entry::Dir(dir)) if !self.dirs[&dir].live.is_empty() => {
+                return Err(io::ErrorKind::DirectoryNotEmpty.into());
+            }
+            (key, _) => self.change(Some(key), None),
         }
         Ok(())
     }
@@ -484,7 +486,7 @@ mod tests {
         assert_eq!(kind(tree.create(path("/x/a"), 2)), io::ErrorKind::NotFound);
         assert_eq!(kind(tree.create(path("/d/a/b"), 2)), io::ErrorKind::NotADirectory);
         assert_eq!(kind(tree.create_dir_all(path("/d/a/b"))), io::ErrorKind::NotADirectory);
-        assert_eq!(kind(tree.remove(path("/d"))), io::ErrorKind::IsADirectory);
+        assert_eq!(kind(tree.remove(path("/d"))), io::ErrorKind::DirectoryNotEmpty);
         assert_eq!(kind(tree.remove(path("/d/b"))), io::ErrorKind::NotFound);
         assert_eq!(kind(tree.rename(path("/e"), path("/d")).map(drop)), io::ErrorKind::DirectoryNotEmpty);
         assert_eq!(kind(tree.rename(path("/d/a"), path("/e")).map(drop)), io::ErrorKind::IsADirectory);
