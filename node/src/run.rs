@@ -199,7 +199,8 @@ async fn serve_clients(
     signal: ShutdownSignal,
 ) -> bool {
     if config.corruption_checks.at_start {
-        let checking = api.checker.check_at_start(handle.committed_at_start());
+        let checking =
+            api.checker.check_at_start(handle.committed_at_start(), Duration::from_millis(config.election_ms));
         match select(pin!(checking), pin!(signal.sent())).await {
             Either::Left((Ok(()), _)) => {}
             Either::Left((Err(failure), _)) => {

@@ -90,6 +90,11 @@ impl Comparison {
         self.with(Standing::Differs).chain(self.with(Standing::Disputed).take(1).map(|_| MemberId(0))).collect()
     }
 
+    /// Whether a quorum has the same data as this member.
+    pub fn quorum_agrees_with(&self, membership: &Membership, member: MemberId) -> bool {
+        self.is_same(member) && membership.voters().filter(|voter| self.is_same(voter.id)).count() >= quorum(membership)
+    }
+
     /// Whether a quorum with the same data remains without this member.
     pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)

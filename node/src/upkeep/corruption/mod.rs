@@ -20,7 +20,7 @@ use detcd_core::{
     },
     types::{ClusterId, Index, MemberId, Revision, TraceId},
 };
-use futures::future::join_all;
+use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 
 use self::comparison::{Answers, Comparison, Standing, differ};
 use crate::{
@@ -55,12 +55,13 @@ impl Checker {
 
     /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until everything is applied
     /// that was committed at the start. Members that do not answer prove nothing.
-    pub async fn check_at_start(&self, committed: Index) -> Result<(), Failure> {
+    pub async fn check_at_start(&self, committed: Index, election: Duration) -> Result<(), Failure> {
         while self.handle.status().applied < committed {
             self.host.clock.sleep(STARTED_CHECK).await;
         }
         let Ok(own) = self.own_hash().await else { return Ok(()) };
-        let (member, answers) = (self.handle.member, self.ask_peers(own).await);
+        let member = self.handle.member;
+        let answers = self.ask_peers_at_start(own, election).await;
         let comparison = self.judge(own, &answers, |_| false);
         let other = answers.iter().find(|(_, answer)| answer.is_some_and(|answer| differ(own, answer.hash)));
         let Some((peer, _)) = other else {
@@ -190,6 +191,24 @@ impl Checker {
         ask_others(&self.host, self.handle.cluster, others, own, self.timeout()).await
     }
 
+    /// Once a quorum has this member's data, the others get only one more election timeout. Otherwise a peer that hangs would keep this member
+    /// from its clients.
+    async fn ask_peers_at_start(&self, own: HistoryHash, election: Duration) -> Answers {
+        let membership = self.handle.membership();
+        let others = membership.members().filter(|member| member.id != self.handle.member);
+        let asked = others.map(|member| ask_to_compare(&self.host, self.handle.cluster, member, own, self.timeout()));
+        let mut asked = FuturesUnordered::from_iter(asked);
+        let mut answers = Answers::new();
+        while !self.judge(own, &answers, |_| false).quorum_agrees_with(&membership, self.handle.member)
+            && let Some(answer) = asked.next().await
+        {
+            answers.push(answer);
+        }
+        answers.extend(asked.take_until(self.host.clock.sleep(election)).collect::<Answers>().await);
+        answers.sort_by_key(|(member, _)| *member);
+        answers
+    }
+
     fn timeout(&self) -> Duration {
         Duration::from_millis(self.handle.limits.request_timeout_ms)
     }
@@ -259,18 +278,23 @@ pub async fn ask_others(
     own: HistoryHash,
     within: Duration,
 ) -> Answers {
-    let mut asked = Vec::new();
-    for member in others {
-        asked.push(async move {
-            let mut answer = ask(host, cluster, member, own.revision, within).await;
-            if answer.is_some_and(|answer| needs_present_hash(own, answer)) {
-                let present = ask(host, cluster, member, Revision(0), within).await;
-                answer = present.filter(|present| present.hash.revision == own.revision).or(answer);
-            }
-            (member.id, answer)
-        });
-    }
+    let asked = Vec::from_iter(others.map(|member| ask_to_compare(host, cluster, member, own, within)));
     join_all(asked).await
+}
+
+async fn ask_to_compare(
+    host: &Host,
+    cluster: ClusterId,
+    member: &Member,
+    own: HistoryHash,
+    within: Duration,
+) -> (MemberId, Option<PeerHash>) {
+    let mut answer = ask(host, cluster, member, own.revision, within).await;
+    if answer.is_some_and(|answer| needs_present_hash(own, answer)) {
+        let present = ask(host, cluster, member, Revision(0), within).await;
+        answer = present.filter(|present| present.hash.revision == own.revision).or(answer);
+    }
+    (member.id, answer)
 }
 
 /// For the revision of a compaction a member tells the hash from before it. Its present hash is the one after it. But without any keys,
