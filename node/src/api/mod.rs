@@ -2,6 +2,7 @@
 //!
 //! May use `config`, `gate`, `long_work`, `metrics`, `net`, `peers`, `runtime`, `shared`, `storage` and `upkeep`.
 pub mod check;
+mod deadline;
 mod grpc;
 pub mod json;
 mod leader;
@@ -25,6 +26,7 @@ use tokio::sync::Notify;
 use tonic::{Status, metadata::MetadataMap};
 
 use self::{
+    deadline::Deadline,
     grpc::status,
     services::auth::passwords::Passwords,
     web::{
@@ -173,19 +175,22 @@ impl Api {
 
     /// Replicates a command. Returns its outcome with the header of the answer.
     fn apply(&self, who: &Credentials, command: Command, trace: TraceId) -> impl Future<Output = Applied> {
-        self.apply_with_permit(who, command, None, trace)
+        self.apply_within(self.deadline(), who, command, None, trace)
     }
 
-    async fn apply_with_permit(
+    async fn apply_within(
         &self,
+        deadline: Deadline<'_>,
         who: &Credentials,
         command: Command,
         decode_permit: Option<DecodePermit>,
         trace: TraceId,
     ) -> Applied {
-        let admitted = self.gate.admit(who, command).await?;
+        // After a timeout the client could not know that nothing was proposed.
+        let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
         self.check_space(&admitted).await?;
-        let answer = self.gate.propose(admitted, decode_permit, trace).await?;
+        let answer =
+            deadline.limit(pin!(self.gate.propose(admitted, decode_permit, trace)), RequestError::Timeout).await?;
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 

@@ -1,7 +1,7 @@
 //! The service `etcdserverpb.Auth`: users, roles and log-ins.
 pub mod passwords;
 
-use std::{mem::take, pin::pin, time::Duration};
+use std::mem::take;
 
 use bytes::Bytes;
 use detcd_core::{
@@ -13,7 +13,6 @@ use detcd_core::{
     },
     types::TraceId,
 };
-use futures::future::{Either, select};
 use prost::Message;
 use tonic::{Status, body::Body};
 
@@ -21,6 +20,7 @@ use self::passwords::Password;
 use crate::{
     api::{
         Api,
+        deadline::Deadline,
         grpc::{answer::Answer, status::status, unary, unary::decode},
         trace,
     },
@@ -122,25 +122,19 @@ impl Api {
             }
             _ => None,
         };
+        let mut deadline = self.deadline();
         if let Some((password, hash)) = hashed {
             self.gate.admit_root(who).await.map_err(status)?;
-            *hash = self.hash_password(password).await?;
+            *hash = deadline.pause_for(self.hash_password(password)).await?;
         }
-        let applied = pin!(self.apply(who, Command::Auth(change), trace));
-        if self.overview.auth().is_enabled() {
-            return Ok(applied.await.map_err(status)?.0);
-        }
-        // The wait for the other members is a part of the request's time.
-        let end = self.host.clock.now() + Duration::from_millis(self.overview.limits.request_timeout_ms);
-        if let Some(member) = member_without_users(&self.host, &self.overview).await {
+        if !self.overview.auth().is_enabled()
+            && let Some(member) = member_without_users(&self.host, &self.overview).await
+        {
             return Err(Status::failed_precondition(format!(
                 "etcdserver: member {member} runs a release without users and roles, and would stop; upgrade it first"
             )));
         }
-        match select(applied, self.host.clock.sleep(end.saturating_sub(self.host.clock.now()))).await {
-            Either::Left((applied, _)) => Ok(applied.map_err(status)?.0),
-            Either::Right(..) => Err(status(RequestError::Timeout)),
-        }
+        Ok(self.apply_within(deadline, who, Command::Auth(change), None, trace).await.map_err(status)?.0)
     }
 
     async fn authenticate(&self, name: String, password: Password, trace: TraceId) -> Result<Answer, Status> {
@@ -149,12 +143,13 @@ impl Api {
             _ => status(error),
         };
         loop {
+            let mut deadline = self.deadline();
             let checked = self.gate.present_auth().await.map_err(status)?;
             let hash = checked.password_of(&name).map_err(refuse)?;
             let checked_revision = checked.revision();
             drop(checked);
-            self.check_password(password.clone(), hash).await.map_err(refuse)?;
-            let token = self.issue_token(&self.overview.auth(), &name, trace).await?;
+            deadline.pause_for(self.check_password(password.clone(), hash)).await.map_err(refuse)?;
+            let token = self.issue_token(deadline, &self.overview.auth(), &name, trace).await?;
             // If the password was changed meanwhile, the client does not get this token, and the check begins again.
             if self.overview.auth().accepts_login(&name, checked_revision) {
                 let response = pb::AuthenticateResponse { header: Some(self.present_header()), token };
@@ -163,12 +158,19 @@ impl Api {
         }
     }
 
-    async fn issue_token(&self, auth: &Auth, user: &str, trace: TraceId) -> Result<String, Status> {
+    async fn issue_token(
+        &self,
+        deadline: Deadline<'_>,
+        auth: &Auth,
+        user: &str,
+        trace: TraceId,
+    ) -> Result<String, Status> {
         let issuer = &self.overview.issuer;
         match issuer.config.tokens.clone() {
             Tokens::Simple { .. } => {
                 let command = Command::LogIn { user: user.to_owned(), secret: simple::secret(issuer.random()) };
-                match self.apply(&Credentials::default(), command, trace).await.map_err(status)?.1 {
+                let applied = self.apply_within(deadline, &Credentials::default(), command, None, trace).await;
+                match applied.map_err(status)?.1 {
                     Outcome::LoggedIn(login) => Ok(simple::token_of(&login)),
                     other => unreachable!("a log-in returns itself, not {other:?}"),
                 }

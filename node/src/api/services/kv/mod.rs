@@ -110,7 +110,7 @@ impl Api {
         self.check_leader(&metadata).await?;
         let (who, trace, txn) = (self.credentials(&metadata), trace(&metadata), checked.map_err(status)?);
         if !reads_only(&txn) {
-            let applied = self.apply_with_permit(&who, Command::Txn(txn), decode_permit, trace).await;
+            let applied = self.apply_within(self.deadline(), &who, Command::Txn(txn), decode_permit, trace).await;
             return self.answer_write(applied).await;
         }
         drop(decode_permit);

@@ -1,0 +1,54 @@
+//! One request timeout for all steps of a call. Each step gives up after that time by itself, so only their sum needs a timer.
+use std::{pin::Pin, time::Duration};
+
+use detcd_core::error::RequestError;
+use futures::future::{Either, select};
+
+use super::Api;
+use crate::runtime::host::Clock;
+
+/// A call that has waited for less needs no timer, which most calls would only pay for.
+const NEGLIGIBLE: Duration = Duration::from_millis(10);
+
+pub struct Deadline<'a> {
+    clock: &'a dyn Clock,
+    began: Duration,
+    timeout: Duration,
+}
+
+impl Api {
+    /// For a call that begins now.
+    pub(super) fn deadline(&self) -> Deadline<'_> {
+        Deadline::new(&*self.host.clock, Duration::from_millis(self.overview.limits.request_timeout_ms))
+    }
+}
+
+impl Deadline<'_> {
+    fn new(clock: &dyn Clock, timeout: Duration) -> Deadline<'_> {
+        Deadline { clock, began: clock.now(), timeout }
+    }
+
+    /// Fails with `late` if the call's time is over before this step is.
+    pub async fn limit<T>(
+        &self,
+        step: Pin<&mut impl Future<Output = Result<T, RequestError>>>,
+        late: RequestError,
+    ) -> Result<T, RequestError> {
+        let waited = self.clock.now().saturating_sub(self.began);
+        if waited < NEGLIGIBLE {
+            return step.await;
+        }
+        match select(step, self.clock.sleep(self.timeout.saturating_sub(waited))).await {
+            Either::Left((result, _)) => result,
+            Either::Right(..) => Err(late),
+        }
+    }
+
+    /// The time of this step does not count. An operator may make the hashes of passwords slower than any request.
+    pub async fn pause_for<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let before = self.clock.now();
+        let result = step.await;
+        self.began += self.clock.now().saturating_sub(before);
+        result
+    }
+}
