@@ -188,7 +188,7 @@ impl Api {
     ) -> Applied {
         // After a timeout the client could not know that nothing was proposed.
         let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
-        self.check_space(&admitted).await?;
+        deadline.limit(pin!(self.check_space(&admitted)), RequestError::NoSpace).await?;
         let answer =
             deadline.limit(pin!(self.gate.propose(admitted, decode_permit, trace)), RequestError::Timeout).await?;
         Ok((self.header(answer.revision, answer.term), answer.result?))

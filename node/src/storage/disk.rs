@@ -34,7 +34,10 @@ pub async fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
             && let Err(error) = disk.sync_dir(parent).await
         {
             // A later sync may succeed without writing the name. So the next start has to create it again.
-            let _ = disk.remove(missing).await;
+            // Without permission to read the parent, no start could sync it.
+            if error.kind() != io::ErrorKind::PermissionDenied {
+                let _ = disk.remove(missing).await;
+            }
             return Err(failed("sync", parent, error));
         }
     }
