@@ -16,14 +16,26 @@ pub struct ElectionTimer {
     /// Grows with each visible change of the role or the term, and with each election. raft-rs's own draws do not count.
     draws: u64,
     last_term_and_role: (u64, StateRole),
+    /// This member was a candidate in this term, and is a follower now. With an even number of voters a split vote ends so.
+    has_lost: bool,
+    /// Whether such a member keeps a candidate's timeout. False only in the replay of an earlier release.
+    ranks_losers: bool,
 }
 
-image!(ElectionTimer { id, seed, min_timeout, draws, last_term_and_role });
+image!(ElectionTimer { id, seed, min_timeout, draws, last_term_and_role } since 4 { has_lost: false, ranks_losers: false });
 
 impl ElectionTimer {
     pub fn new(id: MemberId, timing: &Timing) -> ElectionTimer {
         let last_term_and_role = (0, StateRole::Follower);
-        ElectionTimer { id, seed: timing.seed, min_timeout: timing.election, draws: 0, last_term_and_role }
+        ElectionTimer {
+            id,
+            seed: timing.seed,
+            min_timeout: timing.election,
+            draws: 0,
+            last_term_and_role,
+            has_lost: false,
+            ranks_losers: true,
+        }
     }
 
     /// The shortest election timeout, in ticks.
@@ -43,10 +55,12 @@ impl ElectionTimer {
     pub fn set_timeout(&mut self, raft: &mut Raft<Log>) {
         let role = (raft.term, raft.state);
         if role != self.last_term_and_role {
+            self.has_lost =
+                self.last_term_and_role == (raft.term, StateRole::Candidate) && raft.state == StateRole::Follower;
             self.last_term_and_role = role;
             self.draws += 1;
         }
-        if raft.state == StateRole::Candidate {
+        if raft.state == StateRole::Candidate || self.ranks_losers && self.has_lost && raft.leader_id == 0 {
             let rank = raft.prs().conf().voters().ids().iter().filter(|id| *id < self.id.0).count();
             return raft.set_randomized_election_timeout(candidate_timeout(self.min_timeout, raft.term, rank));
         }

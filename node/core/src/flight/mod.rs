@@ -27,8 +27,8 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// This version also opens format 2, which lacks the fields that are marked `since 3`, and format 1, which also has no `Reach` and no previews.
-pub const FORMAT: u64 = 3;
+/// This version also opens formats 3 and 2, which lack the fields that are marked with a later one, and format 1, which also has no `Reach` and no previews.
+pub const FORMAT: u64 = 4;
 const FIRST_WORDS: &str = "detcd recording";
 
 #[derive(Debug, Clone, PartialEq, Eq)]

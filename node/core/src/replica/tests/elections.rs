@@ -24,3 +24,33 @@ fn only_a_granted_vote_restarts_the_election_timer() {
     assert!(campaigns_beside_a_candidate(1, 1), "this log is too short");
     assert!(!campaigns_beside_a_candidate(100, 1));
 }
+
+fn ticks_until_candidate(member: &mut TestMember) -> usize {
+    let campaigns = |_: &usize| {
+        member.tick();
+        member.role() == Role::Candidate
+    };
+    (1..100).find(campaigns).expect("it campaigns")
+}
+
+/// The timeout of one of two members, after the other has refused its vote.
+fn ticks_after_a_split_vote(id: u64, seed: u64) -> usize {
+    let mut member = cluster(2).remove(0);
+    let initial_members: Vec<_> = (1..=2).map(initial_member).collect();
+    member.replica = Replica::new(Config { pre_vote: false, seed, ..config(id) }, bootstrap_log(&initial_members));
+    ticks_until_candidate(&mut member);
+    member.sync(1);
+    let term = member.replica.status().term.0;
+    let mut refusal = eraftpb::Message { to: id, from: 3 - id, term, reject: true, ..Default::default() };
+    refusal.set_msg_type(MessageType::MsgRequestVoteResponse);
+    member.receive([refusal]);
+    assert_eq!(member.role(), Role::Follower);
+    ticks_until_candidate(&mut member)
+}
+
+#[test]
+fn candidates_that_have_refused_each_other_do_not_campaign_together_again() {
+    for seed in 0..100 {
+        assert_ne!(ticks_after_a_split_vote(1, seed), ticks_after_a_split_vote(2, seed), "seed {seed}");
+    }
+}
