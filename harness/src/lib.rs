@@ -68,7 +68,7 @@
 //! A program that does not keep to this runs as its binary: [`World::start_command`].
 //!
 //! It gets its channel from [`Network`], and opens no socket. It starts no thread and does not call `spawn_blocking`. Its
-//! `tokio::select!` has `biased;`. The manual, `docs/detcd-test.md` in the repository of detcd, has all rules and their reasons.
+//! `tokio::select!` has `biased;`. The manual, `docs/guides/detcd-test.md` in the repository of detcd, has all rules and their reasons.
 mod again;
 mod checks;
 mod command;

@@ -450,5 +450,5 @@ fn the_test_of_the_manual_is_one_of_the_examples() {
     let lines = include_str!("../../examples/rust/tests/report.rs").split_inclusive('\n');
     let example: String = lines.filter(|line| !line.starts_with("#[should_panic")).collect();
     let block = format!("```rust\n{example}```\n");
-    assert!(include_str!("../../docs/detcd-test.md").contains(&block), "expected:\n{block}");
+    assert!(include_str!("../../docs/guides/detcd-test.md").contains(&block), "expected:\n{block}");
 }

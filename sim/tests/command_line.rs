@@ -358,7 +358,7 @@ fn the_parts_of_a_sweep_make_one_report() {
     assert!(text(&results.join("junit.xml")).contains("failures=\"1\""));
 }
 
-/// The whole way from a sweep to the cause, as `docs/debugging.md` shows it.
+/// The whole way from a sweep to the cause, as `docs/guides/debugging.md` shows it.
 #[test]
 fn a_sweep_leads_to_the_cause() {
     let results = folder("cause");

@@ -51,7 +51,7 @@ fn an_installed_simulator_has_its_scenarios() {
 
 /// The code block of the documentation that begins with this line.
 fn documented(begin: &str) -> &'static str {
-    let text = include_str!("../../docs/detcd-test.md");
+    let text = include_str!("../../docs/guides/detcd-test.md");
     let block = text.split("```").find(|block| block.split_once('\n').is_some_and(|(_, code)| code.starts_with(begin)));
     block.and_then(|block| Some(block.split_once('\n')?.1)).expect("the documentation has this block")
 }

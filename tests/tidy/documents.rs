@@ -10,7 +10,7 @@ use std::{
     sync::LazyLock,
 };
 
-const GUARANTEES: &str = "docs/guarantees.md";
+const GUARANTEES: &str = "docs/reference/guarantees.md";
 const CHECKERS: &str = "sim/core/src/checkers/";
 
 static LINK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\]\(([^()\s]+)\)").expect("a valid pattern"));
@@ -36,7 +36,7 @@ pub fn dead_links(tree: &Tree) -> Vec<Offence<'_>> {
 }
 
 fn is_document(path: &str) -> bool {
-    path.strip_prefix("docs/").is_some_and(|name| !name.contains('/') && name.ends_with(".md"))
+    path.strip_prefix("docs/").is_some_and(|name| name.ends_with(".md"))
 }
 
 fn why_dead(tree: &Tree, from: &File, link: &str) -> Option<String> {
@@ -97,7 +97,7 @@ fn without_fences(text: &str) -> String {
     lines.collect()
 }
 
-/// What `docs/guarantees.md` names and does not exist, and checkers that guard no guarantee.
+/// What `docs/reference/guarantees.md` names and does not exist, and checkers that guard no guarantee.
 ///
 /// A guarantee is a section `## 1. Title` with list items of code spans:
 ///
@@ -209,13 +209,13 @@ mod tests {
         let wrong = "## 1. A title\n- Checked by: `watch`, `watcher`\n- Attacked by: `crash/tear`\n\
              - Kept by: `sim/source`\n\n## 2. Another\n- Checked by: `recovery`\n";
         let expected = [
-            "docs/guarantees.md:2: no checker has the name watcher",
-            "docs/guarantees.md:3: there is no scenarios/crash/tear.toml",
-            "docs/guarantees.md:4: there is no sim/source",
-            "sim/core/src/checkers/mod.rs:1: checker durability guards nothing in docs/guarantees.md",
+            "docs/reference/guarantees.md:2: no checker has the name watcher",
+            "docs/reference/guarantees.md:3: there is no scenarios/crash/tear.toml",
+            "docs/reference/guarantees.md:4: there is no sim/source",
+            "sim/core/src/checkers/mod.rs:1: checker durability guards nothing in docs/reference/guarantees.md",
         ];
         check(wrong_guarantees, &[scenario, watch, list, (GUARANTEES, wrong)], &expected);
-        let missing = ["docs/guarantees.md:1: the file is missing: it lists what the store guarantees"];
+        let missing = ["docs/reference/guarantees.md:1: the file is missing: it lists what the store guarantees"];
         check(wrong_guarantees, &[scenario, watch], &missing);
     }
 }

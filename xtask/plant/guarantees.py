@@ -7,7 +7,7 @@ import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
-PAGE = Path(__file__).parents[2] / "docs/guarantees.md"
+PAGE = Path(__file__).parents[2] / "docs/reference/guarantees.md"
 
 
 class Guarantee(NamedTuple):
@@ -21,14 +21,14 @@ def read(number: str) -> Guarantee:
     for own, title, text in sections:
         if own == number:
             return Guarantee(title, names(text, "Kept by"), names(text, "Attacked by"))
-    sys.exit(f"cargo xtask plant: there is no guarantee {number!r}; expected a number of docs/guarantees.md, from 1 to {len(sections)}")
+    sys.exit(f"cargo xtask plant: there is no guarantee {number!r}; expected a number of docs/reference/guarantees.md, from 1 to {len(sections)}")
 
 
 def names(text: str, label: str) -> list[str]:
     """Those of one item of the list. It may go on in indented lines."""
     item = re.search(rf"^- {label}: (.*(?:\n  .*)*)", text, re.MULTILINE)
     if not item:
-        sys.exit(f"cargo xtask plant: the guarantee has no item '- {label}:' in docs/guarantees.md; add one")
+        sys.exit(f"cargo xtask plant: the guarantee has no item '- {label}:' in docs/reference/guarantees.md; add one")
     return re.findall(r"`([^`]+)`", item[1])
 
 

@@ -138,7 +138,7 @@ impl World {
     /// let worker = world.start_command("a", &Command::new(env!("CARGO_BIN_EXE_worker")).arg("--etcd={endpoints}"));
     /// ```
     ///
-    /// A line `@detcd write report 7` that it prints is then a call of `report.write("a", 7)`. `docs/programs.md` has all forms.
+    /// A line `@detcd write report 7` that it prints is then a call of `report.write("a", 7)`. `docs/guides/programs.md` has all forms.
     ///
     /// # Panics
     /// If there are 200 programs already.

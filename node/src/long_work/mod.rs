@@ -1,4 +1,4 @@
-//! Keeps a large request from stalling other calls. `docs/large-requests.md` says what clients see of this.
+//! Keeps a large request from stalling other calls. `docs/internals/large-requests.md` says what clients see of this.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Runs the blocks of `docs/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines, what goes wrong
+//! Runs the blocks of `docs/guides/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines, what goes wrong
 //! before each task, and what must hold after it.
 use detcd_tests::support::{
     ReferenceEtcd,
@@ -8,7 +8,7 @@ use detcd_tests::support::{
 use regex::Regex;
 use std::{env, fs, os::unix::fs::symlink, path::Path, process::Command, time::Duration};
 
-const RUNBOOK: &str = include_str!("../../../docs/runbook.md");
+const RUNBOOK: &str = include_str!("../../../docs/guides/runbook.md");
 const TASKS: &str = include_str!("../../ecosystem/runbook/tasks.sh");
 const BOUND: Duration = Duration::from_secs(600);
 

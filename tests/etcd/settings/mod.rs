@@ -22,7 +22,7 @@ use self::{
     start::{Place, Server},
 };
 
-const COMPATIBILITY: &str = include_str!("../../../docs/compatibility.md");
+const COMPATIBILITY: &str = include_str!("../../../docs/reference/compatibility.md");
 /// Most of a start is waiting.
 const THREADS: usize = 4;
 /// A member may serve before it has published its name.

@@ -2,7 +2,7 @@
 //!
 //! `{C}`, `{D}`, `{M}` and `{P}` stand for four addresses, `{N}` for the member's name, and `{HOME}` for its working directory.
 
-/// What the two servers do with a spelling. The text of a difference stands in `docs/compatibility.md`.
+/// What the two servers do with a spelling. The text of a difference stands in `docs/reference/compatibility.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
     /// Both start, unless another setting is against it.

@@ -1,4 +1,4 @@
-//! Keeps a command that takes long from stalling the others. `docs/large-requests.md` says what clients see of this.
+//! Keeps a command that takes long from stalling the others. `docs/internals/large-requests.md` says what clients see of this.
 //!
 //! | file | job |
 //! |---|---|

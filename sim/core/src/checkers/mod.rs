@@ -113,7 +113,7 @@ impl CheckerConfig {
 /// Makes a checker, or `None` if the scenario does not expect its guarantee to hold.
 type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 
-/// Every checker by its name. Reports, rows of sweeps and `docs/guarantees.md` use these names, so they do not change.
+/// Every checker by its name. Reports, rows of sweeps and `docs/reference/guarantees.md` use these names, so they do not change.
 ///
 /// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
 /// correct store returns. Contradictions in the log, which only an expert can judge, come later.
