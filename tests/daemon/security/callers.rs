@@ -107,7 +107,7 @@ fn denials(who: &str) -> [bool; 3] {
     match who {
         "anyone" => [false, false, false],
         "any user" => [true, false, false],
-        "a user with the right" => [true, true, false],
+        "a user with the permission" => [true, true, false],
         "root" => [true, true, true],
         other => panic!("the table has an unknown kind of caller: {other}"),
     }
