@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""Writes etcd-directories.tar.gz anew from tests/data/etcd-files, for the fault `takeover_drill`: cargo xtask pack
+"""Rebuilds etcd-directories.tar.gz from tests/data/etcd-files, for the fault `takeover_drill`: cargo xtask pack
 
-The simulator contains this archive. So it leaves out the reserved space at the end of each log and `db`, and etcd's temporary files.
-`CLUSTER/expected.json` says what the cluster served last, and `CLUSTER/MEMBER/...` are the data directories.
+This archive is compiled into the simulator. To keep it small, it leaves out etcd's temporary files and the
+preallocated space at the end of each WAL segment and `db`.
+`CLUSTER/expected.json` says what the cluster served last, and `CLUSTER/MEMBER` is a data directory.
 """
 
 import base64

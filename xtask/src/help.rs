@@ -8,7 +8,7 @@ pub fn overview() -> String {
         text += &format!("\n{title}:\n");
         for task in tasks {
             text += &format!("  {:width$}  {}\n", task.name, task.summary);
-            text += &format!("  {:width$}    {}; needs {}\n", "", task.takes, needs(task));
+            text += &format!("  {:width$}    Takes {}. Needs {}.\n", "", task.takes, needs(task));
         }
     }
     text + "\nThe times are for two cores. A build needs Rust, a C compiler and make.\n"
@@ -25,7 +25,8 @@ pub fn unknown(name: &str) -> String {
 }
 
 fn needs(task: &Task) -> String {
-    [task.programs, task.also_needs].concat().join(", ")
+    let needs = [task.programs, task.also_needs].concat().join(", ");
+    if needs.is_empty() { "no other tools".to_owned() } else { needs }
 }
 
 /// The docstring or the comment after the line with `#!`.

@@ -58,7 +58,7 @@ fn run(arguments: &[OsString]) -> Result<String, Failure> {
 fn start(task: &Task, arguments: &[OsString]) -> String {
     let missing = task.missing_programs();
     if !missing.is_empty() {
-        return format!("{} needs what is not in PATH; install {}", task.name, missing.join(", "));
+        return format!("{} needs programs that are not in PATH; install {}", task.name, missing.join(", "));
     }
     let mut script = Command::new(task.path());
     // These describe this crate. Build scripts that watch them would run again, and once more in the next plain build.

@@ -59,7 +59,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "test",
         script: "xtask/scripts/test",
-        summary: "Runs every test, also those beside real etcds",
+        summary: "Runs every test, including those that compare detcd with a real etcd",
         takes: "25 min, the first time 45",
         programs: &["go", "python3"],
         also_needs: &["pip"],
@@ -75,7 +75,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "same-hashes",
         script: "xtask/scripts/same-hashes",
-        summary: "Proves that a change only moves code: each scenario keeps its hash",
+        summary: "Checks that a refactoring changes no simulated run",
         takes: "5 min, and 4 to build a commit",
         programs: &["git"],
         also_needs: &[],
@@ -91,7 +91,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "example-programs",
         script: "examples/run-programs",
-        summary: "Runs the examples that are unchanged programs in Go, Python and Rust",
+        summary: "Runs the example programs in Go, Python and Rust in the simulator",
         takes: "1 min, the first time 10",
         programs: &["go", "python3"],
         also_needs: &["pip", "protoc"],
@@ -107,7 +107,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "plant",
         script: "xtask/plant/run",
-        summary: "Plants bugs in the node, and counts those that are found (mutation tests)",
+        summary: "Plants bugs in the server, and counts how many the tests find (mutation testing)",
         takes: "15 min, and 15 s a bug",
         programs: &["python3"],
         also_needs: &["cargo-gamma 0.4.0"],
@@ -115,7 +115,7 @@ const CHANGES: &[Task] = &[
     Task {
         name: "reach",
         script: "xtask/scripts/reach",
-        summary: "Says which code of the node no simulated run reaches (coverage)",
+        summary: "Lists the server code that no simulated run reaches (coverage)",
         takes: "11 min",
         programs: &["python3"],
         also_needs: &["rustup's llvm-tools"],
@@ -166,7 +166,7 @@ const COMPATIBILITY: &[Task] = &[
     Task {
         name: "takeover",
         script: "xtask/scripts/takeover",
-        summary: "Takes over the data of many etcd versions, and gives it back",
+        summary: "Starts detcd on the data of many etcd versions, and then etcd on detcd's data",
         takes: "2 min a version, the first time 5",
         programs: &["go", "python3"],
         also_needs: &["pip", "micromamba for etcd 3.4"],
@@ -174,7 +174,7 @@ const COMPATIBILITY: &[Task] = &[
     Task {
         name: "upgrade",
         script: "xtask/scripts/upgrade",
-        summary: "Upgrades a cluster from the release before, under load",
+        summary: "Upgrades a cluster from the previous release, under load",
         takes: "10 s, the first time 3 min",
         programs: &["git"],
         also_needs: &[],
@@ -193,7 +193,7 @@ const MEASUREMENTS: &[Task] = &[
     Task {
         name: "bench",
         script: "bench/report",
-        summary: "Measures detcd beside etcd, and replaces the tables of reports/bench.md",
+        summary: "Benchmarks detcd against etcd, and replaces the tables of reports/bench.md",
         takes: "1 hour",
         programs: &["go", "python3"],
         also_needs: &["pip", "rustup's llvm-tools", "12 GB of memory", "perf for the profile"],
@@ -209,7 +209,7 @@ const MEASUREMENTS: &[Task] = &[
     Task {
         name: "bench-profile",
         script: "bench/profile",
-        summary: "Says where the members spend their processor time",
+        summary: "Shows where the members spend their CPU time",
         takes: "under 1 min a row",
         programs: &["python3", "perf"],
         also_needs: &[],
@@ -226,6 +226,22 @@ const MEASUREMENTS: &[Task] = &[
 
 const BUILDS: &[Task] = &[
     Task {
+        name: "book",
+        script: "xtask/scripts/book",
+        summary: "Builds the manual as a book with search",
+        takes: "2 s",
+        programs: &["python3"],
+        also_needs: &["mdBook, which it installs"],
+    },
+    Task {
+        name: "rustdoc",
+        script: "xtask/scripts/rustdoc",
+        summary: "Builds the API documentation of detcd-test",
+        takes: "10 s after `cargo test`",
+        programs: &[],
+        also_needs: &[],
+    },
+    Task {
         name: "page",
         script: "xtask/scripts/page",
         summary: "Builds and tests the page that shows a simulated run",
@@ -236,7 +252,7 @@ const BUILDS: &[Task] = &[
     Task {
         name: "pack",
         script: "sim/data/pack.py",
-        summary: "Packs the directories of etcd that the simulator contains",
+        summary: "Packs the etcd data directories that are built into the simulator",
         takes: "under 1 min",
         programs: &["python3"],
         also_needs: &[],
@@ -244,7 +260,7 @@ const BUILDS: &[Task] = &[
     Task {
         name: "pgo",
         script: "bench/pgo",
-        summary: "Builds the daemon of a release, optimised with a profile of the benchmarks",
+        summary: "Builds the server for a release, with profile-guided optimisation (PGO)",
         takes: "about 20 min",
         programs: &[],
         also_needs: &["rustup's llvm-tools"],
@@ -260,7 +276,7 @@ const BUILDS: &[Task] = &[
     Task {
         name: "installations",
         script: "xtask/scripts/installations",
-        summary: "Installs that release in each way, and uses it",
+        summary: "Installs a release in each supported way, and tries it out",
         takes: "about 10 min",
         programs: &["unshare", "ip"],
         also_needs: &["root", "dpkg for the package"],
@@ -282,7 +298,7 @@ mod tests {
     use super::*;
 
     /// Scripts that only another script, a test or dpkg starts, or their folders.
-    const PARTS: [&str; 11] = [
+    const PARTS: [&str; 12] = [
         "deploy/debian",
         "examples/python",
         "tests/ecosystem/clients",
@@ -293,6 +309,7 @@ mod tests {
         "tests/ecosystem/guests/routes.py",
         "xtask/plant/guarantees.py",
         "xtask/plant/plant.py",
+        "xtask/scripts/book_links.py",
         "xtask/scripts/reach.py",
     ];
     /// Folders with files that tools have made.

@@ -43,5 +43,5 @@ fn a_mistyped_task_gets_the_names_of_all() {
 
 #[test]
 fn all_missing_programs_are_named() {
-    assert_error(without_programs(&["test"]), 69, "test needs what is not in PATH; install go, python3\n");
+    assert_error(without_programs(&["test"]), 69, "test needs programs that are not in PATH; install go, python3\n");
 }

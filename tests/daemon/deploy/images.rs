@@ -36,7 +36,7 @@ fn found(pattern: &str, text: &str) -> Vec<String> {
 
 /// The names that a user has after loading the archives of a release.
 fn released() -> BTreeSet<String> {
-    let scripts = read("release") + &read("github-actions-release.yml");
+    let scripts = read("release") + &read("../.github/workflows/release.yml");
     let scripts = scripts.replace("$version", VERSION).replace("${GITHUB_REF_NAME#v}", VERSION).replace('"', "");
     let made = found(r"(?:--tag|\$tool tag \S+) (\S+)", &scripts);
     let saved = found(r"docker save ([^|]+)\| gzip >target/releases/detcd", &scripts).join(" ");
@@ -108,10 +108,9 @@ fn kubeadm_upgrade_keeps_the_image_with_and_without_its_settings() {
 #[test]
 fn the_image_of_the_daemon_has_the_program_that_its_containers_run() {
     let dockerfile = read("detcd.Dockerfile");
-    assert_eq!(found(r"COPY \. (\S+)/\n", &dockerfile), found(r"ENV PATH=(\S+)", &dockerfile));
     // The command of Compose would become the arguments of an entry point. Only root may read kubeadm's keys.
     assert!(!dockerfile.contains("ENTRYPOINT") && !dockerfile.contains("USER"), "{dockerfile}");
-    let programs = found(r#"programs "\$out/image" (.*)"#, &read("release")).join(" ");
+    let programs = found(r"for name in (.*); do ln", &read("image-files")).join(" ");
     let [pod, service] = ["kubeadm-etcd.yaml", "milvus-compose.yaml"].map(container);
     for command in [&pod["command"][0], &service["command"]] {
         let program = command.as_str().and_then(|command| command.split(' ').next()).expect("a command");

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Calls the methods of etcd's client libraries on three members of etcd, then on three of detcd, and compares what they return. Also
-# runs the tests that some libraries ship. reports/clients.md has the results.
+# Calls the methods of etcd's client libraries on three members of etcd and then on three of detcd, and compares the
+# results. It also runs the tests that some libraries ship. reports/clients.md has the results.
 #
 #   cargo xtask clients [clientv3|jetcd|node|python|python-old-grpc|rust|etcd-client-tests|etcd3-tests|aetcd-tests]...
 #   cargo xtask clients nginx haproxy traefik
 #
-# The second line calls the methods of clientv3 through proxies, which must be installed.
+# The second form calls the methods of clientv3 through these proxies, which must be installed.
 #
-# Needs Go 1.26, Java 17 with Maven, Node.js 20, Python 3.11, and Rust with protoc (Debian's package protobuf-compiler). Needs root, because
-# each cluster has a network of its own. DETCD_BIN names the daemon. Without it target/release/detcd is used, and built if it is missing.
+# Needs Go 1.26, Java 17 with Maven, Node.js 20, Python 3.11, and Rust with protoc (Debian's protobuf-compiler). Needs
+# root, because each cluster has its own network namespace. DETCD_BIN names the server's binary. Without it,
+# target/release/detcd is used, and built if it is missing.
 set -euo pipefail
 cd "$(dirname "$0")"
 here=$PWD root=$(realpath ../../..) work=$(realpath -m ../../../target/clients)

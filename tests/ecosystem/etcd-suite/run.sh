@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Runs etcd's own tests with processes of detcd.
+# Runs etcd's own test suites against detcd servers.
 #
 #   cargo xtask etcd-suite [--our-tools] [common|e2e|all] [REGULAR-EXPRESSION]
 #
-# `common` has etcd's tests of a cluster, each in every variant of TLS. Takes ten minutes. `e2e` has those of flags, files, proxies, metrics,
-# curl and much else. Takes fifteen minutes. Without an argument both run. skipped.txt says what is left out, and why.
+# The suite `common` tests a cluster in every TLS configuration, and takes ten minutes. The suite `e2e` tests flags,
+# files, proxies, metrics, curl and more, and takes fifteen minutes. Without an argument, both run. skipped.txt says
+# which tests are left out, and why.
 #
-# With --our-tools, detcd is also etcdctl and etcdutl. Otherwise these are etcd's.
+# With --our-tools, the tests use detcd's etcdctl and etcdutl instead of etcd's.
 #
-# DETCD_BIN names the daemon; without it, cargo builds one.
+# DETCD_BIN names the server's binary; without it, cargo builds one.
 set -euo pipefail
 cd "$(dirname "$0")"
 export GOFLAGS=-mod=readonly

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
-# Runs released programs as guests while members fail, and prints a table: cargo xtask guests [SCENARIO...]
+# Runs released programs in the simulator while members fail, and prints a table: cargo xtask guests [SCENARIO...]
 #
-# Each scenario of this folder must hold, have one hash in RUNS runs of a seed (20) beside a busy process, and another hash with
-# another seed. `traefik` and `kube-apiserver` must be in PATH; conda-forge has them as traefik and kubernetes-server.
-# DETCD_SIM_BIN names the simulator; without it, cargo builds one.
+# Each scenario in this folder must pass. It must also be deterministic: RUNS runs of one seed (20 by default) must give
+# the same hash while another process keeps the CPU busy, and another seed must give a different hash.
+#
+# `traefik` and `kube-apiserver` must be in PATH; conda-forge has them as traefik and kubernetes-server. DETCD_SIM_BIN
+# names the simulator; without it, cargo builds one.
 set -euo pipefail
 here=$(realpath "$(dirname "$0")")
 root=$here/../../..

@@ -1,15 +1,16 @@
 #!/usr/bin/env bash
-# Runs kube-apiserver on detcd, and checks what Kubernetes needs: on one member, and on three, of which some are killed.
-# Prints a line for each check, and fails if one of them does. Takes a minute.
+# Runs kube-apiserver on detcd, and checks the behaviour that Kubernetes relies on. It does so on one member, and then
+# on three while some of them are killed. It prints a line for each check, and fails if a check fails.
 #
-# Needs Go 1.26. The first run builds kube-apiserver, which takes five minutes on two idle cores. DETCD_BIN names the daemon.
-# Without it target/release/detcd is used, and built if it is missing. The checks also pass on etcd:
+# Needs Go 1.26. The first run builds kube-apiserver, which takes five minutes on two idle cores. Later runs take a
+# minute. DETCD_BIN names the server's binary. Without it, target/release/detcd is used, and built if it is missing. The
+# checks also pass on etcd:
 #
 #   DETCD_BIN=tests/reference-etcd/bin/3.6/etcd cargo xtask kubernetes
 #
-# With DETCD_KEEP set, the data and the logs are kept. KUBE_APISERVER names a binary to take instead of building one.
+# With DETCD_KEEP set, the data and the logs are kept. KUBE_APISERVER names a binary to use instead of building one.
 #
-# With the arguments ETCD CHART.svg it measures both stores instead, as `cargo xtask bench kubernetes` does.
+# With the arguments ETCD CHART.svg, it benchmarks both stores instead, as `cargo xtask bench kubernetes` does.
 set -euo pipefail
 
 fail() {

@@ -1,9 +1,10 @@
-# A release from a tag such as v0.2.0: archives, Debian packages and images for two kinds of processors. Copy this file to
-# .github/workflows/release.yml.
+# Makes a release from a tag such as v0.2.0: archives, Debian packages and images for x86-64 and arm64.
 name: release
 on:
   push:
     tags: ["v*"]
+permissions:
+  contents: read
 # With this, a step also fails if the first command of a pipe does.
 defaults:
   run:
