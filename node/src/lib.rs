@@ -22,7 +22,7 @@ pub mod driver;
 pub mod error;
 mod gate;
 mod long_work;
-mod metrics;
+pub mod metrics;
 pub mod net;
 mod peers;
 mod run;

@@ -12,12 +12,12 @@ use crate::commands::{
     serve, show, shrink, sweep,
 };
 
-/// Runs a whole cluster in a deterministic simulation and checks what it does.
+/// Run a whole detcd cluster in a deterministic simulation, and check what it does
 ///
-/// A run depends only on the scenario, the seed and the program. So the same command always repeats the same run, and
-/// every failure can be replayed.
+/// A run depends only on the scenario, the seed and the build of the simulator. So the same command always repeats the
+/// same run, and every failure can be replayed. Start with `list-scenarios` and `run`.
 #[derive(Parser)]
-#[command(version, after_help = "Exit code 64: the command line, or a file that it names, is wrong.")]
+#[command(version, after_help = "Each command exits with 64 if its arguments or input files are invalid.")]
 struct Args {
     #[command(subcommand)]
     command: Command,
@@ -42,9 +42,9 @@ enum Command {
     Fuzz(fuzz::Args),
     Churn(churn::Args),
     Bench(bench::Args),
-    /// List the bugs that --inject-bug knows, and scenarios that find each
+    /// List the bugs that --inject-bug can inject, with scenarios that find them
     ListBugs,
-    /// List the built-in scenarios with their claims. Each can be named instead of a file
+    /// List the built-in scenarios and their claims. Other commands accept these names in place of a file
     ListScenarios,
 }
 

@@ -71,7 +71,7 @@ fn a_wrong_file_is_named_with_what_to_do() {
         ("text", "text: it is not a recording"),
         ("later", "replay it with detcd 9.0.0"),
         ("missing", "missing: cannot be read"),
-        ("m1.recording", "are of one member at the same time"),
+        ("m1.recording", "record the same member at the same time"),
     ] {
         let (code, text) = cargo_sim(&["replay", "m1.recording", file], &dir);
         assert!(code == Some(64) && text.contains(words), "{file}: {text}");

@@ -168,7 +168,7 @@ fn wrong_requests_are_told_what_is_expected() {
     check(&server, ["POST", "/faults", "{"], 400, "not valid JSON");
     check(&server, ["POST", "/faults", r#"{"kind":"power_los"}"#], 400, "did you mean power_loss?");
     check(&server, ["POST", "/faults", r#"{"kind":"add_member","on":"spare"}"#], 400, "cluster.spares");
-    check(&server, ["DELETE", "/faults/kill/1", ""], 404, "no fault is on");
+    check(&server, ["DELETE", "/faults/kill/1", ""], 404, "no fault is active");
     check(&server, ["GET", "/", ""], 404, "POST /faults");
     // The first fault leaves just a quorum.
     assert_eq!(server.control("POST", "/faults", r#"{"kind":"kill","on":"n1"}"#).0, 201);

@@ -1,8 +1,9 @@
-//! Checks README.md and docs/: links lead somewhere, and the guarantees name checkers, scenarios and files that exist.
+//! Checks the Markdown files: links lead somewhere, lines are wrapped, the book lists every page, and the guarantees
+//! name checkers, scenarios and files that exist.
 use super::{
-    Offence,
+    LINE_COLUMNS_MAX, Offence,
     functions::functions,
-    source::{File, Tree, line_of},
+    source::{File, Tree, comments, line_of},
 };
 use regex::Regex;
 use std::{
@@ -11,6 +12,10 @@ use std::{
 };
 
 const GUARANTEES: &str = "docs/reference/guarantees.md";
+/// The table of contents of the book, and the index for readers on a git host.
+const LISTS: [&str; 2] = ["docs/SUMMARY.md", "docs/README.md"];
+/// Released files name these paths, so each must stay as a pointer to the page's new place.
+const MOVED: [&str; 1] = ["docs/operations.md"];
 const CHECKERS: &str = "sim/core/src/checkers/";
 
 static LINK: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\]\(([^()\s]+)\)").expect("a valid pattern"));
@@ -19,24 +24,60 @@ static LITERAL: LazyLock<Regex> = LazyLock::new(|| Regex::new(r#""([a-z0-9_-]+)"
 static NAME_CONSTANT: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\b(?:const|static)\s+\w*(?:NAME|CHECKER)\w*\s*:").expect("a valid pattern"));
 
-/// Relative links of README.md and docs/*.md to files or headings that do not exist.
+/// Relative links in Markdown files to files or headings that do not exist.
 pub fn dead_links(tree: &Tree) -> Vec<Offence<'_>> {
-    let documents = tree.files.iter().filter(|file| file.path == "README.md" || is_document(&file.path));
-    let all = documents.flat_map(|file| {
-        let text = without_code(&file.text);
-        let links: Vec<_> = LINK.captures_iter(&text).map(|link| link.get(1).expect("the group matches")).collect();
-        let links = links.iter().map(|link| (line_of(&text, link.start()), link.as_str().to_owned()));
-        links.map(move |(line, link)| (file, line, link)).collect::<Vec<_>>()
-    });
-    let dead = all.filter_map(|(file, line, link)| {
+    let all = tree.below("", ".md").flat_map(|file| links(file).into_iter().map(move |link| (file, link)));
+    let dead = all.filter_map(|(file, (line, link))| {
         let why = why_dead(tree, file, &link)?;
         Some((file.path.as_str(), line, format!("the link to {link} is dead: {why}")))
     });
     dead.collect()
 }
 
-fn is_document(path: &str) -> bool {
-    path.strip_prefix("docs/").is_some_and(|name| name.ends_with(".md"))
+/// The line and the target of each link.
+fn links(file: &File) -> Vec<(usize, String)> {
+    let text = without_code(&file.text);
+    let links = LINK.captures_iter(&text).map(|link| link.get(1).expect("the group matches"));
+    links.map(|link| (line_of(&text, link.start()), link.as_str().to_owned())).collect()
+}
+
+/// Pages in docs/ that one of the [`LISTS`] lacks, and [`MOVED`] pages that are gone.
+pub fn unlisted_pages(tree: &Tree) -> Vec<Offence<'_>> {
+    let gone = MOVED.into_iter().filter(|path| tree.find(path).is_none());
+    let mut offences: Vec<_> = gone.map(|path| (path, 1, "a release names this file, so keep it".to_owned())).collect();
+    for list in LISTS {
+        let links = tree.find(list).map(links).unwrap_or_default();
+        let listed: BTreeSet<_> = links.iter().map(|(_, link)| join("docs", link)).collect();
+        let pages = tree.below("docs/", ".md").map(|file| file.path.as_str());
+        let unlisted = pages.filter(|path| !LISTS.contains(path) && !MOVED.contains(path) && !listed.contains(*path));
+        offences.extend(unlisted.map(|path| (path, 1, format!("add this page to {list}"))));
+    }
+    offences
+}
+
+/// Lines of Markdown prose and of Rust comments that are too long. Code blocks and rows of tables cannot be wrapped.
+pub fn long_lines(tree: &Tree) -> Vec<Offence<'_>> {
+    let long = |text: &str| -> Vec<(usize, usize)> {
+        let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('|'));
+        lines.map(|(number, line)| (number, line.chars().count())).filter(|line| line.1 > LINE_COLUMNS_MAX).collect()
+    };
+    let mut offences = Vec::new();
+    for file in &tree.files {
+        let mut lines = Vec::new();
+        if file.path.ends_with(".md") {
+            lines = long(&without_fences(&file.text));
+        } else if file.path.ends_with(".rs") {
+            lines = long(&file.text);
+            if !lines.is_empty() {
+                let line = |offset| line_of(&file.text, offset);
+                let comments: Vec<_> = comments(&file.text).map(|at| line(at.start)..=line(at.end)).collect();
+                lines.retain(|(number, _)| comments.iter().any(|lines| lines.contains(number)));
+            }
+        }
+        let what = |columns| format!("the line has {columns} columns, the limit is {LINE_COLUMNS_MAX}");
+        offences.extend(lines.into_iter().map(|(number, columns)| (file.path.as_str(), number, what(columns))));
+    }
+    offences
 }
 
 fn why_dead(tree: &Tree, from: &File, link: &str) -> Option<String> {
@@ -84,7 +125,8 @@ fn anchors(text: &str) -> BTreeSet<String> {
 
 /// Markdown without fenced code and code spans; lines stay.
 fn without_code(text: &str) -> String {
-    QUOTED.replace_all(&without_fences(text), "").into_owned()
+    let line_feeds = |span: &regex::Captures| "\n".repeat(span[0].matches('\n').count());
+    QUOTED.replace_all(&without_fences(text), line_feeds).into_owned()
 }
 
 fn without_fences(text: &str) -> String {
@@ -195,6 +237,33 @@ mod tests {
             "README.md:6: the link to docs/guide.md#no-heading is dead: docs/guide.md has no such heading",
         ];
         check(dead_links, &[guide, ("README.md", readme)], &expected);
+    }
+
+    #[test]
+    fn unlisted_pages_are_found() {
+        let summary = ("docs/SUMMARY.md", "- [A](guides/a.md)\n- [B](guides/b.md)\n");
+        let index = ("docs/README.md", "[A](guides/a.md)\n");
+        let expected = [
+            "docs/operations.md:1: a release names this file, so keep it",
+            "docs/c.md:1: add this page to docs/SUMMARY.md",
+            "docs/guides/b.md:1: add this page to docs/README.md",
+            "docs/c.md:1: add this page to docs/README.md",
+        ];
+        let files = [summary, index, ("docs/guides/a.md", ""), ("docs/guides/b.md", ""), ("docs/c.md", "")];
+        check(unlisted_pages, &files, &expected);
+    }
+
+    #[test]
+    fn only_long_prose_and_long_comments_are_found() {
+        let full = "é".repeat(LINE_COLUMNS_MAX);
+        let page = format!("{full}\n{full}.\n```\n{full}.\n```\n| {full} |\n");
+        let code = format!("f(\"// {full}\");\n//{full}\nf(); // {full}\n");
+        let expected = [
+            "a.md:2: the line has 121 columns, the limit is 120",
+            "a.rs:2: the line has 122 columns, the limit is 120",
+            "a.rs:3: the line has 128 columns, the limit is 120",
+        ];
+        check(long_lines, &[("a.md", &page), ("a.rs", &code)], &expected);
     }
 
     #[test]

@@ -5,6 +5,7 @@ mod features;
 mod functions;
 mod generated;
 mod modules;
+mod reference;
 mod source;
 
 use regex::Regex;
@@ -12,6 +13,7 @@ use source::{File, TREE, line_of};
 use std::collections::{BTreeMap, BTreeSet};
 
 const FILE_LINES_MAX: usize = 600;
+const LINE_COLUMNS_MAX: usize = 120;
 const FUNCTION_LINES_MAX: usize = 70;
 const FOLDER_ENTRIES_MAX: usize = 15;
 /// The entries of these folders are of one kind, so there may be more.
@@ -149,6 +151,16 @@ fn modules_do_not_depend_on_each_other_in_circles() {
 #[test]
 fn links_lead_to_files_and_headings_that_exist() {
     report("links_lead_to_files_and_headings_that_exist", documents::dead_links(&TREE).into_iter());
+}
+
+#[test]
+fn every_page_is_in_the_book_and_in_the_index() {
+    report("every_page_is_in_the_book_and_in_the_index", documents::unlisted_pages(&TREE).into_iter());
+}
+
+#[test]
+fn prose_and_comments_are_wrapped() {
+    report("prose_and_comments_are_wrapped", documents::long_lines(&TREE).into_iter());
 }
 
 #[test]

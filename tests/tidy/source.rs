@@ -1,6 +1,7 @@
 //! Reads the text files of the repository, and blanks comments and literals in Rust code.
 use std::{
     fs,
+    ops::Range,
     path::{Path, PathBuf},
     sync::LazyLock,
 };
@@ -108,20 +109,27 @@ pub fn line_of(text: &str, offset: usize) -> usize {
 
 /// Replaces every byte of comments and literals with a space, but keeps line feeds.
 pub fn code_only(text: &str) -> String {
-    let bytes = text.as_bytes();
-    let mut out = bytes.to_vec();
-    let mut at = 0;
-    while at < bytes.len() {
-        let end = literal_or_comment_end(bytes, at);
-        match end {
-            Some(end) => {
-                out[at..end].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
-                at = end;
-            }
-            None => at += 1,
-        }
+    let mut out = text.as_bytes().to_vec();
+    for range in literals_and_comments(text) {
+        out[range].iter_mut().filter(|byte| **byte != b'\n').for_each(|byte| *byte = b' ');
     }
     String::from_utf8(out).expect("whole literals were blanked")
+}
+
+/// The offsets of each comment in Rust code.
+pub fn comments(text: &str) -> impl Iterator<Item = Range<usize>> {
+    literals_and_comments(text).into_iter().filter(|range| text.as_bytes()[range.start] == b'/')
+}
+
+fn literals_and_comments(text: &str) -> Vec<Range<usize>> {
+    let mut ranges = Vec::new();
+    let mut at = 0;
+    while at < text.len() {
+        let end = literal_or_comment_end(text.as_bytes(), at);
+        ranges.extend(end.map(|end| at..end));
+        at = end.unwrap_or(at + 1);
+    }
+    ranges
 }
 
 /// The end of the comment or literal that starts at `at`; `None` if none starts there.

@@ -182,6 +182,11 @@ pub trait Clock: Send + Sync + 'static {
 pub trait Probe: Send + Sync + 'static {
     fn note(&self, event: NodeEvent);
 
+    /// Whether it needs the events of every entry that a start applies. They take memory in proportion to the log.
+    fn follows_entries(&self) -> bool {
+        true
+    }
+
     /// Statistics for the metrics; `None` if the node does not run as a process of its own.
     fn process_stats(&self) -> Option<ProcessStats> {
         None
@@ -216,7 +221,7 @@ pub struct Memory {
 }
 
 /// Statistics of a process.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct ProcessStats {
     pub resident_bytes: u64,
     pub virtual_bytes: u64,

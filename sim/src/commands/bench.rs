@@ -10,11 +10,14 @@ use detcd_sim_core::{
     scenario::Scenario,
 };
 
-/// Run a cluster without faults for some time, to measure the speed of the simulator.
+/// Measure the simulator's speed on a cluster without faults
 ///
-/// It prints the run as one line of JSON. To compare two builds, measure the processor time of this process.
+/// The result is one line of JSON. To compare two builds, measure the CPU time of this process.
 #[derive(clap::Args)]
-#[command(after_help = "Exit codes: 1 if the run was aborted. For `calls` with `--recording checked`, those of `run`.")]
+#[command(after_help = "Exit codes:\n  \
+    0  the run finished\n  \
+    1  the run was aborted\n\n\
+    With the load `calls` and `--recording checked`, the exit codes are those of `run`.")]
 pub struct Args {
     /// The load on the cluster
     #[arg(value_enum)]
@@ -22,9 +25,10 @@ pub struct Args {
     /// How long the run is, in simulated seconds
     #[arg(long, default_value_t = 600, value_parser = clap::value_parser!(u64).range(60..=86_000))]
     seconds: u64,
+    /// The seed of the run
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// What is done with the events of the run, to measure what it costs
+    /// Whether the run's events are kept and checked. Compare the values to see what each step costs
     #[arg(long, value_enum, default_value = "checked")]
     recording: Recording,
 }

@@ -53,17 +53,18 @@ const BASE_DAY: usize = 3;
 /// So many bytes a member may need for the id of each removed member, in memory and on disk each.
 const REMOVED_ID_BYTES: u64 = 200;
 
-/// Replace members for a month, and check that the cluster does not grow.
+/// Replace members for a simulated month, and check that nothing leaks
 ///
-/// It prints one line for each simulated day, with totals of all members.
+/// It prints one line for each simulated day, with the tasks, files, disk space and memory of all members together.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
-    0  nothing grows\n  \
-    1  something grows, or too few members were replaced to prove anything")]
+    0  nothing leaks\n  \
+    1  something leaks, or too few members were replaced to tell")]
 pub struct Args {
     /// How many days are simulated
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(4..=366))]
     days: u64,
+    /// The seed of the run
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

@@ -25,16 +25,16 @@ pub const EXIT_USAGE: u8 = 64;
 /// The options that name one run.
 #[derive(clap::Args)]
 pub struct RunOptions {
-    /// The scenario file, such as scenarios/mixed/calm.toml, or a repro file
+    /// A scenario file, a repro file, or the name of a built-in scenario such as mixed/calm
     pub scenario: PathBuf,
-    /// The same scenario and seed always give the same run. The default is 1, or the seed of a repro file
+    /// The seed, which decides all random choices of the run. The default is 1, or the seed of a repro file
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Run tasks that are ready at the same time in another order, and change nothing else
+    /// Keep the same faults and calls, but schedule concurrent tasks differently. Each number gives another order
     #[arg(long, value_name = "NUMBER")]
     pub interleaving: Option<u64>,
-    /// Inject a bug into the members, to see which checker finds it (`cargo sim list-bugs` lists them). The default is
-    /// the bug of a repro file; `none` leaves it out
+    /// Inject a bug into the members, to see which checker finds it. `cargo sim list-bugs` lists the bugs. The default
+    /// is the bug that a repro file names, and `none` turns that off
     #[arg(long, value_enum, value_name = "BUG", hide_possible_values = true)]
     pub inject_bug: Option<BugChoice>,
 }
@@ -42,11 +42,11 @@ pub struct RunOptions {
 /// The options that change a run from a moment on.
 #[derive(clap::Args)]
 pub struct ForkOptions {
-    /// Leave out this fault, such as f2/3. The option can be repeated
-    #[arg(long, value_name = "FAULT")]
+    /// Leave out the fault with this ID, such as kill/3. `run --dry-run` lists the IDs. The option can be repeated
+    #[arg(long, value_name = "FAULT", allow_hyphen_values = true)]
     pub without: Vec<String>,
-    /// Change the run only from this moment on, such as 5.68s: --without drops faults then, and each --interleaving gives
-    /// messages other latencies
+    /// Apply --without and --interleaving only from this time on, such as 5.68s, so that the run stays the same until
+    /// then. --interleaving then changes the latencies of messages
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     pub from: Option<Duration>,
 }
@@ -114,7 +114,7 @@ pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
     scenario.programs.check_launch().map_err(|why| usage_error(format!("{}: {why}", path.display())))?;
     match scenario.found.as_ref().and_then(|found| found.command.as_ref()) {
         Some(command) => {
-            Err(usage_error(format!("{}: the run was part of a test, which repeats it: {command}", path.display())))
+            Err(usage_error(format!("{}: the run was part of a test; repeat it with: {command}", path.display())))
         }
         None => Ok(scenario),
     }

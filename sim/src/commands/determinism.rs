@@ -18,9 +18,10 @@ use super::common::{ForkOptions, RunOptions, child, usage_error};
 /// How many equal events are shown before the first difference.
 const EVENTS_BEFORE: usize = 5;
 
-/// Run one seed three times, and show the first event that differs.
+/// Check that a run is deterministic, by running the same seed three times
 ///
-/// The bugs global-counter and address-order make them differ. Two of the runs are in one process and one is in another. If they differ, their traces are kept under reports/runs.
+/// Two of the runs share a process, and one has its own. If the runs differ, this shows the first event that differs,
+/// and keeps their traces in reports/runs. To see an example, inject the bug global-counter or address-order.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  the three runs are the same\n  \

@@ -15,22 +15,23 @@ use super::common::{RunOptions, usage_error};
 /// How many events are shown that both runs have before they differ.
 const BEFORE: usize = 5;
 
-/// Show where two runs begin to differ: in their faults, in what members are, in calls, and in everything else
+/// Show where two runs begin to differ
 ///
-/// Times and heartbeats do not count.
+/// It shows the first difference in the faults, in the members' states, in the clients' calls, and in all other events.
+/// Timestamps and heartbeats are ignored.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  0  the runs are the same\n  1  they differ\n\n\
     To compare two commits, save the run on each of them with `cargo sim run FILE --save --runs DIR`.")]
 pub struct Args {
-    /// A run: FILE or FILE#SEED to run a scenario, or the folder of a saved run
+    /// The first run: the folder of a saved run, or a scenario to run now, as FILE or FILE#SEED
     run: String,
     /// The run to compare it with
     other: String,
-    /// Run tasks that are ready at the same time in another order, in both runs
+    /// Schedule concurrent tasks differently in both runs. Each number gives another order
     #[arg(long, value_name = "NUMBER")]
     interleaving: Option<u64>,
-    /// Inject a bug into the members of both runs (`cargo sim list-bugs` lists them). The default is the bug of a repro
-    /// file; `none` leaves it out. Saved runs stay as they are
+    /// Inject a bug into the members of both runs. `cargo sim list-bugs` lists the bugs. The default is the bug that a
+    /// repro file names, and `none` turns that off. Saved runs are not affected
     #[arg(long, value_enum, value_name = "BUG", hide_possible_values = true)]
     inject_bug: Option<BugChoice>,
 }
@@ -66,7 +67,9 @@ struct Line {
 impl Line {
     fn parse(line: &str) -> Option<Line> {
         let (head, text) = line.split_once(": ")?;
-        let [_, time, subject, name] = head.split(' ').collect::<Vec<_>>()[..] else { return None };
+        // A test may give its machine a name with spaces.
+        let (head, name) = head.rsplit_once(' ')?;
+        let [_, time, subject] = head.splitn(3, ' ').collect::<Vec<_>>()[..] else { return None };
         Some(Line { time: time.into(), subject: subject.into(), name: name.into(), text: text.into() })
     }
 
@@ -110,7 +113,8 @@ fn load(args: &Args, run_name: &str) -> Result<Vec<String>, u8> {
         let text = text.map_err(|error| usage_error(format!("{}: {error}", saved.display())))?;
         return Ok(text.lines().map(str::to_owned).collect());
     }
-    let (file, seed) = run_name.rsplit_once('#').map_or((run_name, None), |(file, seed)| (file, Some(seed)));
+    let with_seed = run_name.rsplit_once('#').filter(|_| !Path::new(run_name).is_file());
+    let (file, seed) = with_seed.map_or((run_name, None), |(file, seed)| (file, Some(seed)));
     let seed = seed.map(|seed| seed.parse().map_err(|_| usage_error(format!("{run_name}: expected a number after #"))));
     let (seed, Args { interleaving, inject_bug, .. }) = (seed.transpose()?, args);
     let options =

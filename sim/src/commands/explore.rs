@@ -10,32 +10,34 @@ use crate::{
     spaces::{Explored, SPACES, Space},
 };
 
-/// Visit every state that three members reach with a few timeouts, calls and crashes, in every order of events
+/// Check every state that three members can reach with a few timeouts, calls and crashes (model checking)
 ///
-/// Prints a row for each space, or a short list of events that breaks a rule. The options change the bounds of the spaces. Each
-/// further event makes a space many times as large.
+/// A space is a starting state with limits on what may happen, and all orders of those events are tried. This prints a
+/// row for each space, or a short list of events that breaks a rule. The options change the limits. Each additional
+/// event makes a space many times larger.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
-    0  all states were visited, and none is in violation\n  \
-    1  a state is in violation\n  \
-    2  a space has more states than --states")]
+    0  all states were visited, and none breaks a rule\n  \
+    1  a state breaks a rule\n  \
+    2  a space has more states than --states allows")]
 pub struct Args {
-    /// The default is all of them
+    /// The spaces to explore. The default is all of them
     #[arg(value_name = "SPACE", value_parser = PossibleValuesParser::new(SPACES.map(|space| space.name)))]
     spaces: Vec<String>,
-    /// Inject a bug into the members (`cargo sim list-bugs` lists them). One that strikes only now and then has no effect
+    /// Inject a bug into the members. `cargo sim list-bugs` lists the bugs. Those that trigger only occasionally have
+    /// no effect here
     #[arg(long, value_enum, value_name = "BUG", hide_possible_values = true)]
     inject_bug: Option<InjectedBug>,
-    /// How often an election timeout may end
+    /// How many election timeouts may expire
     #[arg(long)]
     timeouts: Option<u8>,
-    /// How often a leader's clock may tick
+    /// How many times a leader's clock may tick
     #[arg(long)]
     ticks: Option<u8>,
-    /// How often a member may lose power
+    /// How many power losses may happen
     #[arg(long)]
     crashes: Option<u8>,
-    /// Give up after so many states. Each needs about 300 bytes
+    /// Give up after this many states. Each state needs about 300 bytes of memory
     #[arg(long, default_value_t = 20_000_000)]
     states: usize,
     /// How many spaces are explored in parallel. The default is one for each core
@@ -52,7 +54,8 @@ pub fn main(args: &Args) -> u8 {
         ..space
     });
     println!(
-        "| space | what may happen | states | transitions | states of members | seconds | result | injected bugs that it finds |"
+        "| space | what may happen | states | transitions | states of members | seconds | result | injected bugs that \
+         it finds |"
     );
     println!("|---|---|---|---|---|---|---|---|");
     let bar = progress_bar(args.states as u64);

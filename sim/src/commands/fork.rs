@@ -73,10 +73,10 @@ pub fn compare(
         return Err(format!("the run fails at {end}; --at must be before it, such as --at {before:.3}s"));
     }
     if plan.interleaving != plan.scenario.interleaving() {
-        return Err("--fork cannot go on from a run with --interleaving; leave that out".into());
+        return Err("--fork cannot continue a run with --interleaving; leave that out".into());
     }
     if plan.fork.is_some() {
-        return Err("--fork cannot go on from a run with --from or --without; leave them out".into());
+        return Err("--fork cannot continue a run with --from or --without; leave them out".into());
     }
     let faults = droppable_faults(plan, run, from, end);
     let (failure, later, ends) = (first.failure(), faults_after(plan, run, end), Instant::now() + time);
@@ -92,7 +92,10 @@ pub fn compare(
     }
     counts.print(&same, "");
     let Some(needed) = counts.rate.runs_needed() else {
-        println!("It fails too seldom to tell which fault matters. From a later moment on, less depends on luck.");
+        println!(
+            "The run fails too rarely to tell which fault matters. Try a later --at, which leaves less to \
+                  chance."
+        );
         return Ok(());
     };
     fork.try_without(faults, needed.max(RUNS_EACH))
@@ -113,7 +116,11 @@ impl Fork<'_> {
         for (at, variant) in variants.iter().enumerate() {
             let counts = self.count(variant, 1..=runs)?;
             if counts.rate.failing == 0 && counts.rate.runs < runs {
-                println!("The time is over; {} ways to go on were not tried. --time allows more.", variants.len() - at);
+                println!(
+                    "The time is up, and {} variants were not tried. Raise --time to try \
+                          them.",
+                    variants.len() - at
+                );
                 break;
             }
             counts.print(variant, if counts.rate.failing == 0 { ": the failure needs it" } else { "" });

@@ -16,25 +16,26 @@ use super::{
 };
 use crate::fuzz::{READERS, Reader};
 
-/// Give damaged input to the readers of files and messages.
+/// Fuzz the code that parses files and messages
 ///
-/// A reader may refuse an input. It must not panic, take longer than 20 s, or allocate more than 12 MiB and 400 bytes for each byte of
-/// the input. Each reader also gets inputs beyond its limits of size and nesting, which it must refuse.
+/// Each reader (parser) gets damaged inputs, which it may reject. It must not panic, take longer than 20 s, or allocate
+/// more than 12 MiB plus 400 bytes for each byte of input. It also gets inputs that are too large or too deeply nested,
+/// which it must reject.
 #[derive(clap::Args)]
-#[command(
-    after_help = "Exit codes:\n  0  every reader holds\n  1  a reader has failed; its input is saved in reports/runs"
-)]
+#[command(after_help = "Exit codes:\n  \
+    0  every reader passed\n  \
+    1  a reader failed; the input is saved in reports/runs")]
 pub struct Args {
-    /// [default: all]
+    /// The readers to fuzz. The default is all of them
     #[arg(value_parser = PossibleValuesParser::new(READERS.map(|reader| reader.name)))]
     readers: Vec<String>,
     /// How many inputs each reader gets
     #[arg(long, default_value_t = 100_000)]
     inputs: u64,
-    /// [default: a new one each day]
+    /// The seed from which the inputs are generated. The default changes each day
     #[arg(long)]
     seed: Option<u64>,
-    /// The number of the first input
+    /// Start at the input with this number, for example to repeat one that failed
     #[arg(long, default_value_t = 0, value_name = "NUMBER")]
     first: u64,
 }
@@ -73,7 +74,8 @@ fn fuzz(reader: &'static Reader, seed: u64, args: &Args) -> Result<(), String> {
     let (name, inputs, seconds, kibibytes) =
         (reader.name, args.inputs, begun.elapsed().as_secs(), memory_bytes.div_ceil(1_024));
     println!(
-        "{name}: holds for {inputs} inputs, of which it accepts {accepted}; {seconds} s; at most {kibibytes} KiB for one"
+        "{name}: holds for {inputs} inputs, of which it accepts {accepted}; {seconds} s; at most {kibibytes} KiB for \
+         one"
     );
     Ok(())
 }

@@ -7,15 +7,15 @@ use std::{
 use super::common::usage_error;
 use crate::sweeps::{Totals, publish, rows, terminal};
 
-/// Put the results of several sweeps, or of the shards of one, together
+/// Combine the results of several sweeps, or of the shards of one sweep
 ///
-/// Writes summary.md and junit.xml to the folder.
+/// It writes summary.md and junit.xml to the folder.
 #[derive(clap::Args)]
-#[command(after_help = "Exit codes: as for sweep")]
+#[command(after_help = "The exit codes are those of `sweep`.")]
 pub struct Args {
     /// The folder that was given to the sweeps as --results
     dir: PathBuf,
-    /// Only results of this commit
+    /// Use only the results of this commit
     #[arg(long, value_name = "COMMIT")]
     commit: Option<String>,
 }

@@ -24,14 +24,15 @@ const REPORT: &str = "reports/power.md";
 const SHRUNK: &str = "reports/shrink.md";
 const REPROS: &str = "reports/runs/shrunk";
 
-/// Measure after how many runs the swarm finds each injected bug
+/// Measure how many runs the simulator needs to find each injected bug
 ///
-/// Writes reports/power.md. A bug that the swarm does not find is tried in the scenarios that `cargo sim list-bugs` names.
-/// Bugs for the fast world or for `cargo sim determinism` are left out.
+/// Each bug is injected into runs of the swarm, which is a scenario with random settings and faults. If those miss it,
+/// the scenarios that `cargo sim list-bugs` names are tried. The results go to reports/power.md. Bugs that only the
+/// fast world or `cargo sim determinism` can find are left out.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  0  every bug was found\n  1  a bug was not found")]
 pub struct Args {
-    /// Only these bugs. Then the report is not written
+    /// Measure only these bugs, and do not write reports/power.md
     #[arg(value_enum, value_name = "BUG", hide_possible_values = true)]
     bugs: Vec<InjectedBug>,
     /// How many seeds are tried for each bug
@@ -40,10 +41,10 @@ pub struct Args {
     /// How many runs are executed in parallel
     #[arg(long, default_value_t = NonZeroUsize::MIN)]
     jobs: NonZeroUsize,
-    /// Shrink the run that finds each of the given bugs, and write that table to reports/shrink.md
+    /// Shrink the run that finds each of the given bugs, and write the results to reports/shrink.md
     #[arg(long, requires = "bugs")]
     shrink: bool,
-    /// How long each of these runs is shrunk at most, such as 90s or 5m
+    /// Stop shrinking each run after this time, such as 90s or 5m
     #[arg(long, default_value = "100s", value_name = "TIME", value_parser = parse_time)]
     time: Duration,
 }

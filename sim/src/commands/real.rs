@@ -18,28 +18,30 @@ use super::{
 };
 use crate::real;
 
-/// Run one scenario against real processes of detcd or etcd, in real time
+/// Run one scenario against real detcd or etcd processes, in real time
 ///
-/// The members run in network namespaces of their own, which need no privileges, but ip, unshare, nsenter and prlimit. Their data and logs
-/// are in $TMPDIR, and stay there unless the run holds. The faults may be kill, stop, pause, partition, disk_full, io_error of writes, and
-/// power_loss, which only kills the process.
+/// Each member runs in its own network namespace. That needs the programs ip, unshare, nsenter and prlimit, but not
+/// root. The data and logs go to $TMPDIR, and are kept unless the run passes. The supported faults are kill, stop,
+/// pause, partition, disk_full, io_error on writes, and power_loss, which only kills the process.
 ///
-/// With --guests the same binary runs on the simulated network and clocks, and a seed repeats its run.
+/// With --guests, the same binary runs on the simulated network and clocks instead, so a seed repeats its run.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
-    0  the run holds\n  \
-    1  a checker found a violation, or a member ended by itself\n  \
-    2  undecided")]
+    0  the run holds: no checker found a violation\n  \
+    1  a checker found a violation, or a member exited by itself\n  \
+    2  undecided: a checker could not decide, or too little happened to prove anything")]
 pub struct Args {
     /// The scenario file, or the name of a built-in scenario
     scenario: PathBuf,
-    /// The program that each member runs. It must have etcd's flags
+    /// The server binary that each member runs. It must accept etcd's flags
     #[arg(long, value_name = "PATH")]
     binary: PathBuf,
-    /// Run the members inside of the simulation. That needs no namespaces, but Linux on x86-64, and no disk can fail
+    /// Run the binary inside the simulation. This needs Linux on x86-64 instead of namespaces, and does not support
+    /// disk faults
     #[arg(long)]
     guests: bool,
-    /// Decides the faults and the calls. Without --guests, the members' own timing differs in each run
+    /// The seed, which decides the faults and the calls. Without --guests, the members' timing still differs from run
+    /// to run
     #[arg(long, default_value_t = 1)]
     seed: u64,
     #[command(flatten)]
@@ -70,7 +72,8 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     }
     let binary = fs::canonicalize(&args.binary).ok().filter(|path| is_program(path));
     let binary = binary.ok_or_else(|| format!("--binary {}: expected an executable file", args.binary.display()))?;
-    let command = format!("{} real {file} --binary {} --seed {}", program::name(), args.binary.display(), args.seed);
+    let words = format!("{} --binary {}", program::quote(&file), program::quote(args.binary.display()));
+    let command = format!("{} real {words} --seed {}", program::name(), args.seed);
     if args.guests {
         let began = Instant::now();
         let run = real::run_guests(plan, &binary);

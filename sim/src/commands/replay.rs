@@ -22,29 +22,32 @@ use crate::{
 
 const CLAIM: &str = "The recorded members agree, and none of them stops.";
 
-/// Step the core through what `detcd --flight-recorder` has written, and make a page of it
+/// Replay what `detcd --flight-recorder` has recorded, and save it as a page for the browser
 ///
-/// The recordings of several members become one timeline. Its times count from the first input of any of them.
+/// The recordings of several members are merged into one timeline, whose times count from the earliest recorded input.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
-    0  each replay ends in the state of its member, and no checker found a violation\n  \
+    0  each replay ends in the same state as its member, and no checker found a violation\n  \
     1  a replay panics or halts as its member did, or a checker found a violation\n  \
-    2  a replay differs from its member: the core was changed, or a compare needs values that were left out")]
+    2  a replay differs from its member, because detcd's code has changed or because a transaction compares\n     \
+    values that were not recorded")]
 pub struct Args {
+    /// The recording files, one for each member
     #[arg(required = true, value_name = "RECORDING")]
     recordings: Vec<PathBuf>,
-    /// Show and check the events from this moment on, such as 5.68s. By default they are the last ones of the first recording with a fault
+    /// Show and check the events from this time on, such as 5.68s
     ///
-    /// All inputs are replayed in any case, but at most 240,000 events of each member are kept.
+    /// The default is the last events of the first recording that ends in a failure. All inputs are always replayed,
+    /// but at most 240,000 events of each member are kept.
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     from: Option<Duration>,
-    /// Print every member and message at this moment. The option can be repeated
+    /// Print the state of every member and the messages in flight at this time. The option can be repeated
     #[arg(long, value_name = "TIME", value_parser = parse_moment)]
     at: Vec<Duration>,
     /// Write a scenario with the calls and faults of the last 20 election timeouts to this new file
     #[arg(long, value_name = "FILE")]
     scenario: Option<PathBuf>,
-    /// The folder in which the page is saved, in a folder named after the first recording
+    /// Save the page below this folder, in a subfolder named after the first recording
     #[arg(long, value_name = "DIR", default_value = RUNS)]
     runs: PathBuf,
 }
@@ -73,7 +76,7 @@ fn run(args: &Args) -> Result<u8, String> {
     if let Some(path) = &args.scenario {
         let written = write_private(path, &replay.scenario());
         written.map_err(|error| format!("--scenario {}: cannot write the file: {error}", path.display()))?;
-        println!("scenario  {} sweep {}", program::name(), path.display());
+        println!("scenario  {} sweep {}", program::name(), program::quote(path.display()));
     }
     args.at.iter().try_for_each(|at| show(&replay, Nanos(at.as_nanos() as u64)))?;
     let differs = replay.members.iter().any(|member| matches!(member.end, End::Differs(_)));
@@ -87,10 +90,11 @@ fn write_private(path: &Path, text: &str) -> io::Result<()> {
 
 fn save(args: &Args, replay: &Replay, text: &str, has_failed: bool) -> Result<PathBuf, String> {
     let files: Vec<_> = args.recordings.iter().map(|path| path.display().to_string()).collect();
+    let words: Vec<_> = files.iter().map(program::quote).collect();
     let from = args.from.map(|from| format!(" --from {}s", from.as_secs_f64())).unwrap_or_default();
     let summary = Summary {
         scenario: files.join(" "),
-        command: Some(format!("{} replay {}{from}", program::name(), files.join(" "))),
+        command: Some(format!("{} replay {}{from}", program::name(), words.join(" "))),
         result: if has_failed { RunResult::Violated } else { RunResult::Holds },
         events: replay.run.events,
         simulated_ms: replay.run.simulated.as_millis() as u64,

@@ -29,34 +29,36 @@ use super::{
     run_progress::RunProgress,
 };
 
-/// Run one scenario with one seed, and report what the checkers found.
+/// Run one scenario with one seed, and report what the checkers found
 ///
-/// If a checker finds a violation or is undecided, the run is also saved: as a page for the browser, as text with every
-/// event, and as a repro file.
+/// If a checker finds a violation or cannot decide, the run is also saved: as a page for the browser, as a text file
+/// with every event, and as a repro file, which is a scenario that repeats the failure.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes:\n  \
     0  the run holds: no checker found a violation\n  \
     1  a checker found a violation, or the run was aborted (panic, hang, too much memory)\n  \
     2  undecided: a checker could not decide, or too little happened to prove anything\n\n\
-    A repro file is run with its own seed. If the run does not fail as it did, 40 similar ones are tried.\n  \
-    0  none of these runs fails as it did\n  \
-    1  one of them does\n\
-    125  the file does not apply any more: a fault is not injected, the run fails in another way, or a\n       field is unknown")]
+    A repro file runs with its own seed. If that no longer shows the recorded failure, 40 similar runs are tried.\n\
+    The exit codes are then those that `git bisect run` expects:\n  \
+    0  none of these runs shows the failure\n  \
+    1  one of them shows it\n\
+    125  the file no longer applies: a fault is not injected, the run fails in another way, or a field is unknown")]
 pub struct Args {
     #[command(flatten)]
     run: RunOptions,
     #[command(flatten)]
     fork: ForkOptions,
-    /// Print the planned faults and exit, without a run
+    /// Print the planned faults and exit, without running the scenario
     #[arg(long, conflicts_with_all = ["json", "trace", "save", "without"])]
     dry_run: bool,
-    /// Print log lines with simulated time on standard error, such as --log node=debug
+    /// Print log lines with simulated timestamps on standard error, such as --log node=debug
     ///
-    /// Targets are node (every event of the nodes), programs (what they print), peers, snapshots, previews, auth, compactor, corruption,
-    /// quota, repair, room, and the names of libraries. Levels are error, warn, info, debug and trace. The option can be repeated. It does not change the run.
+    /// The targets are node (every event of the members), programs (what your programs print), peers, snapshots,
+    /// previews, auth, compactor, corruption, quota, repair, room (disk space), and the names of libraries. The levels
+    /// are error, warn, info, debug and trace. The option can be repeated, and does not change the run.
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
-    /// Write every event that is in the run's hash to this file
+    /// Write a trace to this file, with every event that goes into the run's hash
     #[arg(long, value_name = "FILE")]
     trace: Option<PathBuf>,
     #[command(flatten)]
@@ -64,7 +66,7 @@ pub struct Args {
     /// Write the run to this file as a trace that https://ui.perfetto.dev opens
     #[arg(long, value_name = "FILE")]
     perfetto: Option<PathBuf>,
-    /// Write the clients' calls to this file as a history of Jepsen (EDN)
+    /// Write the clients' calls to this file as a Jepsen history (EDN)
     #[arg(long, value_name = "FILE")]
     jepsen: Option<PathBuf>,
     /// Write every event to this file as a line of JSON
@@ -78,7 +80,7 @@ pub struct Args {
 /// What is done with the results of a run.
 #[derive(clap::Args)]
 pub struct Results {
-    /// Save the run even if it holds
+    /// Save the run even if no checker finds a violation
     #[arg(long)]
     save: bool,
     /// The folder in which runs are saved, each in a folder of its own
@@ -87,7 +89,7 @@ pub struct Results {
     /// Never save the run
     #[arg(long, hide = true)]
     no_save: bool,
-    /// Print the whole report: every violation, the last calls and events before it, each checker and the run's hash
+    /// Print the full report: every violation, the calls and events before it, each checker's result and the run's hash
     #[arg(long, short, conflicts_with = "json")]
     verbose: bool,
     /// Print one line of JSON instead of the report

@@ -47,7 +47,9 @@ impl RunProgress<'_> {
                     self.plan.scenario.run_ms, self.plan.scenario.workload.ops_per_second
                 );
                 let advice = "--dry-run lists the faults; times in a scenario are in milliseconds";
-                self.bar.suspend(|| eprintln!("{}: this run takes long: {plan} ({advice})\n{text}", program::name()));
+                self.bar.suspend(|| {
+                    eprintln!("{}: this run will take a while: {plan} ({advice})\n{text}", program::name())
+                });
                 self.printed_at.set(Some(elapsed));
             }
             Some(at) if self.bar.is_hidden() && elapsed >= at + LINE_INTERVAL => {

@@ -25,42 +25,46 @@ use crate::{
     serve::{Outside, Ports},
 };
 
-/// Serve a simulated cluster at real ports, so that tests in any language can inject faults into it.
+/// Serve a simulated cluster on real ports, so that tests in any language can inject faults into it
 ///
-/// As soon as the cluster serves, a line of JSON on standard output has the members' endpoints and the URL of the control port:
-/// POST /faults injects a fault, such as {"kind":"power_loss","on":"leader","duration_ms":2000}, GET /faults lists those that are
-/// on, DELETE /faults/ID ends one early, and GET /report has what was injected and what the checkers found.
+/// Once the cluster is ready, this prints a line of JSON with the endpoints of the members and the URL of an HTTP
+/// control port.
 ///
-/// Only the faults repeat with the seed, and not what real clients do meanwhile.
+/// POST /faults injects a fault, such as {"kind":"power_loss","on":"leader","duration_ms":2000}. GET /faults lists the
+/// active faults, and DELETE /faults/ID ends one early. GET /report returns what was injected and what the checkers
+/// found.
+///
+/// The seed repeats only the faults. What real clients do, and when, differs from run to run.
 #[derive(clap::Args)]
 #[command(after_help = "SIGTERM and SIGINT stop the cluster. Exit codes:\n  \
     0  no checker found a violation\n  \
     1  a checker found a violation, or the run was aborted (panic, hang, too much memory)\n  \
     2  undecided: a checker could not decide, or no fault took effect")]
 pub struct Args {
-    /// A scenario file. Its cluster, network, disks and faults are used, and not its clients
+    /// A scenario file that describes the cluster, network, disks and faults. Its workload is ignored
     scenario: Option<PathBuf>,
-    /// The number of members, without a scenario file
+    /// The number of members, if you give no scenario file
     #[arg(long, default_value_t = 3, value_name = "NUMBER", conflicts_with = "scenario",
         value_parser = clap::value_parser!(u8).range(1..=NODES_MAX as i64))]
     members: u8,
     /// The seed of the faults. The default is 1, or the seed of a repro file
     #[arg(long)]
     seed: Option<u64>,
-    /// The address and port of the first member. The ports of the other members and of control follow. With port 0 all are free ones
+    /// The address and port of the first member. The other members and the control port use the following ports. With
+    /// port 0, free ports are chosen
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// Allow an address that other machines reach. They can then inject faults, too
+    /// Allow a --listen address that other machines can reach. Those machines can then inject faults too
     #[arg(long)]
     allow_remote: bool,
     /// Also stop when standard input closes, so that the cluster ends with the program that started it
     #[arg(long)]
     until_stdin_closes: bool,
-    /// Inject a bug into the members, to see which checker finds it (`cargo sim list-bugs` lists them). The default is
-    /// the bug of a repro file; `none` leaves it out
+    /// Inject a bug into the members, to see which checker finds it. `cargo sim list-bugs` lists the bugs. The default
+    /// is the bug that a repro file names, and `none` turns that off
     #[arg(long, value_enum, value_name = "BUG", hide_possible_values = true)]
     inject_bug: Option<BugChoice>,
-    /// Print log lines with simulated time on standard error, as `cargo sim run` does
+    /// Print log lines with simulated timestamps on standard error, as `cargo sim run --log` does
     #[arg(long, value_name = "TARGET=LEVEL")]
     log: Vec<String>,
     #[command(flatten)]
@@ -80,7 +84,10 @@ impl Args {
             }
         };
         if !scenario.programs.is_empty() {
-            return Err(usage_error(format!("{}: it has programs, which `run` starts; expected none", self.name())));
+            return Err(usage_error(format!(
+                "{}: `serve` cannot start the programs of a scenario; use `run`, or remove them",
+                self.name()
+            )));
         }
         let seed = self.seed.unwrap_or(scenario.seed());
         let plan = Plan::new(scenario, seed);
@@ -95,7 +102,7 @@ impl Args {
         }
         if !ip.is_loopback() && !self.allow_remote {
             return Err(format!(
-                "--listen {listen}: other machines could inject faults; add --allow-remote if they may"
+                "--listen {listen}: other machines could inject faults; add --allow-remote to accept that"
             ));
         }
         Ports::open(listen, machines)

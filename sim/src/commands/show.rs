@@ -18,31 +18,32 @@ use super::{
     fork,
 };
 
-/// Show every member, message, call and fault at a moment of a run
+/// Show the state of every member, message, call and fault at one moment of a run
 ///
-/// The run is repeated for this, which takes a few seconds at most. On a terminal you are then asked for further moments.
+/// This repeats the run, which takes a few seconds at most. In a terminal it then asks you for further moments.
 #[derive(clap::Args)]
-#[command(after_help = "Exit codes:\n  0  the moment is shown")]
+#[command(after_help = "The exit code is 0 if the moment was shown, even if the run fails.")]
 pub struct Args {
     #[command(flatten)]
     run: RunOptions,
     #[command(flatten)]
     changes: ForkOptions,
-    /// The moment: a time such as 5.68s, or the number of an event. The default is the first violation, or the end
+    /// The moment to show: a time such as 5.68s, or the number of an event
     ///
-    /// The option can be repeated.
+    /// The default is the first violation, or else the end of the run. The option can be repeated.
     #[arg(long, value_name = "EVENT|TIME")]
     at: Vec<Place>,
-    /// Go on from there in other ways, to see whether the run would still fail: without each fault that is active or
-    /// begins later, without all of them, and with other latencies
+    /// Find out which faults the failure needs, by continuing the run from that moment in several ways
     ///
-    /// A fault matters if no run fails without it, in so many runs that this is no accident.
+    /// The run is continued without each fault that is active or starts later, without all of them, and with different
+    /// latencies. A fault is reported as needed if the failure never occurs without it, in enough runs to rule out
+    /// chance.
     #[arg(long)]
     fork: bool,
     /// How many runs of --fork are executed in parallel. The default is one for each core
     #[arg(long, requires = "fork")]
     jobs: Option<NonZeroUsize>,
-    /// Begin no more runs of --fork after this time, such as 90s or 5m
+    /// Start no more runs for --fork after this time, such as 90s or 5m
     #[arg(long, default_value = "100s", value_name = "TIME", value_parser = parse_time)]
     time: Duration,
 }
@@ -103,11 +104,8 @@ pub fn main(args: &Args) -> u8 {
     let mut count = 0;
     places.into_iter().for_each(|place| count = show(place));
     if run.is_thread_lost() {
-        let code = if args.fork {
-            usage_error("--fork cannot go on from a run that hangs or needs too much memory")
-        } else {
-            0
-        };
+        let code =
+            if args.fork { usage_error("--fork cannot continue a run that hangs or needs too much memory") } else { 0 };
         std::process::exit(i32::from(code)); // the simulation's thread cannot be ended otherwise
     }
     if args.fork {

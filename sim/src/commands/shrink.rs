@@ -53,11 +53,11 @@ const TRIES: u64 = 4;
 
 /// Reduce a failing run to the faults and settings that its failure needs
 ///
-/// Writes the smallest repro file so far whenever it has found a smaller one, so that it can be stopped at any time.
+/// The repro file is rewritten each time a smaller one is found, so you can stop the command at any time.
 #[derive(clap::Args)]
-#[command(
-    after_help = "Exit codes:\n  0  the repro file is as small as it gets, or the time is over\n 64  the run does not fail"
-)]
+#[command(after_help = "Exit codes:\n  \
+    0  the repro file is as small as it gets, or the time is up\n \
+    64  the run does not fail, so there is nothing to shrink")]
 pub struct Args {
     #[command(flatten)]
     run: RunOptions,
@@ -67,7 +67,8 @@ pub struct Args {
     /// How many runs are executed in parallel. The default is one for each core
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
-    /// Stop shrinking after this time, such as 90s or 5m. The result is then tried with other interleavings
+    /// Stop shrinking after this time, such as 90s or 5m. The result is then run with other interleavings, to see how
+    /// reliably it fails
     #[arg(long, default_value = "100s", value_name = "TIME", value_parser = parse_time)]
     time: Duration,
 }
@@ -129,8 +130,9 @@ fn shrink(args: &Args, plan: &Plan) -> Result<(), String> {
     println!("luck      it also fails with {others} of {INTERLEAVINGS} other interleavings");
     println!("effort    {runs} runs in {:.0} s", started.elapsed().as_secs_f64());
     println!("saved     {out}");
+    let out = program::quote(out);
     if is_over {
-        println!("time      it is over; to go on, {} shrink {out} --out {out} --time 5m", program::name());
+        println!("time      ran out; to continue, run {} shrink {out} --out {out} --time 5m", program::name());
     }
     println!("replay    {} run {out}", program::name());
     Ok(())
@@ -151,8 +153,10 @@ impl Needs {
     fn explain(self, faults: usize) -> &'static str {
         match self {
             _ if faults == 0 => "",
-            Needs::Unknown => "; there was no time to check with other luck that the failure needs each of them",
-            Needs::TooSeldom => "; the run fails too seldom to tell whether the failure needs each of them",
+            Needs::Unknown => {
+                "; there was no time to check with other interleavings that the failure needs each of them"
+            }
+            Needs::TooSeldom => "; the run fails too rarely to tell whether the failure needs each of them",
             Needs::Each => ", and the failure needs all of them",
         }
     }

@@ -29,25 +29,26 @@ const REPEATED: u64 = 20;
 /// The files in TOML that a project has beside its scenarios. Any other one must be a scenario, so that none is left out unnoticed.
 const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust-toolchain"];
 
-/// Run scenarios with many seeds, and list what failed
+/// Run scenarios with many seeds, and list the failures
 ///
-/// Runs that failed in the same way are listed together, with the command that repeats the smallest one. The three
-/// smallest of them are saved.
+/// Runs that fail in the same way are grouped, with a command that repeats the smallest one. The three smallest runs of
+/// each group are saved.
 #[derive(Clone, clap::Args)]
 #[command(after_help = "Exit codes:\n  \
-    0  all runs hold\n  \
-    1  a run violates a guarantee, was aborted, ended without a report, or gave another hash when it was repeated\n  \
-    2  undecided: a run could not decide, and no run has a violation\n\n\
-    In GitHub Actions the failures are also shown beside the scenario files and in the summary of the job,\n\
-    for shards by `cargo sim merge DIR`.")]
+    0  all runs hold: no checker found a violation\n  \
+    1  a run violates a guarantee, was aborted, ended without a report, or was different when it was repeated\n  \
+    2  undecided: a run could not be decided, and no run has a violation\n\n\
+    In GitHub Actions, failures also appear as annotations on the scenario files and in the summary of the job.\n\
+    For a sharded sweep, `cargo sim merge DIR` adds them.")]
 pub struct Args {
-    /// Scenario files, folders of them, or families such as crash
+    /// Scenario files, folders of scenario files, or families of built-in scenarios such as crash
     #[arg(required = true)]
     scenarios: Vec<PathBuf>,
-    /// The seeds, including the last one. The default is a hundred that are new each day, or with --time all that there is time for
+    /// The range of seeds, including the last one. The default is 100 seeds that change each day, or with --time as
+    /// many as fit
     #[arg(long, value_name = "FIRST..LAST")]
     seeds: Option<Seeds>,
-    /// Begin no more runs after this time, such as 90s, 30m or 8h
+    /// Start no more runs after this time, such as 90s, 30m or 8h
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     time: Option<Duration>,
     /// How many runs are executed in parallel
@@ -56,21 +57,20 @@ pub struct Args {
     /// Execute only shard K of N, such as 3/8. All shards may write to the same folder
     #[arg(long, value_name = "K/N")]
     shard: Option<Shard>,
-    /// Stop after the first run with a violation. Runs that other jobs have started are finished
+    /// Stop after the first run with a violation. Runs that are already in progress still finish
     #[arg(long)]
     fail_fast: bool,
     /// Shrink the smallest run of each violation, for up to two minutes each
     #[arg(long, conflicts_with = "json")]
     shrink: bool,
-    /// Write the results to DIR: a row for each run, saved runs, summary.md and junit.xml
+    /// Write the results to DIR: a row for each run, the saved runs, summary.md and junit.xml
     ///
-    /// If the sweep is started again, it does not repeat runs whose results are there. A result counts only for the
-    /// commit that produced it. With uncommitted changes, every run is executed. The results of several shards are put
-    /// together by `cargo sim merge DIR`.
+    /// If you start the sweep again on the same commit, it skips the runs whose results are already there. With
+    /// uncommitted changes it skips none. `cargo sim merge DIR` combines the results of several shards.
     #[arg(long, value_name = "DIR")]
     results: Option<PathBuf>,
-    /// Inject a bug into the members, to see with which seeds a checker finds it (`cargo sim list-bugs` lists them). The
-    /// default is the bug of a repro file; `none` leaves it out
+    /// Inject a bug into the members, to see which seeds find it. `cargo sim list-bugs` lists the bugs. The default is
+    /// the bug that a repro file names, and `none` turns that off
     #[arg(long, value_enum, value_name = "BUG", hide_possible_values = true)]
     inject_bug: Option<BugChoice>,
     /// Print one line of JSON for each run
@@ -287,8 +287,9 @@ fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
         Ok(again) if again.hash == summary.hash => summary,
         again => {
             let hash = again.map_or_else(|error| error, |again| again.hash);
-            let (file, first) = (&summary.scenario, &summary.hash);
-            let why = format!("the hash was {first} and then {hash}; see `cargo sim determinism {file} --seed {seed}`");
+            let command =
+                format!("{} determinism {} --seed {seed}", program::name(), program::quote(&summary.scenario));
+            let why = format!("the hash was {} and then {hash}; see `{command}`", summary.hash);
             failed(summary.clone(), "determinism", "the same hash when the run is repeated", why)
         }
     }

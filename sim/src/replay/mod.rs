@@ -52,7 +52,7 @@ pub fn replay(files: &[(String, Vec<u8>)], from: Option<Duration>) -> Result<Rep
         from = from.or(member.events.first().map(|(at, _)| *at));
         if let Some(other) = members.iter().find(|other| member.overlaps(other)) {
             return Err(format!(
-                "{} and {} are of one member at the same time; give only one, mostly the later one",
+                "{} and {} record the same member at the same time; give only one, usually the later one",
                 other.file, member.file
             ));
         }

@@ -87,8 +87,8 @@ impl Control {
         self.injector.end(&id);
         self.served.lock().faults.retain(|entry| entry.name != id);
         let error = format!(
-            "{kind} on {target} was not injected within {PATIENCE:?}: there was no such target, or no quorum would remain \
-             without it; \"keep_quorum\":false injects it nevertheless"
+            "{kind} on {target} was not injected within {PATIENCE:?}: there was no such target, or no quorum would \
+             remain without it; \"keep_quorum\":false injects it anyway"
         );
         Answer::error(409, error)
     }
@@ -106,7 +106,7 @@ impl Control {
         if injected.is_none() && !self.waiting().contains(&id.to_owned()) {
             let known = self.current().into_iter().filter_map(|fault| fault["id"].as_str().map(str::to_owned));
             let known = known.collect::<Vec<_>>().join(", ");
-            let known = if known.is_empty() { "no fault is on".into() } else { format!("expected one of {known}") };
+            let known = if known.is_empty() { "no fault is active".into() } else { format!("expected one of {known}") };
             return Answer::error(404, format!("there is no fault {id}; {known}"));
         }
         self.injector.end(id);
@@ -121,9 +121,10 @@ impl Control {
                 self.change(id, |entry| entry.duration_ms = Span::just(lasted));
                 Answer { status: 200, body: describe(id, &injected) }
             }
-            None => {
-                Answer::error(504, format!("{id} was told to end, and still repairs what it did after {END_TIMEOUT:?}"))
-            }
+            None => Answer::error(
+                504,
+                format!("{id} was told to end, but is still undoing its effects after {END_TIMEOUT:?}"),
+            ),
         }
     }
 

@@ -21,7 +21,9 @@ pub fn read(body: &[u8], cluster: &Cluster, now_ms: u64) -> Result<FaultEntry, S
         return Err(format!("the request is {json}; expected a fault such as {EXAMPLE}"));
     };
     if let Some(time) = TIMES.into_iter().find(|name| fields.contains_key(*name)) {
-        return Err(format!("{time}: a fault begins when it is asked for; leave this out, or give an event with when"));
+        return Err(format!(
+            "{time}: a fault starts as soon as you request it; leave this out, or give an event with when"
+        ));
     }
     let mut table = Table::new();
     for (name, value) in fields {
@@ -88,7 +90,7 @@ mod tests {
         check("{}", "kind: missing");
         check(r#"{"kind":"power_los"}"#, "did you mean power_loss?");
         check(r#"{"kind":"kill","on":"n9"}"#, "on = \"n9\": unknown; one of leader, ");
-        check(r#"{"kind":"kill","at_ms":[5]}"#, "at_ms: a fault begins when it is asked for");
+        check(r#"{"kind":"kill","at_ms":[5]}"#, "at_ms: a fault starts as soon as you request it");
         check(r#"{"kind":"kill","torn":true}"#, "torn: unknown field");
         check(r#"{"kind":"kill","duration_ms":null}"#, "duration_ms = null: not a value");
         check(r#"{"kind":"kill","name":"a b"}"#, "expected letters");

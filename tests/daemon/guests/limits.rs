@@ -66,12 +66,14 @@ fn a_call_that_is_not_simulated_ends_the_run_and_says_what_to_do() {
     for (step, advice) in [
         (
             "fork",
-            "a calls clone for a child process, which is not simulated. A program may start threads, but no other process",
+            "a calls clone for a child process, which is not simulated. A program may start threads, but no other \
+             process",
         ),
         ("alarm", "a calls alarm, which is not simulated. Use a timeout"),
         (
             "signalfd",
-            "a calls signalfd4, which is not simulated. Turn off the part of the program that makes this call, or test it with `serve`",
+            "a calls signalfd4, which is not simulated. Turn off the part of the program that makes this call, or \
+             test it with `serve`",
         ),
     ] {
         let scenario = Scenario::of_steps(&["print @detcd enter job", step, "sleep 99000"], "");
@@ -138,22 +140,25 @@ fn mistakes_in_programs_are_named_before_the_run() {
         "a does not start: in/missing does not exist; build it first",
     );
     check("[[programs]]\nname = 'a'\ncommand = ['specimen']", "for a file beside the scenario write ./specimen");
-    check("[[programs]]\nname = 'a'\ncommand = ['./scenario.toml']", "is no executable file");
+    check("[[programs]]\nname = 'a'\ncommand = ['./scenario.toml']", "is not an executable file");
     check("[[programs]]\nname = 'a'\ncommand = './specimen x'", "expected a list of strings");
     check(&format!("{a}files = ['missing.py']"), "the file in/missing.py");
-    check(&format!("{a}files = ['x/config', 'y/config']"), "x/config and y/config would have one name");
-    check(&format!("folder = 'gone'\n{a}"), "folder = \"gone\", as seen from the working directory");
+    check(&format!("{a}files = ['x/config', 'y/config']"), "x/config and y/config would have the same name");
+    check(&format!("folder = 'gone'\n{a}"), "folder = \"gone\", relative to the working directory");
     check(&format!("{a}[[checks]]\nkind = 'never'\nline = \"\\d\""), "in single quotes a backslash stays");
     check(&format!("{a}env = {{ PORT = 80 }}"), "expected a table of strings");
-    check(&format!("{a}exit_codes = [1]"), "expected together with on_exit");
+    check(&format!("{a}exit_codes = [1]"), "set on_exit to restart, stay or done");
     check(&format!("{a}{a}"), "another program has the name \"a\"");
-    check(&program("leader", &[]), "use this name for something else");
+    check(&program("leader", &[]), "this name is reserved");
     check(&program("My Worker", &[]), "expected a host name");
-    check(&format!("workload.clients = 2\n{a}"), "programs run in place of the simulator's clients");
+    check(&format!("workload.clients = 2\n{a}"), "programs replace the simulator's own clients");
     check(&format!("world = 'fast'\n{a}"), "the fast world does not have programs");
     check(&fault("kind = 'kill'\non = 'b'"), "n7, a");
-    check(&fault("kind = 'disk_full'\non = 'a'"), "this fault hits only members; a program may get power_loss, kill");
-    check(&fault("kind = 'partition'\non = 'a'\nshape = 'bridge'"), "this shape divides nodes only");
+    check(
+        &fault("kind = 'disk_full'\non = 'a'"),
+        "this fault works only on members; the faults for programs are power_loss, kill",
+    );
+    check(&fault("kind = 'partition'\non = 'a'\nshape = 'bridge'"), "this shape applies only between members");
     check(&format!("{a}[[checks]]\nkind = 'never'\nline = '('"), "expected a regular expression");
     check(&format!("{a}[[checks]]\nkind = 'fenced'\nname = 'x'\nwrite = 'token'"), "expected a group in parentheses");
     check(

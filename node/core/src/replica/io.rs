@@ -190,7 +190,7 @@ pub enum Work {
 }
 
 /// The present status of a replica, for clients, operators and metrics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
     /// 0 if none is known.

@@ -306,7 +306,7 @@ impl Injector {
     async fn inject_when_triggered(&self, planned: &PlannedFault) {
         let Start::When { trigger, by, from, until } = planned.start else { unreachable!("it has a time") };
         let Context { time, recorder, .. } = &*self.context;
-        let mut obstacle = format!("no node did what it waits for ({trigger})");
+        let mut obstacle = format!("the event that it waits for never happened ({trigger})");
         time.sleep_until(from).await;
         loop {
             let left = until.saturating_sub(time.now());
@@ -388,7 +388,7 @@ impl Injector {
             return guest.is_none().then(|| format!("there was no target (on = {})", planned.on()));
         }
         if moves_members && targets.iter().any(is_moving) {
-            return Some("another fault moved its target".into());
+            return Some("another fault was replacing or moving its target".into());
         }
         let costs_quorum = planned.keep_quorum && !self.context.can_spare(&*planned.fault, targets, planned.order);
         costs_quorum.then(|| "no quorum would have remained".into())

@@ -10,7 +10,7 @@ pub const REPETITION: &str = "repetition";
 const SHARE: u64 = 10;
 
 const CAUSES: &str =
-    "The usual causes are files outside of /machine that change, the instruction rdrand, and numbers of inodes";
+    "The usual causes are files outside of /machine that change, the instruction rdrand, and inode numbers";
 
 /// As [`runner::run`]. A run with guests is made again if it fails, and now and then if not, and gets a row for that.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {

@@ -80,11 +80,11 @@ pub struct Inside {
 /// What is done with the events of a run. This changes nothing in the run itself.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Recording {
-    /// They are kept and checked
+    /// The events are kept and checked
     Checked,
-    /// They are kept
+    /// The events are kept, but not checked
     Kept,
-    /// They are neither kept nor checked
+    /// The events are neither kept nor checked
     None,
 }
 

@@ -34,11 +34,11 @@ impl Fault for ClockDrift {
     }
 
     fn description(&self) -> &'static str {
-        "the clock runs fast or slow until the end"
+        "The target's clock runs fast or slow until the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "how many microseconds the clock gains a second";
+        let doc = "The clock gains this many microseconds a second. A negative number makes it slow.";
         fields.span("ppm", doc, -500_000..=500_000, &mut self.ppm);
     }
 
@@ -69,11 +69,11 @@ impl Fault for ClockJump {
     }
 
     fn description(&self) -> &'static str {
-        "the wall clock jumps, and jumps back at the end"
+        "The target's wall clock jumps, and jumps back when the fault ends. Its monotonic clock is not affected."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "how far the wall clock jumps, in milliseconds; a negative number is a jump into the past";
+        let doc = "The wall clock jumps forward by this many milliseconds. A negative number is a jump into the past.";
         fields.span("ms", doc, -10_000 * HOUR_MS..=10_000 * HOUR_MS, &mut self.ms);
     }
 

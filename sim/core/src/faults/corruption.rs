@@ -64,11 +64,11 @@ impl Fault for BitRot {
     }
 
     fn description(&self) -> &'static str {
-        "the machine is off for a moment, and a bit flips in some sectors of its disk"
+        "The machine is switched off for a moment, and starts again with flipped bits on its disk."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("sectors", "how many sectors have a flipped bit", 1..=1_000, &mut self.sectors);
+        fields.span("sectors", "This many sectors each get one flipped bit.", 1..=1_000, &mut self.sectors);
         visit_files(fields, &mut self.files);
     }
 
@@ -99,11 +99,12 @@ impl Fault for LatentSectorErrors {
     }
 
     fn description(&self) -> &'static str {
-        "some sectors cannot be read until they are written again; after half of the time the machine restarts"
+        "Some sectors become unreadable until they are written again. The machine restarts halfway through the fault, \
+         so that the member reads them."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("sectors", "how many sectors cannot be read any more", 1..=1_000, &mut self.sectors);
+        fields.span("sectors", "This many sectors become unreadable.", 1..=1_000, &mut self.sectors);
         visit_files(fields, &mut self.files);
     }
 
@@ -132,7 +133,8 @@ impl Fault for MisdirectedWrite {
     }
 
     fn description(&self) -> &'static str {
-        "the next write to the log goes to another place of the disk; after half of the time the machine restarts"
+        "The next write to the WAL lands in the wrong place on the disk. The machine restarts halfway through the \
+         fault, so that the member reads its files."
     }
 
     fn properties(&self) -> Properties {
@@ -161,11 +163,13 @@ impl Fault for DiskRollback {
     }
 
     fn description(&self) -> &'static str {
-        "the machine restarts with its disk as it was when the fault began"
+        "The machine restarts with its disk as it was when the fault began, as if it were restored from a disk \
+         snapshot."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "whether the member also restarts when the fault begins, so that it must refuse the old disk";
+        let doc = "If true, the member also restarts right after the fault begins. Its peers can then tell that the \
+                   old disk is out of date, so the member must refuse to run on it.";
         fields.flag("restarts", doc, &mut self.restarts);
     }
 

@@ -35,7 +35,8 @@ const FILES: [(&str, Files); 3] = [("log", LOG), ("snapshots", SNAPSHOTS), ("all
 const IO: [(&str, IoKind); 4] =
     [("write", IoKind::Write), ("sync", IoKind::Sync), ("entry", IoKind::Entry), ("read", IoKind::Read)];
 
-const IO_DOC: &str = "which operations fail; entry is to open, list, rename and remove";
+const IO_DOC: &str = "Operations of this kind fail. `sync` means fsync, and `entry` means opening, listing, renaming \
+    and removing files.";
 
 /// How a process may end because of an error of its disk. The last one is an error of the log.
 const DISK_EXITS: [ExitKind; 3] = [ExitKind::DiskAtStart, ExitKind::SnapshotDisk, ExitKind::Disk];
@@ -43,7 +44,7 @@ const DISK_EXITS: [ExitKind; 3] = [ExitKind::DiskAtStart, ExitKind::SnapshotDisk
 const DISABLING: Properties = Properties { disables_target: true, ..Properties::NONE };
 
 pub fn visit_files(fields: &mut FaultFields, files: &mut Files) {
-    let doc = "which files are affected: those of the log, those of snapshots, or all";
+    let doc = "The fault affects the files of the WAL (`log`), the snapshot files (`snapshots`), or all files (`all`).";
     fields.choice("files", doc, &FILES, files);
 }
 
@@ -60,12 +61,13 @@ impl Fault for SlowFsync {
     }
 
     fn description(&self) -> &'static str {
-        "each fsync takes longer, or no write and no fsync is done until the end"
+        "Each fsync takes longer than usual. With `stalled`, the disk hangs completely instead."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.flag("stalled", "whether no write and no fsync is done until the end", &mut self.stalled);
-        let doc = "the additional time of each fsync, in milliseconds";
+        let doc = "If true, no write and no fsync completes until the fault ends.";
+        fields.flag("stalled", doc, &mut self.stalled);
+        let doc = "Each fsync takes this much longer. You cannot combine this with `stalled = true`.";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
         if self.stalled {
             fields.exclude("extra_ms", "a stalled disk does no fsync; expected either extra_ms or stalled = true");
@@ -118,7 +120,7 @@ impl Fault for FsyncError {
     }
 
     fn description(&self) -> &'static str {
-        "the next fsync fails, and the data that it was to write is lost"
+        "The next fsync fails, and the data that it should have made durable is lost."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -147,7 +149,7 @@ impl Fault for IoError {
     }
 
     fn description(&self) -> &'static str {
-        "all operations of one kind fail until the end"
+        "All disk operations of one kind fail until the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -183,13 +185,14 @@ impl Fault for OneIoError {
     }
 
     fn description(&self) -> &'static str {
-        "one operation fails, in the middle of whatever the member does"
+        "A single disk operation fails, in the middle of whatever the member is doing."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.choice("io", IO_DOC, &IO, &mut self.io);
         visit_files(fields, &mut self.files);
-        fields.span("after", "how many such operations succeed before", 0..=1_000_000, &mut self.after);
+        let doc = "This many operations of that kind succeed before the one that fails.";
+        fields.span("after", doc, 0..=1_000_000, &mut self.after);
     }
 
     fn properties(&self) -> Properties {
@@ -214,7 +217,7 @@ impl Fault for DiskFull {
     }
 
     fn description(&self) -> &'static str {
-        "no more data fits on the disk until the end"
+        "The disk has no free space (ENOSPC) until the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {

@@ -37,7 +37,8 @@ const ARRIVALS: [(&str, Arrival); 3] =
     [("promoted", Arrival::Promoted), ("voter", Arrival::Voter), ("learner", Arrival::Learner)];
 
 fn visit_arrival(fields: &mut FaultFields, arrival: &mut Arrival) {
-    let doc = "what the member is added as; promoted is a learner first, and a voter once it has caught up";
+    let doc = "The new member joins as a `voter` or as a `learner`. With `promoted`, it joins as a learner and is \
+               promoted once it has caught up.";
     fields.choice("as", doc, &ARRIVALS, arrival);
 }
 
@@ -54,12 +55,14 @@ impl Fault for ReplaceMember {
     }
 
     fn description(&self) -> &'static str {
-        "the member is removed, and after half of the time a new one is added on the same machine with an empty disk"
+        "The member is removed from the cluster. Halfway through the fault, a new member is added on the same \
+         machine, with an empty disk."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         visit_arrival(fields, &mut self.arrival);
-        let doc = "whether the removed member is started once more with the data it has, before the new one is added";
+        let doc = "If true, the removed member is started once more on its old data before the new one is added. It \
+                   must refuse to run.";
         fields.flag("keep_data", doc, &mut self.keep_data);
     }
 
@@ -127,7 +130,7 @@ impl Fault for AddMember {
     }
 
     fn description(&self) -> &'static str {
-        "a member is added on a spare machine, and removed when three quarters of the time are over"
+        "A member is added on a spare machine. It is removed again three quarters of the way through the fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -166,11 +169,13 @@ impl Fault for AddWithoutStart {
     }
 
     fn description(&self) -> &'static str {
-        "a member is added for a spare machine, but never started there, and removed when three quarters of the time are over"
+        "A member is added for a spare machine, but its process is never started. It is removed again three quarters \
+         of the way through the fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.flag("learner", "whether it is added as a learner, and not as a voter", &mut self.learner);
+        let doc = "If true, the member is added as a learner instead of a voter.";
+        fields.flag("learner", doc, &mut self.learner);
     }
 
     fn properties(&self) -> Properties {
@@ -204,8 +209,9 @@ impl Fault for AddWithFlagsOfNewCluster {
     }
 
     fn description(&self) -> &'static str {
-        "a member is added on a spare machine and first started as if the cluster were new, then with the right flags, \
-         and removed when three quarters of the time are over"
+        "A member is added on a spare machine, and first started without `--initial-cluster-state existing`. It must \
+         refuse to create a new cluster. It is then started with the right flags, and removed again three quarters of \
+         the way through the fault."
     }
 
     fn properties(&self) -> Properties {
@@ -278,11 +284,12 @@ impl Fault for UpdatePeerUrls {
     }
 
     fn description(&self) -> &'static str {
-        "the member gets a second peer URL, and loses it after half of the time"
+        "The member gets a second peer URL, which is removed again halfway through the fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "whether the member restarts, and then listens only at the second URL, until it loses that";
+        let doc = "If true, the member restarts and listens only on the second URL. It moves back before that URL is \
+                   removed.";
         fields.flag("moves", doc, &mut self.moves);
     }
 
@@ -331,7 +338,8 @@ impl Fault for UnknownAddress {
     }
 
     fn description(&self) -> &'static str {
-        "the member restarts with a peer URL that the cluster does not know, and with its own one at the end"
+        "The member restarts with a peer URL that the cluster does not know. When the fault ends, it restarts with \
+         its usual URL."
     }
 
     fn properties(&self) -> Properties {
@@ -392,7 +400,8 @@ impl Fault for RivalOperators {
     }
 
     fn description(&self) -> &'static str {
-        "all members are asked at the same time, again and again, each to change its own peer URLs; the target does not matter"
+        "All members are asked at the same time to change their own peer URLs, repeatedly until the fault ends. The \
+         cluster must make these changes one after another. The target makes no difference."
     }
 
     fn properties(&self) -> Properties {
@@ -430,11 +439,12 @@ impl Fault for RandomOperators {
     }
 
     fn description(&self) -> &'static str {
-        "any member is asked for any change of the members or of the leader, again and again; only in the fast world"
+        "Random members are asked for random membership changes and leader transfers, repeatedly until the fault \
+         ends. Only the fast world has this fault."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "the mean time from one request to the next, in milliseconds";
+        let doc = "On average, this much time passes between two requests.";
         fields.span("period_ms", doc, 1..=HOUR_MS, &mut self.period_ms);
     }
 
@@ -461,7 +471,7 @@ impl Fault for TransferLeadership {
     }
 
     fn description(&self) -> &'static str {
-        "the leader is asked to transfer its leadership to the target"
+        "The leader is asked to transfer its leadership to the target, as by `etcdctl move-leader`."
     }
 
     fn properties(&self) -> Properties {
@@ -504,7 +514,8 @@ impl Fault for RefusedRemoval {
     }
 
     fn description(&self) -> &'static str {
-        "others are stopped until only a quorum is left; the cluster is asked to remove the member, and must reject that"
+        "Other members are stopped until only a quorum is left running. The cluster is then asked to remove the \
+         target, and must refuse because that would cost it the quorum."
     }
 
     fn properties(&self) -> Properties {

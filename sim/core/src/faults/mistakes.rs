@@ -19,7 +19,8 @@ impl Fault for Reprovision {
     }
 
     fn description(&self) -> &'static str {
-        "the machine starts with an empty disk and the flags with which the cluster was bootstrapped"
+        "The machine restarts with an empty disk and the flags with which the cluster was bootstrapped. The member \
+         must notice that and stop."
     }
 
     fn properties(&self) -> Properties {
@@ -48,7 +49,7 @@ impl Fault for ForeignDirectory {
     }
 
     fn description(&self) -> &'static str {
-        "the machine starts with a copy of another member's data directory"
+        "The machine restarts with a copy of another member's data directory. The member must notice that and stop."
     }
 
     fn properties(&self) -> Properties {

@@ -68,7 +68,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
     /// The name of the kind in scenario files and reports.
     fn kind(&self) -> &'static str;
 
-    /// What happens to the target. Editors show it beside the kind.
+    /// Says in whole sentences what happens to the target. Editors and `docs/reference/faults.md` show this text.
     fn description(&self) -> &'static str;
 
     /// Visits every field, always in the same order.

@@ -48,7 +48,7 @@ impl Fault for Partition {
     }
 
     fn description(&self) -> &'static str {
-        "links are cut until the end"
+        "Network links are cut until the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -92,14 +92,14 @@ impl Fault for Flapping {
     }
 
     fn description(&self) -> &'static str {
-        "links are cut and restored, again and again"
+        "Network links are cut and restored repeatedly until the fault ends."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         self.cut.fields(fields);
-        let doc = "how long the links are cut each time, in milliseconds";
+        let doc = "The links stay cut for this long each time.";
         fields.span("down_ms", doc, 1..=HOUR_MS, &mut self.down_ms);
-        let doc = "how long the links work in between, in milliseconds";
+        let doc = "The links work for this long between two cuts.";
         fields.span("up_ms", doc, 1..=HOUR_MS, &mut self.up_ms);
     }
 
@@ -143,7 +143,7 @@ impl Fault for ResetConnections {
     }
 
     fn description(&self) -> &'static str {
-        "all connections of the target are reset, again and again"
+        "The target's TCP connections are reset when the fault begins, and again after each `period_ms`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -162,7 +162,7 @@ impl Fault for ResetConnections {
     }
 }
 
-const PERIOD_DOC: &str = "the time from one repetition to the next, in milliseconds";
+const PERIOD_DOC: &str = "The connections are broken again at this interval.";
 
 #[derive(Debug, Clone)]
 struct HalfOpen {
@@ -177,7 +177,8 @@ impl Fault for HalfOpen {
     }
 
     fn description(&self) -> &'static str {
-        "all connections of the target fail at its end, and the other ends are not told; again and again"
+        "The target's TCP connections fail on its own side, and the other side is not told. This happens when the \
+         fault begins, and again after each `period_ms`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
@@ -209,12 +210,12 @@ impl Fault for Latency {
     }
 
     fn description(&self) -> &'static str {
-        "everything that the target sends and receives takes longer"
+        "Everything that the target sends or receives is delayed."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
         self.links.fields(fields);
-        let doc = "the additional latency of each link, in milliseconds";
+        let doc = "Each link adds this much latency in each direction.";
         fields.span("extra_ms", doc, 1..=60_000, &mut self.extra_ms);
     }
 
@@ -250,11 +251,12 @@ impl Fault for Loss {
     }
 
     fn description(&self) -> &'static str {
-        "segments that the target sends and receives are lost and sent again; adds to the loss of the links themselves"
+        "Some of the TCP segments that the target sends or receives are lost, and have to be sent again. This packet \
+         loss adds to `network.loss_percent`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.percent("percent", "the segments that are lost", 90, &mut self.ppm);
+        fields.percent("percent", "This share of the segments is lost.", 90, &mut self.ppm);
         self.links.fields(fields);
     }
 
@@ -287,7 +289,7 @@ impl Fault for SnapshotCorruption {
     }
 
     fn description(&self) -> &'static str {
-        "a bit flips in most snapshots of over 16 KiB that are sent to the target"
+        "A bit flips on the network in most snapshots of over 16 KiB that are sent to the target."
     }
 
     /// Returns how many bits flipped.

@@ -57,7 +57,20 @@ impl Cut {
     pub const ISOLATE: Cut = Cut { shape: Shape::Isolate, links: Links::Nodes };
 
     pub fn fields(&mut self, fields: &mut FaultFields) {
-        fields.choice("shape", "how the cluster is divided, as seen from the target", &SHAPES, &mut self.shape);
+        let doc = "The shape says how the cluster is divided. Only `isolate`, `one_way_in` and `one_way_out` work for \
+                   a program or for links to clients.\n\n\
+                   - `isolate`: The target is cut off from all others.\n\
+                   - `halves`: The largest possible minority, which includes the target, is cut off from the \
+                   majority.\n\
+                   - `even`: The cluster is split into two equal sides, so that neither has a quorum. With an odd \
+                   number of members this is the same as `halves`.\n\
+                   - `one_way_in`: The target receives nothing, but what it sends arrives.\n\
+                   - `one_way_out`: Nothing that the target sends arrives, but it still receives.\n\
+                   - `bridge`: The other members are split into two groups, and only the target reaches both. This \
+                   needs three members.\n\
+                   - `majorities`: The members form a ring in which each reaches only its neighbours, so each sees a \
+                   different majority. This needs four members.";
+        fields.choice("shape", doc, &SHAPES, &mut self.shape);
         self.links.fields(fields);
     }
 
@@ -73,7 +86,9 @@ impl Cut {
 
 impl Links {
     pub fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "which links of the target are affected: those to the other nodes, those to clients, or all";
+        let doc = "The fault affects the target's links to members (`nodes`), its links to clients (`clients`), or \
+                   both (`all`). Programs count as clients. So if the target is a program, `nodes` means its links to \
+                   the cluster, and `clients` means its links to other programs.";
         fields.choice("links", doc, &LINKS, self);
     }
 

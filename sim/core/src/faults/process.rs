@@ -32,11 +32,13 @@ impl Fault for PowerLoss {
     }
 
     fn description(&self) -> &'static str {
-        "the machine loses power and data that was not synced, and starts again at the end"
+        "The machine loses power, and with it the data that was not synced. It boots again when the fault ends. A \
+         program's files are real files, so they lose nothing."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "whether any part of what was not synced may survive, sector by sector; otherwise nothing does";
+        let doc = "If true, each sector that was not synced may or may not survive, so writes can be torn. If false, \
+                   all data that was not synced is lost.";
         fields.flag("torn", doc, &mut self.torn);
     }
 
@@ -91,7 +93,8 @@ impl Fault for Kill {
     }
 
     fn description(&self) -> &'static str {
-        "the process is killed, and starts again at the end; the machine keeps what was written"
+        "The process is killed, as by SIGKILL, and starts again when the fault ends. What it has written survives, \
+         even if it was not synced."
     }
 
     fn properties(&self) -> Properties {
@@ -122,7 +125,8 @@ impl Fault for Stop {
     }
 
     fn description(&self) -> &'static str {
-        "the process is asked to stop, as by SIGTERM, and starts again at the end; it is killed if it has not ended by then"
+        "The process gets SIGTERM, and starts again when the fault ends. If it has not exited by then, it is killed \
+         first."
     }
 
     fn properties(&self) -> Properties {
@@ -171,7 +175,8 @@ impl Fault for Pause {
     }
 
     fn description(&self) -> &'static str {
-        "the process stands still until the end, while its clocks go on"
+        "The process is frozen until the fault ends, as by SIGSTOP or a long garbage collection. Its clocks keep \
+         running."
     }
 
     fn properties(&self) -> Properties {

@@ -24,11 +24,13 @@ impl Fault for Repair {
     }
 
     fn description(&self) -> &'static str {
-        "the member is ordered to start again with the data of its peers; the cluster refuses that unless a quorum of the others runs"
+        "An operator orders a repair, so the member restarts and replaces its data with that of its peers. The \
+         cluster refuses the order unless the other running members form a quorum."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "whether others are stopped after the order until half time, so that too few can confirm the data";
+        let doc = "If true, other members are stopped from the order until halfway through the fault, so that too few \
+                   are left to confirm the data.";
         fields.flag("without_quorum", doc, &mut self.without_quorum);
     }
 

@@ -3,6 +3,8 @@
 //! A field is described where it is read: its name, its meaning, its values. The same description reads the value,
 //! words the error message and makes the entry of the JSON Schema, so that the three cannot differ. After a mistake,
 //! reading goes on with another value within the bounds, so that all mistakes of a file are reported together.
+//!
+//! The reference in `docs/reference` is generated from that schema, so a description is Markdown in whole sentences.
 pub mod spelling;
 
 use std::{
@@ -278,7 +280,6 @@ impl<'a> Fields<'a> {
     }
 
     /// Makes the schema instead of reading a file.
-    #[cfg(test)]
     pub fn describing(mut self) -> Fields<'a> {
         self.describing = Some(0);
         self
@@ -530,7 +531,8 @@ impl<'a> Fields<'a> {
         self.known.push(Known { name, default, schema, required });
         let Some(value) = self.table.get(name) else {
             if required {
-                self.wrong(name, format!("missing; expected {}: {doc}", form.expected()));
+                let first_sentence = doc.split_inclusive(". ").next().unwrap_or_default().trim_end();
+                self.wrong(name, format!("missing; expected {}. {first_sentence}", form.expected()));
             }
             return None;
         };

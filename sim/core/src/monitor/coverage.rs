@@ -7,7 +7,7 @@ use detcd_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::trigger::NODE_EVENTS;
+use super::trigger::event_names;
 use crate::history::{Event, Stamped};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl Coverage {
     /// What was never reached.
     pub fn missed(&self) -> Vec<String> {
         let rare = Rare::ALL.iter().map(|branch| format!("{branch:?}"));
-        let all = NODE_EVENTS.iter().map(|name| (*name).to_owned()).chain(rare);
+        let all = event_names().map(str::to_owned).chain(rare);
         all.filter(|name| !self.reached.contains(name)).collect()
     }
 }

@@ -6,48 +6,52 @@
 use crate::fields::spelling;
 use std::fmt;
 
-/// The names of all node events.
-pub const NODE_EVENTS: &[&str] = &[
-    "recovered",
-    "role_changed",
-    "proposed",
-    "appended",
-    "conf_change_appended",
-    "persist_started",
-    "persisted",
-    "sent",
-    "received",
-    "committed",
-    "applied",
-    "acknowledged",
-    "rejected",
-    "read_confirmed",
-    "segment_started",
-    "peer_connected",
-    "peer_lost",
-    "lease_expired",
-    "disk_stalled",
-    "serving",
-    "stopped",
-    "log_restarted",
-    "long_command_started",
-    "previewed",
-    "conf_change_applied",
-    "snapshot_installed",
-    "snapshot_sent",
-    "snapshot_reported",
-    "snapshot_received",
-    "snapshot_rejected",
-    "log_compacted",
-    "checkpoint_started",
-    "checkpoint_done",
-    "checkpoint_failed",
-    "segment_removed",
-    "leader_transfer_started",
-    "removed",
-    "hash_received",
-    "repairing",
+/// The name and the meaning of each node event. `docs/reference/events.md` is generated from this list.
+pub const NODE_EVENTS: &[(&str, &str)] = &[
+    ("recovered", "A starting member has loaded its snapshot and WAL, and is about to join the cluster."),
+    ("role_changed", "The member's Raft role, its term or the leader that it knows has changed."),
+    ("proposed", "The member is about to propose a client's write to Raft."),
+    ("appended", "The member has appended an entry to its Raft log in memory."),
+    ("conf_change_appended", "The entry that the member has just appended is a membership change."),
+    ("persist_started", "The member has begun to write a batch of entries and Raft state to its WAL."),
+    ("persisted", "A batch that the member wrote to its WAL has become durable."),
+    ("sent", "The member has sent a Raft message to a peer."),
+    ("received", "The member has received a Raft message from a peer."),
+    ("committed", "The member's commit index has advanced."),
+    ("applied", "The member has applied a committed entry to its store."),
+    ("acknowledged", "The member answers a client that its write has succeeded."),
+    ("rejected", "The member answers a client that its request has failed."),
+    ("read_confirmed", "A quorum has confirmed the leader for waiting linearizable reads (ReadIndex)."),
+    ("segment_started", "The member has started a new WAL segment."),
+    ("peer_connected", "The member has opened the stream on which it receives a peer's messages."),
+    ("peer_lost", "The stream on which the member receives a peer's messages has closed."),
+    ("lease_expired", "The leader has found that a lease's TTL has run out, and proposes to revoke it."),
+    ("disk_stalled", "The leader steps down, because a disk write has hung for an election timeout."),
+    ("serving", "The member has begun to accept requests from clients."),
+    ("stopped", "The member has stopped by itself, because it was asked to or because of an error."),
+    ("log_restarted", "A snapshot from the leader has replaced the member's Raft log in memory."),
+    ("long_command_started", "The member has begun to apply a large write on a background thread."),
+    ("previewed", "The member has applied an entry to its preview of an unfinished large write."),
+    ("conf_change_applied", "The member has applied a membership change."),
+    ("snapshot_installed", "A snapshot from the leader has replaced the member's store."),
+    ("snapshot_sent", "The leader has begun to send a snapshot to a follower."),
+    ("snapshot_reported", "The leader has finished sending a snapshot, successfully or not."),
+    ("snapshot_received", "The member has received a complete and valid snapshot."),
+    ("snapshot_rejected", "The member has received a damaged snapshot, or could not store one."),
+    ("log_compacted", "The member has dropped old entries from its Raft log in memory."),
+    ("checkpoint_started", "The member has begun to write a snapshot of its own store to disk."),
+    ("checkpoint_done", "The snapshot that the member wrote of its own store has become durable."),
+    ("checkpoint_failed", "The member could not write a snapshot of its own store, and will try again."),
+    ("segment_removed", "The member has deleted an obsolete WAL segment."),
+    ("leader_transfer_started", "The leader has begun to transfer its leadership to another member."),
+    ("removed", "The member has learned that it was removed from the cluster, and stops."),
+    ("hash_received", "Before a repair, the member has learned the hash of a peer's data."),
+    ("repairing", "In a repair, the starting member replaces its snapshot with one from a peer."),
 ];
+
+pub fn event_names() -> impl Iterator<Item = &'static str> {
+    NODE_EVENTS.iter().map(|(name, _)| *name)
+}
 
 /// An event that a trigger can wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,13 +77,13 @@ impl Point {
             ("fsync", Some("before")) => Ok(Point::SyncCalled),
             ("fsync", Some(_)) => Ok(Point::Synced),
             ("fsync", None) => Err("expected before fsync, or after fsync".into()),
-            (_, Some("before")) if NODE_EVENTS.contains(&word) => {
-                Err(format!("only fsync has a before; expected {word}, or before fsync"))
+            (_, Some("before")) if event_names().any(|name| name == word) => {
+                Err(format!("the word before works only with fsync; expected {word}, or before fsync"))
             }
-            _ => match NODE_EVENTS.iter().find(|name| **name == word) {
+            _ => match event_names().find(|name| *name == word) {
                 Some(name) => Ok(Point::Event(name)),
                 None => {
-                    let names = [&["fsync"], NODE_EVENTS].concat();
+                    let names = Vec::from_iter(["fsync"].into_iter().chain(event_names()));
                     Err(format!("there is no event {word:?}; {}", spelling::advice(word, &names)))
                 }
             },
@@ -102,7 +106,7 @@ impl Trigger {
         let after = match words.next() {
             None => None,
             Some("after") => {
-                let word = words.next().ok_or("expected an event behind after")?;
+                let word = words.next().ok_or("expected an event following the word after")?;
                 Some(if word == "fsync" { Point::Synced } else { Point::parse(None, word)? })
             }
             Some(word) => {
@@ -111,7 +115,7 @@ impl Trigger {
         };
         match words.next() {
             None => Ok(Trigger { point, count, after }),
-            Some(word) => Err(format!("unexpected {word:?}; expected nothing behind the last event")),
+            Some(word) => Err(format!("unexpected {word:?}; expected nothing after the last event")),
         }
     }
 }
@@ -168,11 +172,11 @@ mod tests {
         }
         check("", "expected [before|after] EVENT");
         check("fsync", "before fsync, or after fsync");
-        check("before serving", "only fsync has a before");
+        check("before serving", "the word before works only with fsync");
         check("fsink", "no event \"fsink\"");
         check("serving 0", "at least 1");
         check("serving 2 3", "unexpected \"3\"");
-        check("serving after", "an event behind after");
+        check("serving after", "an event following the word after");
         check("serving after removed now", "unexpected \"now\"");
     }
 }

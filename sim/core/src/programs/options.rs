@@ -67,11 +67,20 @@ impl ProgramOptions {
     }
 
     pub fn read(fields: &mut Fields) -> ProgramOptions {
-        let name = fields.text("name", "the name of its machine; with a count, a number is added: worker-2", true);
+        let doc = "The name is the host name of the program's machine. If `count` is above 1, the machines are \
+                   numbered: `worker-1`, `worker-2`. Use lowercase letters, digits and hyphens, and start with a \
+                   letter.";
+        let name = fields.text("name", doc, true);
         if name.as_ref().is_some_and(|name| !is_host_name(name)) {
-            fields.wrong("name", "expected a host name: small letters, digits and hyphens, with a letter first");
+            fields.wrong("name", "expected a host name: lowercase letters, digits and hyphens, starting with a letter");
         }
-        let command_doc = "the program and its arguments; {endpoints}, {name}, {number} and {address} are replaced";
+        let command_doc = "Every program needs this list of its binary and its arguments. A path with a slash is \
+            relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
+            replaced in the arguments:\n\n\
+            - `{endpoints}` becomes the client URLs of the members (`http://10.0.0.1:2379,...`), which serve gRPC and \
+            JSON.\n\
+            - `{name}` becomes the host name of the machine, and `{address}` its IP address.\n\
+            - `{number}` becomes the number of the machine, counted from 1.";
         let command = fields.texts("command", command_doc).unwrap_or_default();
         if command.first().is_none_or(String::is_empty) {
             fields.wrong(
@@ -79,27 +88,40 @@ impl ProgramOptions {
                 r#"expected the program and its arguments, such as ["./worker", "--etcd", "{endpoints}"]"#,
             );
         }
-        let env = fields.named_texts("env", "its variables, with the same placeholders; it inherits none");
+        let doc = "The program gets these environment variables, whose values may have the same placeholders as \
+                   `command`. `DETCD_ENDPOINTS` and `DETCD_NAME` are always set. Nothing is inherited from your shell.";
+        let env = fields.named_texts("env", doc);
         if env.keys().any(|name| name.is_empty() || name.contains('=')) {
             fields.wrong("env", "expected names of variables, without =");
         }
-        let files =
-            fields.texts("files", "files and folders that are copied into its working directory").unwrap_or_default();
-        let count = fields.number("count", "how many machines run it", 1..=COUNT_MAX, 1);
-        let start_ms = fields.span("start_ms", "when it starts first, in milliseconds", 0..=DAY_MS, Some(START_MS));
-        let exit_doc = "what follows if it ends by itself. fail: the run fails. restart: it starts again. stay: it stays down. \
-                        done: it stays down, and must have ended when the run does";
+        let doc = "These files and folders, such as the program's script, are copied into its working directory \
+                   `/machine`. The paths are relative to the scenario's folder. The directory keeps its contents when \
+                   the program restarts.";
+        let files = fields.texts("files", doc).unwrap_or_default();
+        let doc = "This many machines each run one copy of the program.";
+        let count = fields.number("count", doc, 1..=COUNT_MAX, 1);
+        let doc = "The program first starts this long after the start of the run. The default leaves the cluster time \
+                   to elect a leader.";
+        let start_ms = fields.span("start_ms", doc, 0..=DAY_MS, Some(START_MS));
+        let exit_doc = "This says what happens if the program exits by itself.\n\n\
+                        - `fail`: The run fails.\n\
+                        - `restart`: The program starts again after `restart_ms`.\n\
+                        - `stay`: The program stays down.\n\
+                        - `done`: The program stays down, and the run fails unless it has exited by the end.";
         let on_exit = fields.choice("on_exit", exit_doc, &ON_EXIT, OnExit::Fail);
-        let exit_codes =
-            fields.numbers("exit_codes", "the codes with which it may end; by default 0").unwrap_or(vec![0]);
+        let doc = "The program may exit with these codes, by default only with 0. If it ends in any other way, the \
+                   run fails. This field needs an `on_exit` other than `fail`.";
+        let exit_codes = fields.numbers("exit_codes", doc).unwrap_or(vec![0]);
         if on_exit == OnExit::Fail && fields.is_set("exit_codes") {
-            fields.wrong("exit_codes", "it may not end at all; expected together with on_exit = restart, stay or done");
+            fields.wrong("exit_codes", "on_exit = fail allows no exit at all; set on_exit to restart, stay or done");
         } else if exit_codes.is_empty() || exit_codes.iter().any(|code| *code > 255) {
             fields.wrong("exit_codes", "expected at least one number from 0 to 255");
         }
-        let restart_doc = "the time from its end to its next start, in milliseconds";
+        let restart_doc = "With `on_exit = \"restart\"`, the program starts again this long after it has exited.";
         let restart_ms = fields.number("restart_ms", restart_doc, 1..=DAY_MS as u64, RESTART_MS);
-        let may_panic = fields.flag("may_panic", "whether it may print the report of a panic", false);
+        let doc = "If false, the run fails when the program's standard error shows a Rust or Go panic, or an uncaught \
+                   exception in a thread.";
+        let may_panic = fields.flag("may_panic", doc, false);
         let name = name.unwrap_or_default();
         ProgramOptions { name, command, env, files, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
     }
@@ -144,7 +166,7 @@ impl ProgramOptions {
             |path: &PathBuf| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
         let found = if name.contains('/') {
             let path = folder.join(name);
-            let why = if path.exists() { "is no executable file" } else { "does not exist; build it first" };
+            let why = if path.exists() { "is not an executable file" } else { "does not exist; build it first" };
             is_program(&path).then(|| path.clone()).ok_or_else(|| format!("{} {why}", tidy(&path).display()))?
         } else {
             let mut candidates =
@@ -163,7 +185,7 @@ impl ProgramOptions {
             let is_namesake = |other: &&String| *other != name && folder.join(other).file_name() == path.file_name();
             if let Some(other) = self.files.iter().find(is_namesake) {
                 return Err(format!(
-                    "the files {name} and {other} would have one name in /machine; name their folders"
+                    "the files {name} and {other} would have the same name in /machine; list their folders instead"
                 ));
             }
             path.metadata()

@@ -14,7 +14,8 @@ use crate::{checkers::Verdict, world::executor::SimTime};
 
 /// It may follow what a logger puts before each line.
 pub const MARK: &str = "@detcd ";
-const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, note TEXT. Each capital is one word, except WHY and TEXT";
+const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, note TEXT. Each \
+    placeholder is one word, except WHY and TEXT";
 
 pub struct Reader {
     /// Each with whether a line has matched it.

@@ -27,45 +27,74 @@ pub enum Meaning {
 }
 
 const KINDS: [(&str, &str); 6] = [
-    ("exclusive", "one program at a time is between the lines `enter` and `leave`"),
-    ("fenced", "no program prints the line `write` with an older token than one before"),
-    ("applied", "the line `apply` names nothing twice"),
-    ("never", "no program prints such a line"),
-    ("printed", "a program prints such a line before the run ends"),
-    ("note", "such a line is shown among the causes of a failure"),
+    (
+        "exclusive",
+        "The run fails if two programs hold the same lock or role at once. A paused program still counts as a holder, \
+         so use `fenced` in a scenario with pauses. The equivalent marks are `@detcd enter NAME` and `@detcd leave \
+         NAME`.",
+    ),
+    (
+        "fenced",
+        "The run fails if a write has an older fencing token than an earlier write. The equivalent mark is `@detcd \
+         write NAME TOKEN [WRITER]`.",
+    ),
+    ("applied", "The run fails if the same thing is applied twice. The equivalent mark is `@detcd apply NAME WHAT`."),
+    ("never", "The run fails if a program prints a matching line. The equivalent mark is `@detcd fail WHY`."),
+    ("printed", "The run fails if no program has printed a matching line by the end."),
+    (
+        "note",
+        "A matching line is copied into the report of a failure, and never fails the run. The equivalent mark is \
+         `@detcd note TEXT`.",
+    ),
 ];
 
 impl Pattern {
     /// `programs` are the names of the scenario's programs and of their instances.
     pub fn read_all(fields: &mut Fields, programs: &[String]) -> Vec<Pattern> {
-        let doc = "checks that are fed by the lines that programs print; patterns are regular expressions";
+        let doc = "Each entry checks the lines that programs print on standard output or standard error, using \
+                   regular expressions. That way you can check a program by its own log, without changing it. \
+                   Alternatively, a program can print marks that start with `@detcd`, which need no entry here.";
         fields.tables("checks", doc, KINDS.len(), |fields| Pattern::read(fields, programs)).concat()
     }
 
     fn read(fields: &mut Fields, programs: &[String]) -> Option<Vec<Pattern>> {
-        let (kind, _) = KINDS[fields.variant("kind", "what is checked", &KINDS)?];
-        let program = fields.text("program", "only the lines of this program count; by default those of all", false);
+        let (kind, _) = KINDS[fields.variant("kind", "The kind says what is checked.", &KINDS)?];
+        let doc =
+            "The check reads only the lines of this program or machine. By default it reads those of all programs.";
+        let program = fields.text("program", doc, false);
         if program.as_ref().is_some_and(|program| !programs.contains(program)) {
             fields.wrong("program", format!("there is no such program; expected one of {}", programs.join(", ")));
         }
-        let mut name = || Text::from(fields.text("name", "what is guarded, such as a lock", true).unwrap_or_default());
+        let doc = "The name says what the check protects, such as a lock or a file.";
+        let mut name = || Text::from(fields.text("name", doc, true).unwrap_or_default());
         let lines = match kind {
             "exclusive" => {
                 let name = name();
                 vec![
-                    ("enter", "the line with which a program begins to hold it", Meaning::Enter(name.clone())),
+                    (
+                        "enter",
+                        "A line that matches this pattern means that the program has become a holder.",
+                        Meaning::Enter(name.clone()),
+                    ),
                     (
                         "leave",
-                        "the line with which it ceases to; the end of its process counts, too",
+                        "A line that matches this pattern means that the program is no longer a holder. So does the \
+                         end of its process.",
                         Meaning::Leave(name),
                     ),
                 ]
             }
-            "fenced" => vec![("write", "the line of a write; its first group is the token", Meaning::Write(name()))],
-            "applied" => vec![("apply", "the line of an effect; its first group names it", Meaning::Apply(name()))],
-            "never" => vec![("line", "the line that fails the run", Meaning::Fail)],
-            "printed" => vec![("line", "the line that must come", Meaning::Expected)],
-            _ => vec![("line", "the line that is noted", Meaning::Note)],
+            "fenced" => vec![(
+                "write",
+                "This pattern matches a write, and captures the token in its first group.",
+                Meaning::Write(name()),
+            )],
+            "applied" => {
+                vec![("apply", "This pattern captures what was applied in its first group.", Meaning::Apply(name()))]
+            }
+            "never" => vec![("line", "This pattern matches the line that must not appear.", Meaning::Fail)],
+            "printed" => vec![("line", "This pattern matches the line that must appear.", Meaning::Expected)],
+            _ => vec![("line", "This pattern matches the lines to copy.", Meaning::Note)],
         };
         let pattern = |(field, doc, meaning): (&'static str, &str, Meaning)| {
             let text = fields.text(field, doc, !matches!(meaning, Meaning::Leave(_)))?;

@@ -156,7 +156,10 @@ impl Summary {
         let bug = bug.map(|bug| format!(" --inject-bug {bug}")).unwrap_or_default();
         let seed = if self.is_repro { String::new() } else { format!(" --seed {}", self.seed) };
         let command = if self.is_served { "serve" } else { "run" };
-        format!("{} {command} {}{seed}{bug}{}", program::name(), self.scenario, self.options)
+        // Without a file, `serve` names its scenario by the option that makes it.
+        let is_option = self.is_served && self.scenario.starts_with("--members ");
+        let scenario = if is_option { self.scenario.clone() } else { program::quote(&self.scenario) };
+        format!("{} {command} {scenario}{seed}{bug}{}", program::name(), self.options)
     }
 }
 
@@ -170,7 +173,7 @@ fn options(plan: &Plan) -> String {
     if let Some(Fork { at, without, latencies }) = &plan.fork {
         let is_default = at.is_zero() && *latencies == 0;
         options += &if is_default { String::new() } else { format!(" --from {}s", at.as_secs_f64()) };
-        options.extend(without.iter().map(|id| format!(" --without {id}")));
+        options.extend(without.iter().map(|id| format!(" --without {}", program::quote(id))));
     }
     options
 }
@@ -257,7 +260,10 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         run.history.iter().any(is_it)
     };
     for name in expect.must_observe.iter().filter(|name| !is_reported(name)) {
-        missing.push(format!("no node reported the event {name}, which the scenario expects. Add a fault or a limit that causes it, or leave it out of expect.must_observe"));
+        missing.push(format!(
+            "no node reported the event {name}, which the scenario expects. Add a fault or a limit that causes \
+             it, or leave it out of expect.must_observe"
+        ));
     }
     missing
 }
@@ -279,7 +285,7 @@ fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
 fn to_give_work(checker: &str) -> &'static str {
     match checker {
         "leases" => ". Raise workload.mix.lease, or set it to 0",
-        "watch" => ". Raise workload.watchers or workload.ops_per_second, or set the first to 0",
+        "watch" => ". Raise workload.watchers or workload.ops_per_second, or set workload.watchers = 0",
         "serializable_reads" => ". Raise workload.serializable_percent, or set it to 0",
         "contests" => ". Raise workload.mix.contest, or set it to 0",
         "bounded_latency" | "availability" => ". Raise recovery_phase_ms, so that members are healthy for long enough",
@@ -306,8 +312,8 @@ fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
     parts.extend(obstacles.iter().map(|(why, count)| format!("{count} not injected, because {why}")));
     if *injected > 0 {
         let why =
-            refused_change(name, history).map_or(String::new(), |why| format!(", as the operator was told: {why}"));
-        parts.push(format!("{injected} injected in vain{why}"));
+            refused_change(name, history).map_or(String::new(), |why| format!(", because the cluster answered: {why}"));
+        parts.push(format!("{injected} injected without an effect{why}"));
     }
     format!(" ({})", parts.join("; "))
 }
@@ -358,7 +364,7 @@ mod tests {
         };
         assert!(missing(&scenario, &run(vec![])).is_empty());
         assert!(missing(&scenario, &run(vec![stats(0), stats(1)])).is_empty());
-        let why = "(3 planned; 1 not injected, because no quorum would have remained; 2 injected in vain)";
+        let why = "(3 planned; 1 not injected, because no quorum would have remained; 2 injected without an effect)";
         assert_eq!(missing(&scenario, &run(vec![stats(0)])), [format!("no fault took effect: kill {why}")]);
     }
 }

@@ -78,10 +78,11 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
         let kind = if name == kind { String::new() } else { format!(" ({kind})") };
         // Effects are counted at the end of a fault, and a program may end the run before.
         let is_own = |fault: &&Text| {
-            describe::id_of_fault(fault).starts_with(&format!("{name}/")) || describe::id_of_fault(fault) == name
+            let id = describe::id_of_fault(fault);
+            id.rsplit_once('/').map_or(id, |(entry, _)| entry) == name
         };
         let on = match active.keys().filter(is_own).count() {
-            count @ 1.. => format!(", {count} still on"),
+            count @ 1.. => format!(", {count} still active"),
             0 => String::new(),
         };
         writeln!(out, "fault     {name}{kind}: {planned} planned, {injected} injected, {effective} took effect{on}")?;
@@ -131,7 +132,7 @@ fn verdict(out: &mut String, summary: &Summary, plan: &Plan, run: &Run, is_brief
         RunResult::Holds if summary.bug.is_some() => {
             return writeln!(
                 out,
-                "verdict   holds: this seed does not show the injected bug; sweep, or take a scenario of list-bugs"
+                "verdict   holds: this seed does not show the injected bug; try sweep, or a scenario from list-bugs"
             );
         }
         RunResult::Holds => return writeln!(out, "verdict   holds: no checker found a violation"),

@@ -6,7 +6,7 @@ use super::{
 use crate::{
     fields::{Fields, spelling},
     history::outcome::ExpectedOutcome,
-    monitor::trigger::NODE_EVENTS,
+    monitor::trigger::event_names,
 };
 
 /// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
@@ -51,48 +51,60 @@ impl Expect {
         let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
         let under_default = if is_harmed { under_fault_default(faults, operations, run_ms) } else { 0 };
         let faults: Vec<_> = faults.iter().map(|fault| fault.name.clone()).collect();
-        let doc = "operations that must be acknowledged; by default a third of all that clients call, or one call of programs";
-        let allowed = u64::from(operations > 0)..=COUNT_MAX;
+        let doc = "The cluster must acknowledge at least this many calls in the whole run. The default is a third of \
+                   the calls that the clients make, or 1 in a scenario with programs. Only a scenario with programs \
+                   may set it to 0, for programs that never call the cluster.";
         let acknowledged_min =
-            fields.optional_number("acknowledged_min", doc, allowed, None).unwrap_or((operations / 3).max(1));
-        if operations > 0 && acknowledged_min > operations {
+            fields.optional_number("acknowledged_min", doc, 0..=COUNT_MAX, None).unwrap_or((operations / 3).max(1));
+        if operations > 0 && acknowledged_min == 0 {
+            fields.wrong("acknowledged_min", "expected at least 1; only a scenario with programs may have 0");
+        } else if operations > 0 && acknowledged_min > operations {
             let expected =
                 format!("clients make {operations} calls in all; expected less, or more workload.ops_per_second");
             fields.wrong("acknowledged_min", expected);
         }
-        let doc = "operations that must be acknowledged while a fault is on or the cluster recovers from it; by default a \
-                   sixtieth of all that clients call, at most a tenth of those during the faults if all have at_ms, or 0 if \
-                   there is no fault";
+        let doc = "The cluster must acknowledge at least this many calls while a fault is active or the cluster \
+                   recovers from one. That recovery ends an election timeout after the next successful write.\n\n\
+                   The default is a sixtieth of the calls that the clients make. If all faults have `at_ms`, it is at \
+                   most a tenth of the calls that fall into them. It is 0 in a scenario with programs, without \
+                   faults, or with only trials.";
         let under_fault_min =
             fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
         if !is_harmed && under_fault_min > 0 {
-            fields.wrong("under_fault_min", "there is no fault; expected 0");
+            fields.wrong("under_fault_min", "the scenario has no faults; expected 0");
         }
-        let must_take_effect =
-            fields.texts("must_take_effect", "names of faults that must have an effect; by default all");
+        let doc = "Each fault with one of these names must have an effect at least once. For example, a partition has \
+                   an effect if it holds back traffic. By default all faults must have one.";
+        let must_take_effect = fields.texts("must_take_effect", doc);
         for name in must_take_effect.iter().flatten().filter(|name| !faults.contains(name)) {
             let some = if faults.is_empty() { "expected nothing".into() } else { spelling::advice(name, &faults) };
             fields.wrong("must_take_effect", format!("there is no fault {name:?}; {some}"));
         }
-        let must_observe = fields.texts("must_observe", "names of node events that must happen").unwrap_or_default();
-        for name in must_observe.iter().filter(|name| !NODE_EVENTS.contains(&name.as_str())) {
-            let expected = format!("there is no event {name:?}; {}", spelling::advice(name, NODE_EVENTS));
+        let name_in_reports = |entry: String| super::schedule::PlannedId::first_of(&entry).name;
+        let doc = "Each of these events must happen on some member at least once. The names are those for `when`, \
+                   except `fsync`. By default no event is required.";
+        let must_observe = fields.texts("must_observe", doc).unwrap_or_default();
+        let events = Vec::from_iter(event_names());
+        for name in must_observe.iter().filter(|name| !events.contains(&name.as_str())) {
+            let expected = format!("there is no event {name:?}; {}", spelling::advice(name, &events));
             fields.wrong("must_observe", expected);
         }
         Expect {
             outcome,
             acknowledged_min,
             under_fault_min,
-            must_take_effect: must_take_effect.unwrap_or(faults),
+            must_take_effect: must_take_effect.unwrap_or(faults).into_iter().map(name_in_reports).collect(),
             must_observe,
         }
     }
 
     /// Only a scenario that expects the loss of the quorum may have faults that cause it.
     fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
-        let doc = "how the run ends. converges: the cluster recovers. stops: it loses its quorum because disks fail, \
-                   and recovers once they work. refuses: it loses its quorum for good, because members refuse to start \
-                   from damaged disks";
+        let doc = "This is how the run must end. The last two need a fault with `keep_quorum = false`.\n\n\
+                   - `converges`: The cluster recovers.\n\
+                   - `stops`: The cluster loses its quorum because disks fail, and recovers once they work again.\n\
+                   - `refuses`: The cluster loses its quorum for good, because members refuse to start from damaged \
+                   disks.";
         let outcome = fields.choice("outcome", doc, &OUTCOMES, ExpectedOutcome::Converges);
         let mut costly = faults.iter().filter(|fault| !fault.keep_quorum);
         if outcome != ExpectedOutcome::Converges && costly.clone().next().is_none() {
@@ -120,18 +132,19 @@ fn under_fault_default(faults: &[FaultEntry], operations: u64, run_ms: u64) -> u
 
 impl Bounds {
     pub(super) fn read(fields: &mut Fields, recovery_phase_ms: u64) -> Bounds {
-        let doc = "how long the cluster may take to recover, in milliseconds; by default recovery_phase_ms";
+        let doc = "The cluster must recover within this time after the last fault has ended. The default is \
+                   `recovery_phase_ms`, which is also the maximum.";
         let recovery_ms = fields.optional_number("recovery_ms", doc, 1..=DAY_MS, None).unwrap_or(recovery_phase_ms);
         if recovery_ms > recovery_phase_ms {
             fields.wrong("recovery_ms", format!("expected at most recovery_phase_ms = {recovery_phase_ms}"));
         }
-        let doc = "how long a call may take while no fault is on, in milliseconds, without the time that lost segments \
-                   cost; by default 500";
+        let doc = "While no fault is active, each call must be answered within this time. Time spent on resending \
+                   lost TCP segments does not count.";
         Bounds {
             recovery_ms,
-            latency_ms: fields.optional_number("latency_ms", doc, 1..=DAY_MS, None).unwrap_or(LATENCY_MS),
+            latency_ms: fields.number("latency_ms", doc, 1..=DAY_MS, LATENCY_MS),
             failed_calls: {
-                let doc = "how many calls may fail or get no answer; by default any number";
+                let doc = "At most this many calls may fail or get no answer. By default there is no limit.";
                 fields.optional_number("failed_calls", doc, 0..=COUNT_MAX, None)
             },
         }

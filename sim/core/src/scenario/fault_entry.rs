@@ -52,7 +52,8 @@ impl FaultEntry {
         programs: &[String],
     ) -> Vec<FaultEntry> {
         let mut names = Vec::new();
-        fields.tables("faults", "the faults that are injected", faults::kinds().len(), |fields| {
+        let doc = "Each entry injects one kind of fault, once or repeatedly.";
+        fields.tables("faults", doc, faults::kinds().len(), |fields| {
             let fault = FaultEntry::read(fields, world, cluster, run_ms, programs, &names)?;
             names.push(fault.name.clone());
             Some(fault)
@@ -70,23 +71,36 @@ impl FaultEntry {
     ) -> Option<FaultEntry> {
         let mut kinds = faults::kinds();
         let variants: Vec<_> = kinds.iter().map(|fault| (fault.kind(), fault.description())).collect();
-        let kind = fields.variant("kind", "what happens", &variants)?;
+        let doc = "The kind says what happens to the target.";
+        let kind = fields.variant("kind", doc, &variants)?;
         let mut fault = kinds.swap_remove(kind);
-        let name_doc = "its name in reports and in must_take_effect, unique in the scenario; by default the kind";
+        let name_doc = "Reports and `expect.must_take_effect` call the fault by this name. The default is its kind. \
+                        Names must be unique, so you need this field if two faults have the same kind.";
         let name = fields.text("name", name_doc, false);
-        let target_doc = "the target: a role, a node, a program, or rolling for one node after another; only a fault that \
-                          adds a member targets a spare machine, on which no member runs";
+        let target_doc = "This is the target of the fault. A role is looked up each time the fault is injected.\n\n\
+             - `leader` is the current leader, `follower` is a random other member, and `any` is a random member.\n\
+             - `n1` to `n7` name the member on that machine.\n\
+             - `learner` is a member that another fault has added or replaced, until it is promoted.\n\
+             - `rolling` is one member after another, a different one each time. `all` is every member at the same \
+             time.\n\
+             - `spare` is one of the `cluster.spares` machines without a member. Only faults that add a member take \
+             it, and for them it is the default.\n\
+             - The name of a program, such as `worker`, is a random one of its running machines. `worker-2` is that \
+             one machine.";
         let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
         let on = fields.choice_or_name("on", target_doc, &TARGETS, target_default, programs);
         let target = on.clone().unwrap_or(target_default);
         let program = on.err();
         check_target(fields, &*fault, target, cluster);
-        let duration_ms = fields.span("duration_ms", "how long it lasts each time, in milliseconds", 1..=HOUR_MS, None);
+        let doc = "The fault lasts this long each time. A process that it has stopped starts again when it ends.";
+        let duration_ms = fields.span("duration_ms", doc, 1..=HOUR_MS, None);
         fault.fields(&mut FaultFields::Read(fields));
         if world == World::Full && fault.effect().is_some_and(|effect| !effect.is_in_full_world()) {
             fields.wrong("kind", "only the fast world has this fault; expected another one");
         }
-        let quorum_doc = "whether the fault is injected only while a quorum remains without its target";
+        let quorum_doc = "If true, the fault waits while the cluster would have no quorum without its target, \
+            counting all other active faults. A fault also waits while it has no target, such as a leader. If its \
+            time runs out first, it is not injected. Set this to false to take the quorum away on purpose.";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         match program {
             Some(_) => check_hits_programs(fields, &*fault),
@@ -109,20 +123,26 @@ impl FaultEntry {
 
 impl Timing {
     fn read(fields: &mut Fields, duration_ms: Span, run_ms: u64) -> Timing {
-        let every_doc = "the length of an interval, in milliseconds; the fault is injected once in each interval, at a \
-                         random time that the seed decides";
+        let every_doc = "The fault is injected once in each interval of this length, at a random time that the seed \
+                         decides. The interval must be longer than `duration_ms`.";
         let every_ms = fields.optional_number("every_ms", every_doc, 1..=DAY_MS, None);
-        let from_ms = fields.number("from_ms", "when the first interval begins, in milliseconds", 0..=DAY_MS, 0);
-        let until_doc = "when the last interval ends, in milliseconds; by default run_ms";
+        let doc =
+            "With `every_ms` or `when`, the fault is not injected before this time, counted from the start of the run.";
+        let from_ms = fields.number("from_ms", doc, 0..=DAY_MS, 0);
+        let until_doc = "With `every_ms` or `when`, the fault is not injected after this time, counted from the start \
+                         of the run. The default is `run_ms`, which is also the maximum.";
         let until_ms = fields.optional_number("until_ms", until_doc, 0..=DAY_MS, None).unwrap_or(run_ms);
-        let at_doc = "the exact times of the injections, in milliseconds since the run began, instead of every_ms";
+        let at_doc = "The fault is injected at exactly these times, counted from the start of the run. They must be \
+                      in order and leave room for `duration_ms`, and the last injection must end by `run_ms`.";
         let at_ms = fields.numbers("at_ms", at_doc);
-        let when_doc = "the event of a node at which the fault is injected, instead of every_ms: \
-                        [before|after] EVENT [COUNT] [after EVENT]";
+        let when_doc = "The fault is injected at the moment of an event on a member. The format is `[before|after] \
+                        EVENT [COUNT] [after EVENT]`, for example `before fsync 2 after conf_change_appended`.";
         let when = fields.text("when", when_doc, false);
-        let by_doc = "the node that must report the event, with when; by default the target";
-        let by = fields.choice("by", by_doc, &TARGETS, Target::Any);
-        let times = fields.number("times", "the most injections, with when", 1..=1_000, 1);
+        let by_doc = "With `when`, the event must happen on this member, so that the fault can hit another one. By \
+                      default the event must happen on the target itself.";
+        let by = fields.choice("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None);
+        let doc = "With `when`, the fault is injected up to this many times. Each injection waits for the event again.";
+        let times = fields.number("times", doc, 1..=1_000, 1);
         if let Some(when) = when {
             return Timing::read_when(fields, &when, by, times, [from_ms, until_ms], run_ms);
         }
@@ -140,7 +160,7 @@ impl Timing {
             return Timing::At(times);
         }
         let Some(every_ms) = every_ms else {
-            fields.wrong("every_ms", "missing; expected every_ms = a whole number, or at_ms = a list of times");
+            fields.wrong("every_ms", "missing; say when the fault is injected, with every_ms, at_ms or when");
             return Timing::At(Vec::new());
         };
         if check_window(fields, from_ms, until_ms, run_ms) {
@@ -155,20 +175,17 @@ impl Timing {
         Timing::Every { every_ms, from_ms, until_ms }
     }
 
-    fn read_when(fields: &Fields, when: &str, by: Target, times: u64, window: [u64; 2], run_ms: u64) -> Timing {
+    fn read_when(fields: &Fields, when: &str, by: Option<Target>, times: u64, window: [u64; 2], run_ms: u64) -> Timing {
         if let Some(other) = ["every_ms", "at_ms"].into_iter().find(|name| fields.is_set(name)) {
             fields.wrong(other, "expected either this or when");
         }
         let [from_ms, until_ms] = window;
         check_window(fields, from_ms, until_ms, run_ms);
-        if by == Target::Rolling {
+        if by == Some(Target::Rolling) {
             fields.wrong("by", "expected one node");
         }
         match Trigger::parse(when) {
-            Ok(trigger) => {
-                let by = Some(by).filter(|_| fields.is_set("by"));
-                Timing::When { trigger, by, times, from_ms, until_ms }
-            }
+            Ok(trigger) => Timing::When { trigger, by, times, from_ms, until_ms },
             Err(problem) => {
                 fields.wrong("when", problem);
                 Timing::At(Vec::new())
@@ -225,10 +242,11 @@ fn check_hits_programs(fields: &Fields, fault: &dyn Fault) {
     if !fault.properties().hits_programs {
         let kinds: Vec<_> =
             faults::kinds().iter().filter(|it| it.properties().hits_programs).map(|it| it.kind()).collect();
-        fields.wrong("on", format!("this fault hits only members; a program may get {}", kinds.join(", ")));
+        fields
+            .wrong("on", format!("this fault works only on members; the faults for programs are {}", kinds.join(", ")));
     }
     if fault.cut().is_some_and(|cut| !cut.shape.is_symmetric()) {
-        fields.wrong("shape", "this shape divides nodes only; expected isolate, one_way_in or one_way_out");
+        fields.wrong("shape", "this shape applies only between members; expected isolate, one_way_in or one_way_out");
     }
 }
 
@@ -239,8 +257,8 @@ fn check_cut(fields: &Fields, fault: &dyn Fault, target: Target, nodes: usize) {
         fields.wrong("shape", expected);
     }
     if cut.links.clients() && !cut.shape.is_symmetric() {
-        let expected =
-            "this shape divides nodes only; expected nodes, or a shape of isolate, one_way_in and one_way_out";
+        let expected = "this shape applies only between members; use links = nodes, or the shape isolate, \
+                        one_way_in or one_way_out";
         fields.wrong("links", expected);
     }
     if target == Target::All && cut.shape != Shape::Isolate {

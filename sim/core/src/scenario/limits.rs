@@ -15,40 +15,71 @@ macro_rules! limits {
 /// `detcd_core::limits` says what happens at each limit.
 pub(super) fn read(fields: &mut Fields) -> Limits {
     limits! { fields,
-        step_work_max: "records and outputs of one step of a node; a command with more records is applied beside the steps",
-        parallel_write_work_max: "records of a write, as for `step_work_max`; a node proposes writes with more one at a time",
-        log_tail_bytes: "bytes of applied entries that stay in memory for followers that are behind",
-        log_bytes_max: "bytes of all entries in memory; with more, a node rejects writes",
-        append_bytes_max: "bytes of entries in one append",
-        appends_in_flight_max: "appends that a follower has not acknowledged",
-        uncommitted_bytes_max: "bytes of a leader's uncommitted entries",
-        pending_writes_bytes_max: "bytes of entries that wait for a follower's disk",
-        deferred_proposals_max: "batches of proposals that a member defers",
-        pending_proposals_max: "writes that wait in a member",
-        pending_reads_max: "linearizable reads that wait in a member",
-        pending_read_index_max: "reads that a leader keeps until its first commit",
-        watch_stream_bytes_max: "bytes of events that wait on a watch stream",
-        watch_slice_records_max: "changes that are read at a time for watches that are behind",
-        watch_slice_bytes_max: "bytes of events that are read at a time for watches that are behind",
-        watch_updates_max: "updates that wait on a watch stream",
-        watch_updates_per_step_max: "watches that get a change in one step; others get it in turns",
-        inbox_max: "requests that wait for a node's next step",
-        inline_range_keys_max: "keys in a store of which a node reads ranges at once, and not beside its steps",
-        checkpoint_backlog_max: "entries that are still to be applied, beyond which no checkpoint begins",
-        peer_queue_bytes_max: "bytes of messages that wait for a peer",
-        read_retry_ms: "the time without an answer after which a member asks its leader again",
-        peer_redial_ms: "the time between two attempts to reach a peer",
-        peer_connect_timeout_ms: "how long a peer's machine has to accept a connection, beside an election timeout",
-        peer_without_stream_ms: "the time without a stream to a peer after which messages for it are sent as requests",
-        peer_read_timeout_ms: "the silence after which the stream of a peer is opened again",
-        peer_healthy_after_ms: "how long a peer must be connected to count as healthy",
-        directory_conflict_ms: "how long a conflict between data directories must last before a member stops",
-        request_timeout_ms: "how long a request may wait for consensus, beside two election timeouts",
-        conf_change_timeout_ms: "how long a conf change may wait for consensus",
-        removed_member_linger_ms: "how long a removed member stays if it does not know whether the others know of it",
-        join_timeout_ms: "how long a joining member asks for the members",
-        snapshot_stall_timeout_ms: "the time without progress after which a snapshot transfer is aborted",
-        snapshot_answer_timeout_ms: "how long a follower may check a complete snapshot",
-        checkpoint_retry_ms: "the time between a failed checkpoint and the next attempt",
+        step_work_max: "One step of a member's main thread handles up to this many records and outputs. A command \
+                        that needs more is applied on a background thread.",
+        parallel_write_work_max:
+            "A member proposes writes one at a time if they need more work than this, counted as for `step_work_max`.",
+        log_tail_bytes: "Up to this many bytes of applied Raft entries stay in memory for slow followers. A follower \
+                         that needs older entries gets a snapshot.",
+        log_bytes_max: "A member rejects writes while its Raft log in memory is larger than this.",
+        append_bytes_max: "One append message carries up to this many bytes of entries, unless it has only one entry.",
+        appends_in_flight_max:
+            "The leader sends a follower up to this many append messages before it waits for an acknowledgement.",
+        uncommitted_bytes_max: "The leader defers new proposals while its uncommitted entries are larger than this.",
+        pending_writes_bytes_max:
+            "A follower drops append messages while more than this many bytes of entries wait for its disk. The \
+             leader sends them again.",
+        deferred_proposals_max:
+            "A member defers up to this many batches of proposals, for example while it knows no leader. It drops \
+             further ones, and their requests time out.",
+        pending_proposals_max: "Up to this many writes may wait for consensus in one member. Further ones fail.",
+        pending_reads_max: "Up to this many linearizable reads may wait in one member. Further ones fail.",
+        pending_read_index_max:
+            "A new leader keeps up to this many ReadIndex requests until it has committed its first entry. It drops \
+             further ones, which are then sent again.",
+        watch_stream_bytes_max:
+            "Up to this many bytes of events may wait on one watch stream. Beyond that, its watches read the history \
+             at the pace of the client.",
+        watch_slice_records_max: "A member reads up to this many changes at a time for watches that are catching up.",
+        watch_slice_bytes_max:
+            "A member reads up to this many bytes of events at a time for watches that are catching up.",
+        watch_updates_max:
+            "Up to this many responses may wait on one watch stream. Beyond that, the member reads no more requests \
+             from the stream.",
+        watch_updates_per_step_max:
+            "A member sends a change to this many watches in one step. The others get it in later steps.",
+        inbox_max: "Up to this many requests may wait for a member's main thread. Further ones fail.",
+        inline_range_keys_max:
+            "A member reads a range of up to this many records right away. It reads a larger one on a background \
+             thread.",
+        checkpoint_backlog_max:
+            "A member starts no checkpoint while more than this many committed entries wait to be applied.",
+        peer_queue_bytes_max:
+            "Up to this many bytes of messages may wait to be sent to one peer. Further messages are dropped.",
+        read_retry_ms: "A member repeats a ReadIndex request if the leader has not answered within this time.",
+        peer_redial_ms: "A member waits at least this long between two attempts to connect to a peer.",
+        peer_connect_timeout_ms:
+            "A peer must accept a connection within this time plus one election timeout. Otherwise the member dials \
+             again.",
+        peer_without_stream_ms:
+            "After this long without a stream to a peer, a member sends its messages as single HTTP requests.",
+        peer_read_timeout_ms: "A member closes and reopens the stream from a peer that has been silent for this long.",
+        peer_healthy_after_ms: "A peer counts as healthy once it has been connected for this long.",
+        directory_conflict_ms:
+            "A member stops once its peers have rejected its data directory for this long, for example because it is \
+             an old copy.",
+        request_timeout_ms:
+            "A request times out after it has waited for consensus for this long plus two election timeouts.",
+        conf_change_timeout_ms: "A membership change times out after it has waited for consensus for this long.",
+        removed_member_linger_ms:
+            "A removed member keeps running for up to this long if it cannot tell whether the others know of its \
+             removal, because they may still need its vote.",
+        join_timeout_ms:
+            "A joining member asks its peers for the member list for this long. After that its start fails.",
+        snapshot_stall_timeout_ms: "A snapshot transfer is aborted if it makes no progress for this long.",
+        snapshot_answer_timeout_ms:
+            "A follower has this long to verify a snapshot that it has received. After that the leader counts the \
+             transfer as failed.",
+        checkpoint_retry_ms: "A member waits this long after a failed checkpoint before it tries again.",
     }
 }

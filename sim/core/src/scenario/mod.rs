@@ -8,6 +8,7 @@
 //!
 //! May use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `programs`, `workload` and `world`.
 pub mod built_in;
+mod cluster;
 mod expect;
 mod fault_entry;
 mod file;
@@ -25,9 +26,7 @@ mod world;
 use std::{collections::BTreeSet, io, path::Path};
 
 use clap::ValueEnum;
-use detcd_core::limits::{
-    CHECKPOINT_BYTES, LEARNERS_MAX, LONG_READS_DEFAULT, Limits, REQUEST_BYTES_MAX, SEGMENTS_KEPT, WATCH_PROGRESS_MS,
-};
+use detcd_core::limits::Limits;
 use toml::de::DeTable;
 
 use self::file::{read_text, too_large};
@@ -43,9 +42,8 @@ use crate::{
     fields::{Fields, Mistake, Source},
     history::failure::Failure,
     injected_bugs::InjectedBug,
-    monitor::target::NODES_MAX,
     workload::{CLIENTS_MAX, PlannedCall, WorkloadOptions},
-    world::{cluster::Upkeep, host::EPOCH},
+    world::cluster::Upkeep,
 };
 
 #[derive(Debug, Clone)]
@@ -131,6 +129,8 @@ pub struct Cluster {
     pub signs_tokens: bool,
     pub pre_vote: bool,
     pub learners_max: usize,
+    /// Whether each process gets flags of its own.
+    pub varies_flags: bool,
     /// The bound of each member's flight recorder. 0 if it has none.
     pub recorded_bytes: usize,
 }
@@ -188,11 +188,30 @@ fn syntax_error(error: &toml::de::Error) -> String {
     }
 }
 
-const MONITORED_DOC: &str = "whether members have a port for metrics and more of these, limit what browsers may do, and write a \
-                             checkpoint after 200 entries at the latest";
-
-const RECORDED_DOC: &str =
-    "the memory of each member's flight recorder, whose recordings must replay exactly; 0 for none";
+const CLAIM_DOC: &str =
+    "The claim says what must hold in every run. Reports and lists show it on one line, so keep it to a sentence.";
+const FOUND_DOC: &str = "The simulator writes this table into a repro file, to record the failure that the file \
+    repeats. You do not need it in a scenario of your own.";
+const SWARM_DOC: &str = "If true, the seed chooses the cluster, the workload and the faults at random (swarm \
+    testing). The file may then set only `claim` and `world`. `--dry-run` prints what a seed chooses.";
+const RUN_DOC: &str = "Faults are injected during this much simulated time. The recovery phase follows.";
+const RECOVERY_DOC: &str = "After `run_ms` all faults end, and the cluster has this much simulated time to recover. \
+    It must be at least five times `cluster.election_ms`.";
+const RECOVERS_DOC: &str = "With `all`, every member works again in the recovery phase. With `quorum`, a random \
+    minority stays broken and each client returns to the machine that it called first, so the quorum has to serve on \
+    its own. That needs at least three members.";
+const CLUSTER_DOC: &str = "This table sets the size of the cluster and the configuration of its members.";
+const NETWORK_DOC: &str = "This table describes the network while no fault is active. Latency and loss apply to the \
+    links between members. The defaults for TCP are those of Linux and of the detcd server.";
+const DISK_DOC: &str = "This table sets the speed of the disks while no fault is active.";
+const CLOCK_DOC: &str = "This table describes the clocks while no fault is active.";
+const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, which make random calls. A scenario \
+    with `programs` has no such clients, and cannot have this table.";
+const EXPECT_DOC: &str = "A run in which nothing happened proves nothing, so this table says what must happen. A run \
+    with fewer calls, faults or events is undecided, and its report says what to change.";
+const BOUNDS_DOC: &str = "This table limits how slow the cluster may be, and a run that exceeds a bound fails. With \
+    slow links or disks, raise the bounds and `cluster.election_ms`. A scenario with `programs` cannot have this \
+    table.";
 
 /// The fields that a swarm draws.
 const DRAWN: [&str; 13] = [
@@ -221,8 +240,6 @@ pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
 pub const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
 /// The default election timeout.
 pub const ELECTION_MS: u64 = 1_000;
-/// A leader must not lose its leadership when one or two heartbeats are lost.
-const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 
 impl Scenario {
     pub fn load(path: &Path) -> Result<Scenario, ScenarioError> {
@@ -253,7 +270,7 @@ impl Scenario {
         if !self.swarm {
             return self;
         }
-        let text = format!("claim = {:?}\n{}", self.claim, swarm::draw_for(self.world, seed));
+        let text = format!("claim = {}\n{}", toml::Value::from(&*self.claim), swarm::draw_for(self.world, seed));
         let drawn = Scenario::parse("swarm", &text).expect("a drawn scenario is valid");
         Scenario { swarm: true, ..drawn }
     }
@@ -297,8 +314,7 @@ impl Scenario {
         if source.is_clean() { Ok(scenario) } else { Err(failed(source)) }
     }
 
-    /// The JSON Schema of the format, for editors. A test compares it with `scenarios/schema.json`.
-    #[cfg(test)]
+    /// The JSON Schema of the format, from which a test generates `scenarios/schema.json` and the reference.
     pub fn schema() -> serde_json::Value {
         let (source, empty) = (Source::new(""), DeTable::new());
         let mut fields = Fields::root(&source, &empty).describing();
@@ -310,24 +326,18 @@ impl Scenario {
     }
 
     fn read(fields: &mut Fields) -> Scenario {
-        let claim = fields.text("claim", "what holds in every run, in one sentence", true);
-        let is_sentence =
-            |claim: &str| claim.ends_with('.') && !claim.contains(['\n', '!', '?']) && !claim.contains(". ");
-        if !claim.as_deref().is_none_or(is_sentence) {
-            fields.wrong("claim", "expected one sentence that ends with a full stop");
-        }
-        let found_doc = "the failure that the file repeats, if `cargo sim` has made it from a run";
+        let claim = fields.text("claim", CLAIM_DOC, true);
+        // Reports and lists show it in one line.
+        let claim = claim.map(|claim| claim.split_whitespace().collect::<Vec<_>>().join(" "));
         let has_found = fields.is_set("found");
-        let found = fields.table("found", found_doc, |fields| Found::read(fields, has_found));
-        let swarm = fields.flag("swarm", "whether everything else is drawn from the seed", false);
+        let found = fields.table("found", FOUND_DOC, |fields| Found::read(fields, has_found));
+        let swarm = fields.flag("swarm", SWARM_DOC, false);
         let world = World::read(fields);
-        let run_ms = fields.number("run_ms", "how long faults are injected, in milliseconds", 1_000..=DAY_MS, 60_000);
-        let recovery_doc = "how long the cluster has to recover afterwards, without faults, in milliseconds";
+        let run_ms = fields.number("run_ms", RUN_DOC, 1_000..=DAY_MS, 60_000);
         let recovery_phase_ms =
-            fields.number("recovery_phase_ms", recovery_doc, RECOVERY_PHASE_MS_MIN..=DAY_MS, 15_000);
-        let recovers_doc = "which members recover then: all, or only a random quorum, while the others stay broken";
-        let recovers = fields.choice("recovers", recovers_doc, &RECOVERS, Recovers::All);
-        let cluster = fields.table("cluster", "the nodes", Cluster::read);
+            fields.number("recovery_phase_ms", RECOVERY_DOC, RECOVERY_PHASE_MS_MIN..=DAY_MS, 15_000);
+        let recovers = fields.choice("recovers", RECOVERS_DOC, &RECOVERS, Recovers::All);
+        let cluster = fields.table("cluster", CLUSTER_DOC, Cluster::read);
         if recovers == Recovers::Quorum && cluster.nodes < 3 {
             fields.wrong("recovers", "a cluster of fewer than 3 nodes needs them all; expected all");
         }
@@ -337,21 +347,19 @@ impl Scenario {
                 format!("expected at least {recovery_ms_min}, {RECOVERY_ELECTIONS_MIN} times cluster.election_ms");
             fields.wrong("recovery_phase_ms", expected);
         }
-        let network = fields.table("network", "the links between nodes", Network::read);
-        let disk = fields.table("disk", "how long operations of disks take", Disk::read);
-        let clock = fields.table("clock", "the nodes' clocks", Clock::read);
-        let workload = fields.table("workload", "what clients do", WorkloadOptions::read);
+        let network = fields.table("network", NETWORK_DOC, Network::read);
+        let disk = fields.table("disk", DISK_DOC, Disk::read);
+        let clock = fields.table("clock", CLOCK_DOC, Clock::read);
+        let workload = fields.table("workload", WORKLOAD_DOC, WorkloadOptions::read);
         let calls = Scenario::read_calls(fields, cluster.nodes + cluster.spares);
         let programs = ProgramList::read(fields, run_ms);
         let faults = FaultEntry::read_all(fields, world, &cluster, run_ms, &programs.names());
         let random = if programs.is_empty() { run_ms * workload.ops_per_second / 1_000 } else { 0 };
         let operations = calls.as_ref().map_or(random, |calls| calls.len().max(1) as u64);
-        let expect_doc = "what must happen in a run; otherwise the run has shown nothing";
-        let expect = fields.table("expect", expect_doc, |fields| Expect::read(fields, &faults, operations, run_ms));
-        let bounds_doc = "the bounds for recovery, latency and failed calls";
-        let bounds = fields.table("bounds", bounds_doc, |fields| Bounds::read(fields, recovery_phase_ms));
+        let expect = fields.table("expect", EXPECT_DOC, |fields| Expect::read(fields, &faults, operations, run_ms));
+        let bounds = fields.table("bounds", BOUNDS_DOC, |fields| Bounds::read(fields, recovery_phase_ms));
         for name in DRAWN.into_iter().filter(|name| swarm && fields.is_set(name)) {
-            fields.wrong(name, "it is drawn from the seed because swarm = true; expected nothing");
+            fields.wrong(name, "the seed chooses this because swarm = true; remove one of the two");
         }
         let scenario = Scenario {
             text: String::new(),
@@ -381,7 +389,10 @@ impl Scenario {
 impl Scenario {
     /// `machines` is how many there are.
     fn read_calls(fields: &mut Fields, machines: usize) -> Option<Vec<PlannedCall>> {
-        let doc = "the clients' calls, in the order of their times; by default clients make random calls";
+        let doc = "The clients make exactly these calls instead of random ones. Each call is a table with `at_us` \
+                   (its time), `client` (counted from 0), `call` (its number in reports), `node` (the machine that it \
+                   goes to, counted from 1), `request`, and optionally `token`. List the calls in the order of their \
+                   times. `scenarios/auth/keys-of-leases.toml` is an example.";
         let calls: Vec<PlannedCall> = fields.list("calls", doc);
         let ops: BTreeSet<_> = calls.iter().map(PlannedCall::op).collect();
         if ops.len() < calls.len() {
@@ -404,109 +415,27 @@ impl Scenario {
 impl Found {
     /// Some fields are required if the file `has_found`.
     fn read(fields: &mut Fields, has_found: bool) -> Found {
-        let seed = fields.number("seed", "the seed of the run", 0..=i64::MAX as u64, 1);
-        let interleaving_doc = "which order the run's tasks had, as for --interleaving";
+        let doc = "The failing run had this seed. Commands use it unless you give `--seed`.";
+        let seed = fields.number("seed", doc, 0..=i64::MAX as u64, 1);
+        let interleaving_doc = "The failing run had this order of tasks, as `--interleaving` sets it.";
         let interleaving = fields.number("interleaving", interleaving_doc, 0..=COUNT_MAX, 0);
-        let bug =
-            fields.text("bug", "the bug that was injected into the run (`cargo sim list-bugs` lists them)", false);
+        let doc = "This bug was injected into the failing run. `cargo sim list-bugs` lists the names.";
+        let bug = fields.text("bug", doc, false);
         let known = bug.as_ref().map(|name| InjectedBug::from_str(name, false));
         if let Some(Err(_)) = known {
             fields.wrong("bug", "there is no such bug; expected one of `cargo sim list-bugs`");
         }
-        let checker =
-            fields.text("checker", "the checker that reported the failure, or panic, hang or exit", has_found);
-        let cause = fields.text("cause", "what the checker expected, without details", has_found);
+        let doc = "This checker reported the failure. It may also be `panic`, `hang` or `exit`. A `found` table must \
+                   have this field.";
+        let checker = fields.text("checker", doc, has_found);
+        let doc =
+            "This is what the checker expected, without the details of the run. A `found` table must have this field.";
+        let cause = fields.text("cause", doc, has_found);
         let failure = Failure { checker: checker.unwrap_or_default(), cause: cause.unwrap_or_default() };
-        let idle = fields.texts("idle", "the faults that were planned and not injected").unwrap_or_default();
-        let command = fields.text("command", "what repeats the run, if it was part of a test", false);
+        let doc = "These faults were planned in the failing run, but never injected.";
+        let idle = fields.texts("idle", doc).unwrap_or_default();
+        let doc = "If the run was part of a Rust test, this command repeats it.";
+        let command = fields.text("command", doc, false);
         Found { seed, interleaving, bug: known.and_then(Result::ok), failure, idle, command }
-    }
-}
-
-impl Cluster {
-    fn read(fields: &mut Fields) -> Cluster {
-        let nodes = fields.number("nodes", "how many nodes the cluster has at first", 1..=NODES_MAX, 3);
-        let spares_max = NODES_MAX - nodes.min(NODES_MAX);
-        let spares = fields.number("spares", "machines on which no member runs at first", 0..=NODES_MAX, 0);
-        if spares > spares_max {
-            let expected = format!("expected at most {spares_max}, because there are at most {NODES_MAX} machines");
-            fields.wrong("spares", expected);
-        }
-        let heartbeat_doc = "the interval of the leader's heartbeats, in milliseconds";
-        let heartbeat_ms = fields.number("heartbeat_ms", heartbeat_doc, 10..=10_000, 100);
-        let election_doc = "the least time without a leader before an election, in milliseconds";
-        let election_ms = fields.number("election_ms", election_doc, 50..=50_000, ELECTION_MS);
-        let election_ms_min = HEARTBEATS_PER_ELECTION_MIN * heartbeat_ms;
-        if election_ms < election_ms_min {
-            let expected =
-                format!("expected at least {election_ms_min}, {HEARTBEATS_PER_ELECTION_MIN} times heartbeat_ms");
-            fields.wrong("election_ms", expected);
-        }
-        let segment_doc = "the size at which the log begins a new segment, in bytes";
-        let segment_bytes = fields.number("segment_bytes", segment_doc, 4_096..=64_000_000, 64_000_000);
-        let checkpoint_doc = "a checkpoint is due when the log since the last one is larger than this and than a \
-                              quarter of the snapshot, in bytes";
-        let checkpoint_bytes =
-            fields.number("checkpoint_bytes", checkpoint_doc, 512..=CHECKPOINT_BYTES, CHECKPOINT_BYTES);
-        let limits_doc = "limits of a node, which are small if little data is to reach them";
-        let limits = fields.table("limits", limits_doc, limits::read);
-        let request_doc = "the largest write of a client, in bytes";
-        let request_bytes_max =
-            fields.number("request_bytes_max", request_doc, 200..=REQUEST_BYTES_MAX, REQUEST_BYTES_MAX);
-        let kept_doc = "obsolete log segments, and as many snapshots, that stay on disk";
-        let files_kept = fields.number("files_kept", kept_doc, 1..=SEGMENTS_KEPT, SEGMENTS_KEPT);
-        let long_doc = "ranges that a node reads beside its steps at the same time; others wait";
-        let long_reads = fields.number("long_reads", long_doc, 1..=64, LONG_READS_DEFAULT);
-        let progress_doc = "the interval of progress notifications to watches that ask for them, in milliseconds";
-        let watch_progress_ms =
-            fields.number("watch_progress_ms", progress_doc, 100..=WATCH_PROGRESS_MS, WATCH_PROGRESS_MS);
-        let turn_doc = "the mean time for which a node is busy with what has arrived, in microseconds; what arrives \
-                        meanwhile waits, and is handled together";
-        let turn_us_mean = fields.number("turn_us_mean", turn_doc, 0..=100_000, 50);
-        let computation_doc = "how long a long command or a long read takes, in microseconds; the node does everything else \
-                               meanwhile";
-        let computation_us = fields.number("computation_us", computation_doc, 0..=10_000_000, 200);
-        Cluster {
-            nodes,
-            spares,
-            heartbeat_ms,
-            election_ms,
-            segment_bytes,
-            checkpoint_bytes,
-            limits,
-            request_bytes_max,
-            files_kept,
-            long_reads,
-            watch_progress_ms,
-            turn_us_mean,
-            computation_us,
-            upkeep: fields.table("upkeep", "what members do for their store by themselves", upkeep::read),
-            is_monitored: fields.flag("monitored", MONITORED_DOC, false),
-            signs_tokens: fields.flag("jwt", "whether members give out JWTs, and not simple tokens", false),
-            pre_vote: fields.flag("pre_vote", "whether members ask for pre-votes before an election", true),
-            learners_max: fields.number("learners_max", "the most learners at a time", 1..=6, LEARNERS_MAX),
-            recorded_bytes: fields.number("recorded_bytes", RECORDED_DOC, 0..=1 << 30, 0),
-        }
-    }
-}
-
-impl Disk {
-    fn read(fields: &mut Fields) -> Disk {
-        let sync_us_min = fields.number("sync_us_min", "the least time of a sync, in microseconds", 0..=1_000_000, 150);
-        let sync_us_mean =
-            fields.number("sync_us_mean", "the mean time of a sync, in microseconds", 0..=1_000_000, 400);
-        if sync_us_mean < sync_us_min {
-            fields.wrong("sync_us_mean", format!("expected at least sync_us_min = {sync_us_min}"));
-        }
-        Disk { sync_us_min, sync_us_mean }
-    }
-}
-
-impl Clock {
-    fn read(fields: &mut Fields) -> Clock {
-        let doc = "how many microseconds a second the clock of each node gains or loses at most";
-        let drift_ppm_max = fields.number("drift_ppm_max", doc, 0..=100_000, 100);
-        let doc = "what the wall clocks of programs show at the start, in seconds since 1970; certificates must be valid then";
-        Clock { drift_ppm_max, epoch_s: fields.number("epoch_s", doc, 0..=4_000_000_000, EPOCH.as_secs()) }
     }
 }

@@ -33,11 +33,13 @@ pub struct Link {
 impl Network {
     pub(super) fn read(fields: &mut Fields) -> Network {
         let nodes = Link::read(fields, Link { latency_us_min: 300, latency_us_mean: 1_000, loss_ppm: 0 });
-        let doc = "the links between clients and nodes; by default as between nodes";
+        let doc = "This table describes the links between clients and members. A field that you leave out has the \
+                   same value as for the links between members.";
         let has_own = fields.is_set("clients");
         let clients = fields.table("clients", doc, |fields| Link::read(fields, nodes));
         let (retransmission, connect, probe) = Network::read_times(fields);
-        let doc = "messages between nodes that arrive twice, the second time up to three election timeouts later; only in the fast world";
+        let doc = "This share of the messages between members arrives twice, the second time up to three election \
+                   timeouts later. Only the fast world supports this.";
         let doubled_ppm = fields.percent("doubled_percent", doc, 50, 0);
         Network { retransmission, connect, probe, doubled_ppm, nodes, clients: if has_own { clients } else { nodes } }
     }
@@ -46,21 +48,21 @@ impl Network {
     fn read_times(fields: &mut Fields) -> (Backoff, Backoff, Backoff) {
         let NetParams { retransmission, connect, probe, .. } = NetParams::default();
         let ms = |time: Duration| time.as_millis() as u64;
-        let doc = "the time after which bytes without an acknowledgement are sent again, in milliseconds; a connect is \
-                   repeated after five times as long";
+        let doc = "TCP first resends unacknowledged data after this long. It first repeats a connection attempt after \
+                   five times as long.";
         let first_ms = fields.number("retransmission_ms", doc, 1..=1_000, ms(retransmission.first));
-        let doc = "each further time is twice the one before, up to this, in milliseconds";
+        let doc = "The pause between two retransmissions doubles each time, up to this limit.";
         let range = 1..=ms(retransmission.longest);
         let longest_ms = fields.number("retransmission_ms_max", doc, range, ms(retransmission.longest));
         if longest_ms < first_ms {
             fields.wrong("retransmission_ms_max", format!("expected at least retransmission_ms = {first_ms}"));
         }
-        let doc = "after so many retransmissions a connection fails (tcp_retries2)";
+        let doc = "A connection fails after this many retransmissions, as with Linux's `tcp_retries2`.";
         let retries = fields.number("retries", doc, 1..=100, retransmission.retries);
-        let doc = "after so many retransmissions a connect fails (tcp_syn_retries)";
+        let doc = "A connection attempt fails after this many retransmissions, as with Linux's `tcp_syn_retries`.";
         let connect_retries = fields.number("connect_retries", doc, 1..=100, connect.retries);
-        let doc = "the time after which an idle connection is probed, and between two probes, in milliseconds; it fails \
-                   after nine of them";
+        let doc = "TCP sends keep-alive probes on an idle connection at this interval. The connection fails after \
+                   nine probes without an answer.";
         let probe_ms = fields.number("probe_ms", doc, 1..=super::DAY_MS, ms(probe.first));
         let [first, longest, pause] = [first_ms, longest_ms, probe_ms].map(Duration::from_millis);
         (
@@ -73,14 +75,15 @@ impl Network {
 
 impl Link {
     fn read(fields: &mut Fields, default: Link) -> Link {
-        let doc = "the least latency of a segment, in microseconds";
+        let doc = "A TCP segment takes at least this long in one direction.";
         let min = fields.number("latency_us_min", doc, 0..=1_000_000, default.latency_us_min);
-        let doc = "the mean latency of a segment, in microseconds";
+        let doc = "A TCP segment takes this long on average in one direction. It must be at least `latency_us_min`.";
         let mean = fields.number("latency_us_mean", doc, 0..=1_000_000, default.latency_us_mean);
         if mean < min {
             fields.wrong("latency_us_mean", format!("expected at least latency_us_min = {min}"));
         }
-        let loss_ppm = fields.percent("loss_percent", "segments that are lost and sent again", 50, default.loss_ppm);
+        let doc = "This share of the TCP segments is lost, and has to be sent again.";
+        let loss_ppm = fields.percent("loss_percent", doc, 50, default.loss_ppm);
         Link { latency_us_min: min, latency_us_mean: mean.max(min), loss_ppm }
     }
 }

@@ -25,14 +25,13 @@ pub struct ProgramList {
 impl ProgramList {
     pub(super) fn read(fields: &mut Fields, run_ms: u64) -> ProgramList {
         let mut names: Vec<String> = Vec::new();
-        let all = fields.tables("programs", "unchanged programs that run beside the members", 1, |fields| {
+        let doc = "Each entry runs an unchanged binary of yours on simulated machines beside the cluster, which it \
+                   reaches as `n1:2379`, `n2:2379` and so on. Programs take the place of the simulator's own clients.";
+        let all = fields.tables("programs", doc, 1, |fields| {
             let program = ProgramOptions::read(fields);
             let is_reserved = TARGETS.iter().map(|(name, _)| name).chain(&SUBJECTS).any(|name| *name == program.name);
             if is_reserved {
-                fields.wrong(
-                    "name",
-                    "targets of faults or reports use this name for something else; expected another one",
-                );
+                fields.wrong("name", "this name is reserved for a target of faults or for reports; choose another one");
             } else if let Some(taken) = program.names().iter().find(|name| names.contains(name)) {
                 fields
                     .wrong("name", format!("another program has the name {taken:?} already; expected one of its own"));
@@ -47,11 +46,12 @@ impl ProgramList {
             fields.wrong("programs", format!("expected at most {PROGRAMS_MAX} machines in all"));
         }
         for name in OF_CLIENTS.into_iter().filter(|name| !all.is_empty() && fields.is_set(name)) {
-            fields.wrong(name, "programs run in place of the simulator's clients; expected nothing");
+            fields.wrong(name, "programs replace the simulator's own clients, which this field is for; remove it");
         }
         let patterns = Pattern::read_all(fields, &names);
-        let folder_doc = "where the relative paths of programs begin, as seen from the working directory; by default the \
-                          folder of this file";
+        let folder_doc = "The relative paths in `programs.command` and `programs.files` start at this folder, which \
+            is itself relative to the working directory. By default they start at the folder of the scenario file. A \
+            repro file sets this field, because it is saved in another folder.";
         let folder = fields.text("folder", folder_doc, false).map(PathBuf::from);
         ProgramList { all, patterns, folder, own_folder: None }
     }
@@ -74,7 +74,7 @@ impl ProgramList {
     pub fn check_launch(&self) -> Result<(), String> {
         let advice = self.folder.as_ref().map_or(String::new(), |folder| {
             format!(
-                ". Its paths begin at folder = {folder:?}, as seen from the working directory: change one of the two"
+                ". Its paths start at folder = {folder:?}, relative to the working directory; change either of them"
             )
         });
         for program in &self.all {

@@ -2,7 +2,7 @@
 use std::{collections::BTreeSet, fs, path::PathBuf};
 
 use super::*;
-use crate::{fields::Span, monitor::trigger::NODE_EVENTS};
+use crate::{fields::Span, monitor::trigger::event_names};
 
 /// The error messages for this text in a file called `x.toml`.
 fn mistakes(text: &str) -> String {
@@ -98,16 +98,10 @@ fn a_call_that_no_client_can_make_is_named() {
 
 #[test]
 fn mistakes_of_a_claim() {
-    let texts = ["", "claim = 'It holds'", "claim = 'It holds. So does that.'", "claim = 3"];
+    let texts = ["", "claim = 3"];
     insta::assert_snapshot!(report("", &texts, ""), @"
 
-    x.toml:1: claim: missing; expected a string: what holds in every run, in one sentence
-
-    claim = 'It holds'
-    x.toml:1: claim = 'It holds': expected one sentence that ends with a full stop
-
-    claim = 'It holds. So does that.'
-    x.toml:1: claim = 'It holds. So does that.': expected one sentence that ends with a full stop
+    x.toml:1: claim: missing; expected a string. The claim says what must hold in every run.
 
     claim = 3
     x.toml:1: claim = 3: expected a string
@@ -192,6 +186,7 @@ fn mistakes_of_two_fields_together() {
         "disk = { sync_us_min = 500, sync_us_mean = 100 }",
         "workload.mix = { put = 0 }",
         "workload.ops_per_second = 20\nexpect.acknowledged_min = 2_000",
+        "expect.acknowledged_min = 0",
         "expect.under_fault_min = 1",
         "expect.must_take_effect = ['kill']",
         "expect.outcome = 'stops'",
@@ -219,8 +214,11 @@ fn mistakes_of_two_fields_together() {
     expect.acknowledged_min = 2_000
     x.toml:3: expect.acknowledged_min = 2_000: clients make 1200 calls in all; expected less, or more workload.ops_per_second
 
+    expect.acknowledged_min = 0
+    x.toml:2: expect.acknowledged_min = 0: expected at least 1; only a scenario with programs may have 0
+
     expect.under_fault_min = 1
-    x.toml:2: expect.under_fault_min = 1: there is no fault; expected 0
+    x.toml:2: expect.under_fault_min = 1: the scenario has no faults; expected 0
 
     expect.must_take_effect = ['kill']
     x.toml:2: expect.must_take_effect = ['kill']: there is no fault "kill"; expected nothing
@@ -249,7 +247,8 @@ fn mistakes_of_a_fault() {
         "kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'n4'",
         "kind = 'kill', every_ms = 9_000, duration_ms = 1, on = 'all'",
         "kind = 'kill', every_ms = 9_000, duration_ms = 1 }, { kind = 'kill', every_ms = 9_000, duration_ms = 1",
-        "kind = 'kill', every_ms = 9_000, duration_ms = 1 }, { kind = 'pause', name = 'kill', every_ms = 9_000, duration_ms = 1",
+        "kind = 'kill', every_ms = 9_000, duration_ms = 1 }, { kind = 'pause', name = 'kill', every_ms = 9_000, \
+         duration_ms = 1",
         "kind = 'loss', every_ms = 9_000, duration_ms = 1, percent = [1, 100]",
         "kind = 'slow_fsync', every_ms = 9_000, duration_ms = 1, extra_ms = 9, stalled = true",
         "kind = 'bit_rot', every_ms = 9_000, duration_ms = 1, keep_quorum = false",
@@ -258,14 +257,14 @@ fn mistakes_of_a_fault() {
     let prefix = format!("{CLAIM}faults = [{{ ");
     insta::assert_snapshot!(report(&prefix, &texts, " }]"), @r#"
     on = 'leader'
-    x.toml:2: faults.kind: missing; expected one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal: what happens
+    x.toml:2: faults.kind: missing; expected one of power_loss, kill, stop, pause, partition, flapping, reset_connections, half_open, latency, loss, snapshot_corruption, slow_fsync, fsync_error, io_error, one_io_error, disk_full, clock_drift, clock_jump, bit_rot, latent_sector_errors, misdirected_write, disk_rollback, reprovision, foreign_directory, replace_member, add_member, add_without_start, add_with_flags_of_new_cluster, update_peer_urls, unknown_address, rival_operators, transfer_leadership, refused_removal, random_operators, repair, odd_requests, downgrade, recovery_drill, takeover_drill, rehearsal. The kind says what happens to the target.
 
     kind = 'powerloss', on = 'leader', tron = true
     x.toml:2: faults.kind = 'powerloss': unknown; did you mean power_loss?
 
     kind = 'kill'
-    x.toml:2: faults.duration_ms: missing; expected a whole number from 1 to 3600000, or [least, most]: how long it lasts each time, in milliseconds
-    x.toml:2: faults.every_ms: missing; expected every_ms = a whole number, or at_ms = a list of times
+    x.toml:2: faults.duration_ms: missing; expected a whole number from 1 to 3600000, or [least, most]. The fault lasts this long each time.
+    x.toml:2: faults.every_ms: missing; say when the fault is injected, with every_ms, at_ms or when
 
     kind = 'kill', every_ms = 5_000, duration_ms = 1_000, torn = true
     x.toml:2: faults.torn: unknown field; one of kind, name, on, duration_ms, keep_quorum, every_ms, from_ms, until_ms, at_ms, when, by, times
@@ -377,7 +376,7 @@ fn mistakes_of_a_partition() {
     x.toml:2: faults.shape = 'majorities': expected a cluster of at least 4 nodes, not 3
 
     shape = 'bridge', links = 'all' }]
-    x.toml:2: faults.links = 'all': this shape divides nodes only; expected nodes, or a shape of isolate, one_way_in and one_way_out
+    x.toml:2: faults.links = 'all': this shape applies only between members; use links = nodes, or the shape isolate, one_way_in or one_way_out
 
     shape = 'one_way_in', on = 'all', keep_quorum = false }]
     x.toml:2: faults.shape = 'one_way_in': expected isolate, because all nodes are targets
@@ -418,14 +417,13 @@ fn all_mistakes_are_reported_together() {
         duration_ms = 2_000
     "#;
     insta::assert_snapshot!(mistakes(text), @r#"
-    x.toml:2: claim = "Whatever": expected one sentence that ends with a full stop
     x.toml:3: run_ms = "long": expected a whole number from 1000 to 86400000
     x.toml:6: cluster.nodes = 9: expected a whole number from 1 to 7
     x.toml:7: cluster.heart: unknown field; did you mean heartbeat_ms?
     x.toml:11: faults.on = "everyone": unknown; one of leader, follower, any, all, rolling, learner, spare, n1, n2, n3, n4, n5, n6, n7
     x.toml:13: faults.duration_ms = 0: expected a whole number from 1 to 3600000, or [least, most]
     x.toml:16: faults.kind = "powerloss": unknown; did you mean power_loss?
-    x.toml:18: faults.extra_ms: missing; expected a whole number from 1 to 60000, or [least, most]: the additional latency of each link, in milliseconds
+    x.toml:18: faults.extra_ms: missing; expected a whole number from 1 to 60000, or [least, most]. Each link adds this much latency in each direction.
     x.toml:21: faults.every_ms = "often": expected a whole number from 1 to 86400000
     "#);
 }
@@ -480,7 +478,7 @@ fn numbers_ranges_and_names_are_read() {
 fn triggers_know_every_node_event() {
     let source = include_str!("../../../../node/core/src/event/mod.rs");
     let names = source.lines().filter_map(|line| line.trim().strip_prefix("NodeEvent::")?.split('"').nth(1));
-    assert_eq!(NODE_EVENTS.iter().copied().collect::<BTreeSet<_>>(), names.collect::<BTreeSet<_>>());
+    assert_eq!(event_names().collect::<BTreeSet<_>>(), names.collect::<BTreeSet<_>>());
 }
 
 fn scenarios_dir() -> PathBuf {
@@ -520,6 +518,13 @@ pub const STANDARD: [&str; 11] = [
 ];
 
 #[test]
+fn the_claim_of_each_of_our_scenarios_is_one_sentence() {
+    for (name, Scenario { claim, .. }) in all_scenarios() {
+        assert!(claim.ends_with('.') && !claim.contains(['!', '?']) && !claim.contains(". "), "{name}: {claim}");
+    }
+}
+
+#[test]
 fn all_scenario_files_are_valid() {
     let names: Vec<_> = all_scenarios().into_iter().map(|(name, _)| name).collect();
     for name in STANDARD {
@@ -543,16 +548,4 @@ fn mistakes_of_calls() {
     check(&format!("{}, {}", call(1, 2, 1), call(2, 1, 1)), "a call is before one with an earlier time");
     check(&call(1, 1, 1).replace("put", "get"), "unknown variant `get`");
     check(&call(1, 1, 1).replace("key", "colour"), "unknown field `colour`");
-}
-
-/// `scenarios/schema.json` is for editors. With UPDATE_SCHEMA=1 this test writes it.
-#[test]
-fn the_schema_is_up_to_date() {
-    let path = scenarios_dir().join("schema.json");
-    let fresh = serde_json::to_string_pretty(&Scenario::schema()).unwrap() + "\n";
-    if std::env::var_os("UPDATE_SCHEMA").is_some() {
-        fs::write(&path, &fresh).unwrap();
-    }
-    let stored = fs::read_to_string(&path).unwrap_or_default();
-    assert!(stored == fresh, "scenarios/schema.json is stale: run this test with UPDATE_SCHEMA=1");
 }

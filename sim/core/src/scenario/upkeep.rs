@@ -9,26 +9,28 @@ use crate::{fields::Fields, world::cluster::Upkeep};
 
 pub(super) fn read(fields: &mut Fields) -> Upkeep {
     let mut time = |name, doc| fields.optional_number(name, doc, 100..=DAY_MS, None).map(Duration::from_millis);
-    let retention_time =
-        time("retention_ms", "the leader compacts revisions older than this, in milliseconds; by default none");
-    let corruption_checks = CorruptionChecks {
-        interval: time(
-            "compare_ms",
-            "how often the leader compares the members' data, in milliseconds; by default never",
-        ),
-        compactions_interval: time(
-            "compare_compactions_ms",
-            "how often the leader compares the members' last compactions, in milliseconds; by default never",
-        ),
-        at_start: fields.flag("compare_at_start", "whether a member compares its data before it serves clients", false),
-    };
-    let doc = "how many revisions the leader keeps when it compacts, every five minutes; by default all";
+    let doc = "The leader compacts revisions that are older than this, as with `--auto-compaction-mode periodic`. By \
+               default it does not compact by itself. You cannot set both this and `retention_revisions`.";
+    let retention_time = time("retention_ms", doc);
+    let doc = "The leader compares the hashes of all members' data at this interval, as with `--corrupt-check-time`. \
+               By default it never does.";
+    let interval = time("compare_ms", doc);
+    let doc = "The leader compares the hashes of the members' last compactions at this interval, as with \
+               `--compact-hash-check-time`. By default it never does.";
+    let compactions_interval = time("compare_compactions_ms", doc);
+    let doc = "If true, a starting member compares the hash of its data with its peers' before it serves clients.";
+    let at_start = fields.flag("compare_at_start", doc, false);
+    let corruption_checks = CorruptionChecks { interval, compactions_interval, at_start };
+    let doc = "Every five minutes the leader compacts all but this many revisions, as with `--auto-compaction-mode \
+               revision`. By default it does not compact by itself.";
     let revisions = fields.optional_number("retention_revisions", doc, 1..=COUNT_MAX, None);
     if retention_time.is_some() && revisions.is_some() {
         fields.wrong("retention_revisions", "expected either retention_revisions or retention_ms, not both");
     }
-    let auto_repair = fields.flag("auto_repair", "whether a member whose snapshot is damaged takes a peer's", false);
-    let doc = "the size of the store at which members raise the alarm NOSPACE; an empty one has 20,480 bytes";
+    let doc = "If true, a member whose snapshot is damaged fetches one from a peer, as with `--auto-repair`.";
+    let auto_repair = fields.flag("auto_repair", doc, false);
+    let doc = "Members raise the NOSPACE alarm when the store reaches this size, as with `--quota-backend-bytes`. An \
+               empty store has 20,480 bytes. By default the quota is 2 GiB.";
     Upkeep {
         retention: retention_time.map(Retention::Time).or(revisions.map(|kept| Retention::Revisions(kept as i64))),
         corruption_checks,

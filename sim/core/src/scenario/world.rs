@@ -13,7 +13,9 @@ const WORLDS: [(&str, World); 2] = [("full", World::Full), ("fast", World::Fast)
 
 impl World {
     pub(super) fn read(fields: &mut Fields) -> World {
-        let doc = "full: whole nodes with their files and connections. fast: the core alone, with fewer kinds of faults and calls";
+        let doc = "With `full`, the simulator runs whole members, with their files and connections. With `fast`, it \
+                   runs only their core (Raft and the state machine), which is much faster but supports fewer kinds \
+                   of faults and calls.";
         fields.choice("world", doc, &WORLDS, World::Full)
     }
 }

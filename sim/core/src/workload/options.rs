@@ -71,19 +71,48 @@ pub struct Mix {
     pub auth: u32,
 }
 
+const USERS_DOC: &str = "If this is not 0, the first client adds `root` and this many other users (`u1`, `u2` and so \
+    on), gives each a role with permissions for some keys, and enables authentication (RBAC). Each call is then made \
+    as a random user, who logs in again if the token is refused. Tokens do not expire. A scenario with users cannot \
+    have trials, because trials do not log in.";
+const RATE_DOC: &str = "All clients together make this many calls a second.";
+const TIMEOUT_DOC: &str = "A client gives up on a call after this long without an answer.";
+const KEEP_ALIVE_DOC: &str = "A waiting client pings its member after this long without any data from it. If the ping \
+    gets no answer within `timeout_ms`, the client closes the connection.";
+const GREETING_DOC: &str = "If true, a client sends no call on a new connection until the member's first HTTP/2 frame \
+    has arrived, like etcd's Go client.";
+const AT_ONCE_DOC: &str = "Each client may have this many calls in progress at the same time.";
+const LATE_RATE_DOC: &str =
+    "In the last two thirds of the recovery phase, the clients slow down to this share of `ops_per_second`.";
+const EDGES_DOC: &str = "If true, the clients favour edge cases: keys, values, operands of comparisons and ranges of \
+    permissions are often empty, equal, prefixes of each other or one byte apart.";
+const VALUE_DOC: &str = "The clients write values of up to this size.";
+const WATCHES_DOC: &str = "Each watching client has this many watches, which share one stream.";
+const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
+const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
+const REQUIRE_LEADER_DOC: &str =
+    "This share of the calls requires a leader, so a member that knows none must reject them at once.";
+const RANGE_STREAM_DOC: &str = "This share of the linearizable range reads uses the `RangeStream` call.";
+const FRAGMENT_DOC: &str = "This share of the watching clients lets the member split a large revision into fragments.";
+const MIX_DOC: &str = "This table has the weight of each kind of call: a kind with twice the weight is called twice \
+    as often. Weights that you leave out keep their defaults, so `mix = { contest = 50, alarm = 1 }` changes only \
+    two. Some calls are invalid on purpose or arrive during an alarm, and reports count those as \"refused by the \
+    store\".";
+
 impl WorkloadOptions {
     pub fn read(fields: &mut Fields) -> WorkloadOptions {
-        let rest_doc = "the load comes, and then rests for so long, again and again; 0 for no rest";
-        let rest_ms = fields.number("rest_ms", rest_doc, 0..=60_000, 0);
-        let load_doc = "how long the load comes between two rests; by default rest_ms";
-        let load_ms = fields.optional_number("load_ms", load_doc, 1..=60_000, None).unwrap_or(rest_ms);
+        let doc =
+            "If this is not 0, the clients alternate between making calls for `load_ms` and resting for this long.";
+        let rest_ms = fields.number("rest_ms", doc, 0..=60_000, 0);
+        let doc = "The clients make calls for this long between two rests. The default is `rest_ms`.";
+        let load_ms = fields.optional_number("load_ms", doc, 1..=60_000, None).unwrap_or(rest_ms);
         let options = WorkloadOptions {
-            clients: fields.number("clients", "how many clients read and write", 1..=CLIENTS_MAX, 6),
-            watchers: fields.number("watchers", "how many clients watch", 0..=16, 2),
-            keys: fields.number("keys", "how many keys there are", 1..=1_000, 5),
-            users: fields.number("users", "how many users there are beside root; 0 for no access control", 0..=8, 0),
-            ops_per_second: fields.number("ops_per_second", "calls a second of all clients together", 1..=10_000, 100),
-            timeout_ms: fields.number("timeout_ms", "how long a client waits for an answer", 100..=60_000, 3_000),
+            clients: fields.number("clients", "This many clients read and write.", 1..=CLIENTS_MAX, 6),
+            watchers: fields.number("watchers", "This many further clients watch keys.", 0..=16, 2),
+            keys: fields.number("keys", "The clients use this many different keys.", 1..=1_000, 5),
+            users: fields.number("users", USERS_DOC, 0..=8, 0),
+            ops_per_second: fields.number("ops_per_second", RATE_DOC, 1..=10_000, 100),
+            timeout_ms: fields.number("timeout_ms", TIMEOUT_DOC, 100..=60_000, 3_000),
             keep_alive_ms: fields.number("keep_alive_ms", KEEP_ALIVE_DOC, 100..=7_200_000, 10_000),
             awaits_greeting: fields.flag("awaits_greeting", GREETING_DOC, false),
             calls_at_once: fields.number("calls_at_once", AT_ONCE_DOC, 1..=1_000, 1),
@@ -91,36 +120,14 @@ impl WorkloadOptions {
             rest_ms,
             load_ms,
             has_edges: fields.flag("edges", EDGES_DOC, false),
-            value_bytes_max: fields.number("value_bytes_max", "the length of the longest values", 0..=2_000_000, 100),
-            watches: fields.number(
-                "watches",
-                "how many watchers share the stream of each such client",
-                1..=WatcherId::PER_STREAM,
-                2,
-            ),
-            serializable_percent: fields.number(
-                "serializable_percent",
-                "the share of gets and ranges that are serializable, in percent",
-                0..=100,
-                20,
-            ),
-            gateway_percent: share(fields, "gateway_percent", "the share of calls that go to the JSON gateway"),
-            require_leader_percent: share(
-                fields,
-                "require_leader_percent",
-                "the share of calls that a member without a leader is to reject at once",
-            ),
-            range_stream_percent: share(
-                fields,
-                "range_stream_percent",
-                "the share of linearizable ranges that are read with RangeStream",
-            ),
-            fragment_percent: share(
-                fields,
-                "fragment_percent",
-                "the share of watching clients that take large revisions in fragments",
-            ),
-            mix: fields.table("mix", "how often each operation is called, relative to the others", Mix::read),
+            value_bytes_max: fields.number("value_bytes_max", VALUE_DOC, 0..=2_000_000, 100),
+            watches: fields.number("watches", WATCHES_DOC, 1..=WatcherId::PER_STREAM, 2),
+            serializable_percent: fields.number("serializable_percent", SERIALIZABLE_DOC, 0..=100, 20),
+            gateway_percent: fields.number("gateway_percent", GATEWAY_DOC, 0..=100, 0),
+            require_leader_percent: fields.number("require_leader_percent", REQUIRE_LEADER_DOC, 0..=100, 0),
+            range_stream_percent: fields.number("range_stream_percent", RANGE_STREAM_DOC, 0..=100, 0),
+            fragment_percent: fields.number("fragment_percent", FRAGMENT_DOC, 0..=100, 0),
+            mix: fields.table("mix", MIX_DOC, Mix::read),
         };
         if options.users == 0 && options.mix.auth > 0 {
             fields.wrong("users", "mix.auth needs users; expected more than 0");
@@ -128,25 +135,6 @@ impl WorkloadOptions {
         options
     }
 }
-
-/// In percent, and 0 by default.
-fn share(fields: &mut Fields, name: &'static str, doc: &str) -> u64 {
-    fields.number(name, doc, 0..=100, 0)
-}
-
-const GREETING_DOC: &str =
-    "whether a client sends no call before the first frame of its member has arrived, as etcd's clients in Go";
-
-const AT_ONCE_DOC: &str = "how many calls a client may have open at the same time";
-
-const LATE_RATE_DOC: &str =
-    "the rate of calls in the last two thirds of the recovery phase, in percent of `ops_per_second`";
-
-const EDGES_DOC: &str =
-    "whether keys, values, operands and rights are often empty, equal, prefixes of each other or one byte apart";
-
-const KEEP_ALIVE_DOC: &str = "the silence after which a client that waits for something sends its member a ping; without an \
-                              answer in timeout_ms it gives up the connection";
 
 impl WorkloadOptions {
     pub fn keep_alive(&self) -> KeepAlive {
@@ -168,32 +156,30 @@ impl WorkloadOptions {
     }
 }
 
+const MAINTENANCE_DOC: &str =
+    "These calls ask for the status, the member list, hashes, defragmentation, backups, health and metrics.";
+const RARE_DOC: &str = "These calls ask for the TTL of a lease or the list of leases, run physical compactions, and \
+    use uncommon request fields and extreme values.";
+const AUTH_DOC: &str = "These calls read and change users, passwords, roles and permissions, and enable and disable \
+    authentication. With them, some calls also carry a missing, forged or outdated token. They need `workload.users`.";
+
 impl Mix {
     fn read(fields: &mut Fields) -> Mix {
+        let mut weight = |name, default, doc| fields.number(name, doc, 0..=1_000, default);
         let mix = Mix {
-            put: fields.number("put", "writes of a key", 0..=1_000, 35),
-            get: fields.number("get", "reads of a key", 0..=1_000, 30),
-            range: fields.number("range", "reads of many keys", 0..=1_000, 10),
-            delete: fields.number("delete", "deletions of a key or many", 0..=1_000, 5),
-            compare_and_set: fields.number(
-                "compare_and_set",
-                "writes of a key if it still has the expected value",
-                0..=1_000,
-                20,
-            ),
-            txn: fields.number("txn", "random transactions", 0..=1_000, 10),
-            compact: fields.number("compact", "compactions", 0..=1_000, 1),
-            lease: fields.number("lease", "grants, renewals and revocations of leases", 0..=1_000, 10),
-            contest: fields.number("contest", "calls about a lock and an election", 0..=1_000, 0),
-            maintenance: fields.number(
-                "maintenance",
-                "status, members, hashes, backups, health, metrics",
-                0..=1_000,
-                0,
-            ),
-            alarm: fields.number("alarm", "alarms, which clients soon disarm", 0..=1_000, 0),
-            rare: fields.number("rare", "questions about leases, rare fields, values at the edges", 0..=1_000, 0),
-            auth: fields.number("auth", "changes of users and roles, and questions about them", 0..=1_000, 0),
+            put: weight("put", 35, "These calls write one key. The weight must be above 0."),
+            get: weight("get", 30, "These calls read one key."),
+            range: weight("range", 10, "These calls read a range of keys."),
+            delete: weight("delete", 5, "These calls delete one key or a range of keys."),
+            compare_and_set: weight("compare_and_set", 20, "These calls write a key if it has the expected value."),
+            txn: weight("txn", 10, "These calls are random transactions."),
+            compact: weight("compact", 1, "These calls compact the history of revisions."),
+            lease: weight("lease", 10, "These calls grant, renew and revoke leases."),
+            contest: weight("contest", 0, "These calls use the Lock and Election APIs, on one lock and one election."),
+            maintenance: weight("maintenance", 0, MAINTENANCE_DOC),
+            alarm: weight("alarm", 0, "These calls raise alarms, which the clients soon disarm again."),
+            rare: weight("rare", 0, RARE_DOC),
+            auth: weight("auth", 0, AUTH_DOC),
         };
         if mix.put == 0 {
             fields.wrong("put", "without puts there are no keys; expected more than 0");

@@ -24,7 +24,9 @@ impl Fault for Downgrade {
     }
 
     fn description(&self) -> &'static str {
-        "the member is asked to lower the cluster version, and to raise it again once it is lowered; each step takes up to 4 s"
+        "The member is asked to lower the cluster version, as for a downgrade to etcd 3.5, and then to raise it \
+         again. The trial counts as having an effect only if both steps finish. Each takes up to 4 s, so give it a \
+         `duration_ms` of 10 s."
     }
 
     fn properties(&self) -> Properties {

@@ -58,11 +58,13 @@ impl Fault for OddRequests {
     }
 
     fn description(&self) -> &'static str {
-        "the member gets malformed and unusual requests on all its ports, and must answer each in the right way"
+        "The member gets malformed and unusual requests on all its ports, and must answer each one correctly. \
+         `sim/core/src/faults/trials/odd_requests.toml` lists them. Sending all of them takes 15 election timeouts."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("requests", "the most requests; none is sent twice", 1..=1_000, &mut self.requests);
+        let doc = "Up to this many requests are sent, none of them twice.";
+        fields.span("requests", doc, 1..=1_000, &mut self.requests);
     }
 
     fn properties(&self) -> Properties {

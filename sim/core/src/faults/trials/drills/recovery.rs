@@ -64,12 +64,14 @@ impl Fault for RecoveryDrill {
     }
 
     fn description(&self) -> &'static str {
-        "a copy of the disk is started as a new cluster elsewhere, again and again: with power losses, disk errors, damaged files \
-         and wrong flags"
+        "A copy of the target's disk is started on a separate machine with `--force-new-cluster`, as after the loss \
+         of a quorum. The first start is undisturbed. The following rounds add power losses, disk errors, damaged \
+         files and wrong flags. A round takes 1 s, or 0.1 s with a small `cluster.segment_bytes`."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("rounds", "how often at most the copy is started with trouble", 1..=10_000, &mut self.rounds);
+        let doc = "Up to this many rounds follow the first start.";
+        fields.span("rounds", doc, 1..=10_000, &mut self.rounds);
     }
 
     fn properties(&self) -> Properties {

@@ -40,11 +40,14 @@ impl Fault for TakeoverDrill {
     }
 
     fn description(&self) -> &'static str {
-        "nothing; elsewhere, directories that etcd 3.4 to 3.7 wrote are taken over: with power losses, disk errors and damaged files"
+        "On separate machines, clusters start from data directories that etcd 3.4 to 3.7 wrote, with power losses, \
+         disk errors and damaged files. Every eighth cluster starts from backups instead. A round takes 0.5 s, and \
+         the target is left alone."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span("rounds", "how many clusters at most are taken over", 1..=10_000, &mut self.rounds);
+        let doc = "Up to this many clusters are started, one in each round.";
+        fields.span("rounds", doc, 1..=10_000, &mut self.rounds);
     }
 
     fn properties(&self) -> Properties {
@@ -92,6 +95,7 @@ fn script_for(cluster: &EtcdCluster, seed: Seed) -> &'static Script {
     let is_met = |need: &Need| match need {
         Need::ThreeVoters => cluster.voters().len() >= 3,
         Need::WholeLogs => cluster.has_whole_logs(),
+        Need::OnlyVoters => !cluster.is_part && cluster.learners().is_empty(),
     };
     let drawn = Script::draw(&TAKEOVER, seed);
     if drawn.needs.iter().all(is_met) { drawn } else { &TAKEOVER[0] }

@@ -41,16 +41,15 @@ impl Fault for Rehearsal {
     }
 
     fn description(&self) -> &'static str {
-        "nothing; on other machines, members play scripts: wrong files with right checksums, repairs, and checks before a move"
+        "On separate machines, members run scripted cases that random faults never produce, such as wrong files with \
+         valid checksums, repairs, and the checks before a migration. The scripts are in `sim/data/rehearsals`, and \
+         all of them together take 80 s. The trial counts as having an effect only if all chosen scripts fit into \
+         `duration_ms`. The target is left alone."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        fields.span(
-            "scripts",
-            "how many scripts are played at most; the seed chooses them",
-            1..=1_000,
-            &mut self.scripts,
-        );
+        let doc = "Up to this many scripts are run. The seed chooses which.";
+        fields.span("scripts", doc, 1..=1_000, &mut self.scripts);
     }
 
     fn properties(&self) -> Properties {
