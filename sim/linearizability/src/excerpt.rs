@@ -3,6 +3,17 @@
 /// How much of a wrong part an error shows, in characters.
 const FOUND_MAX: usize = 200;
 
+/// A byte that is no UTF-8 is kept as the character with this number plus its own. These are for private use.
+const FOREIGN_BYTES: u32 = 0x10_fe00;
+
+pub fn char_of_foreign(byte: u8) -> char {
+    char::from_u32(FOREIGN_BYTES + u32::from(byte)).expect("these are characters")
+}
+
+fn foreign_byte(char: char) -> Option<u8> {
+    u32::from(char).checked_sub(FOREIGN_BYTES)?.try_into().ok()
+}
+
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{file}:{line}: expected {expected}, found {found}")]
 pub struct ParseError {
@@ -27,7 +38,11 @@ impl<'a> Excerpt<'a> {
     pub fn expected(&self, expected: impl Into<String>) -> ParseError {
         let text = self.text.trim();
         // A control character could change what the terminal shows.
-        let printable = |char: char| if char.is_control() { ' ' } else { char };
+        let printable = |char: char| match foreign_byte(char) {
+            Some(_) => char::REPLACEMENT_CHARACTER,
+            None if char.is_control() => ' ',
+            None => char,
+        };
         let shown: String = text.chars().take(FOUND_MAX).map(printable).collect();
         let found = match text.chars().nth(FOUND_MAX) {
             None if text.is_empty() => "nothing".to_owned(),
@@ -37,11 +52,33 @@ impl<'a> Excerpt<'a> {
         ParseError { file: self.file.to_owned(), line: self.line, expected: expected.into(), found }
     }
 
+    /// For a part that the verdict depends on. In an unknown encoding, it is not known which values are equal.
+    pub fn refuse_foreign_bytes(&self) -> Result<(), ParseError> {
+        self.refuse_foreign_bytes_in(self.text)
+    }
+
+    pub fn refuse_foreign_bytes_in(&self, part: &str) -> Result<(), ParseError> {
+        let foreign = if part.is_ascii() { None } else { part.chars().find_map(foreign_byte) };
+        foreign.map_or(Ok(()), |byte| {
+            Err(self.expected(format!(
+                "UTF-8 instead of the byte 0x{byte:02x}: convert the file, for example with `iconv`"
+            )))
+        })
+    }
+
+    /// The rest after so many bytes.
+    pub fn after(self, len: usize) -> Excerpt<'a> {
+        let (skipped, text) = self.text.split_at(len);
+        let lines = skipped.bytes().filter(|byte| *byte == b'\n').count() as u64;
+        Excerpt { line: self.line + lines, text, ..self }
+    }
+
     pub fn line_at(self, number: u64) -> Excerpt<'a> {
         self.lines().find(|line| line.line == number).unwrap_or(Excerpt { line: number, text: "", ..self })
     }
 
-    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte order mark.
+    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte
+    /// order mark.
     pub fn lines(self) -> impl Iterator<Item = Excerpt<'a>> {
         let numbered = (self.line..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
         let filled = numbered.filter(|(_, text)| !text.is_empty());

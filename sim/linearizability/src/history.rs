@@ -161,7 +161,8 @@ pub struct Counts {
     pub failed: usize,
     pub unknown: usize,
     pub without_end: usize,
-    /// The operations with an answer that could be wrong: reads, compare-and-sets, and writes with a version.
+    /// The operations with an answer that could be wrong: reads, compare-and-sets, writes with a version or a
+    /// revision, and those of locks.
     pub observed: usize,
 }
 

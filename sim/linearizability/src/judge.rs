@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::{Counts, History, Order},
-    operation::{Model, Operation},
+    operation::{Effect, Impossible, Model, Operation},
     order,
     order::Choice,
     search::{Budget, check_history},
@@ -94,7 +94,14 @@ impl<'a, M: Model<Op: Clone>> InFile<'a, M> {
     }
 
     fn search(&self, operations: &[Operation<M::Op>], options: Options) -> Verdict {
-        check_history(self, operations, options.budget.unwrap_or_else(|| Budget::of(operations.len())))
+        let budget = options.budget.unwrap_or_else(|| Budget::of(operations.len()));
+        match check_history(self, operations, budget) {
+            Verdict::Undecided { why } => {
+                let more = budget.0.saturating_mul(10).max(Budget::of(0).0);
+                Verdict::Undecided { why: format!("{why}; raise it, for example with `--limit {more}`") }
+            }
+            decided => decided,
+        }
     }
 }
 
@@ -112,6 +119,22 @@ impl<M: Model<Op: Clone>> Model for InFile<'_, M> {
 
     fn partition<'a>(&self, op: &'a M::Op) -> Option<&'a str> {
         self.model.partition(op)
+    }
+
+    fn effect(&self, op: &M::Op) -> Effect {
+        self.model.effect(op)
+    }
+
+    fn is_too_late(&self, state: &M::State, op: &M::Op) -> bool {
+        self.model.is_too_late(state, op)
+    }
+
+    fn impossible(&self, operations: &[&Operation<M::Op>]) -> Option<Impossible> {
+        self.model.impossible(operations)
+    }
+
+    fn bytes(&self, state: &M::State) -> usize {
+        self.model.bytes(state)
     }
 
     fn expected(&self, state: &M::State, op: &M::Op) -> String {

@@ -1,4 +1,5 @@
-//! A linearizability checker for histories of registers and key-value stores, including those of Jepsen and Porcupine.
+//! A linearizability checker for histories of registers, key-value stores and locks, including those of Jepsen, of
+//! Porcupine and of etcd's robustness tests.
 //!
 //! A history is linearizable if there is one order of its operations, a linearization, in which a store that executes
 //! one operation at a time gives the same answers, and in which no operation comes before one that had returned before
@@ -12,12 +13,12 @@
 //!   other, so each key is searched by itself.
 //!
 //! The search is exponential in the number of concurrent operations, so it has a budget. The length of a history costs
-//! little. The checker uses calls and answers only, and no revision or log index that the cluster reports.
+//! little. Operations without an answer are the hard part, and `search` has further methods for them.
 //!
-//! - `operation.rs` defines operations and models, `models.rs` has the models of a register and of a key-value store.
+//! - `operation.rs` defines operations and models, and `models` has those of the files that are read.
 //! - `search` is the search, and `verdict.rs` its result.
-//! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines or times
-//!   order it, and `judge.rs` gives it a verdict with counts.
+//! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines
+//!   or times order it, and `judge.rs` gives it a verdict with counts.
 //!
 //! Uses no other crate of detcd.
 mod excerpt;
@@ -37,12 +38,13 @@ pub use self::{
     excerpt::ParseError,
     formats::{
         Format, check_file, check_text,
+        etcd_report::EtcdReport,
         text::{decode, read_all},
     },
     history::{Counts, Order},
     judge::{Judgement, Options},
     models::{Answer, Kv, KvAction, KvOp, RegisterAction, RegisterOp, Registers, Value},
-    operation::{Model, Operation},
+    operation::{Effect, Impossible, Model, Operation},
     search::{Budget, check_history},
     verdict::{Stuck, Verdict, Violation},
 };

@@ -21,6 +21,26 @@ pub trait Model {
         None
     }
 
+    /// What `op` does in every state in which its answer is right. The search leaves out orders that cannot matter.
+    fn effect(&self, _op: &Self::Op) -> Effect {
+        Effect::Other
+    }
+
+    /// Whether the answer in `op` is wrong in `state` and in every state after it, such as one with an old version.
+    fn is_too_late(&self, _state: &Self::State, _op: &Self::Op) -> bool {
+        false
+    }
+
+    /// Of the operations of one partition, the first to return with an answer that is known to be wrong in any order.
+    fn impossible(&self, _operations: &[&Operation<Self::Op>]) -> Option<Impossible> {
+        None
+    }
+
+    /// The memory that a new state takes on the heap. Large states count as several configurations of a budget.
+    fn bytes(&self, _state: &Self::State) -> usize {
+        0
+    }
+
     /// The right answer to `op` in `state`, for a report.
     fn expected(&self, state: &Self::State, op: &Self::Op) -> String;
 
@@ -33,6 +53,23 @@ pub trait Model {
     fn name_of_event(&self, position: u64) -> String {
         format!("event {position}")
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    /// The state stays as it is.
+    None,
+    /// The operation fits every state, and the state after it is always the same.
+    Overwrite,
+    Other,
+}
+
+/// An answer that is wrong in any order of the operations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Impossible {
+    /// The place of the operation in the list that the model got.
+    pub operation: usize,
+    pub expected: String,
 }
 
 /// One operation of one client.

@@ -1,7 +1,8 @@
 //! Decides whether the lines of a history or its times tell what came first.
 //!
-//! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a client takes the
-//! time before it writes its line, the lines are right. Only ids of calls that repeat tell the two apart.
+//! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a
+//! client takes the time before it writes its line, the lines are right. Only ids of calls that repeat tell the two
+//! apart.
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::{History, Order, Stamp},
@@ -62,7 +63,8 @@ fn check_times<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError>
     Ok(())
 }
 
-/// In the other form of JSON lines, `call` and `return` are the number of a call. Read as times, numbers would give any verdict.
+/// In the other form of JSON lines, `call` and `return` are the number of a call. Read as times, numbers would give any
+/// verdict.
 fn check_whole_lines<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError> {
     let returned = || history.calls.iter().filter_map(|call| Some((call, &call.returned()?.time)));
     let Some((second, _)) = returned().nth(1) else { return Ok(()) };

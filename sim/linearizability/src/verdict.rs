@@ -21,13 +21,15 @@ impl Verdict {
     }
 }
 
-/// Shows that a history has no linearization. The history before event `at` has one.
+/// Shows that a history has no linearization.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// The partition with the violation, such as a key, if partitions were searched by themselves.
     pub partition: Option<String>,
-    /// The first return that no linearization explains.
+    /// A return that no linearization explains.
     pub at: u64,
+    /// Whether the history before `at` is known to have a linearization. If not, `order` is empty.
+    pub is_first: bool,
     /// That return as the reader knows it, such as "event 7" or "line 3".
     pub event: String,
     /// The operation that returned at `at`, then the other operations that do not fit after `order`. Never empty.
@@ -63,6 +65,12 @@ impl fmt::Display for Violation {
         writeln!(f, "no order of the operations{partition} explains {}", self.event)?;
         for stuck in &self.stuck {
             writeln!(f, "  wrong answer: {stuck}")?;
+        }
+        if !self.is_first {
+            return write!(
+                f,
+                "  this holds for every order of the operations before it, which may have violations, too"
+            );
         }
         let shown = &self.order[self.order.len().saturating_sub(ORDER_SHOWN)..];
         write!(f, "  {} operations before it can be ordered; the last ones are:", self.order.len())?;

@@ -1,20 +1,20 @@
 //! `check-history`: is a recorded history linearizable?
 use std::{
-    fs::File,
+    fs::{self, File},
     io,
     path::{Path, PathBuf},
 };
 
-use detcd_linearizability::{Budget, Format, Judgement, Options, Order, Verdict, read_all};
+use detcd_linearizability::{Budget, EtcdReport, Format, Judgement, Options, Order, Verdict, read_all};
 use serde_json::json;
 
 use super::common::usage_error;
 
 /// Check recorded histories for linearizability.
 ///
-/// It reads Jepsen's history.edn, history.txt and jepsen.log with reads, writes and compare-and-sets of registers,
-/// Porcupine's histories of a key-value store, and JSON lines, such as the file history.jsonl in a run under reports/runs.
-/// A file may be compressed with gzip.
+/// It reads Jepsen's histories of registers and locks (history.edn, history.txt, jepsen.log, or the same records as
+/// JSON), Porcupine's histories of a key-value store, the folder of a report of etcd's robustness tests, and JSON
+/// lines, such as the file history.jsonl in a run under reports/runs. A file may be compressed with gzip.
 #[derive(clap::Args)]
 #[command(
     after_help = r#"JSON lines have a line for each call and for each end, in the order of time or each with a "time":
@@ -26,18 +26,18 @@ Or they have a line for each operation, with the times of its call and return:
 Exit codes:
   0  every history is linearizable
   1  a history is not linearizable
-  2  undecided: a history has no answer to check, or a search reached its limit; and no other history has a violation"#
+  2  undecided: a history has no answer to check, or a search reached --limit; and no other history has a violation"#
 )]
 pub struct Args {
-    /// The files with the histories; - is standard input
+    /// The files with the histories, or the folders of etcd's reports; - is standard input
     #[arg(required = true)]
     files: Vec<PathBuf>,
     /// The value of every register or key at first, as the file writes it, such as 0 [default: nil, in Porcupine's
     /// histories an empty text]
     #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     initial: Option<String>,
-    /// How many configurations the search may try for each register or key. A million take a few seconds and a few
-    /// hundred megabytes [default: 1000000, and 20 for each operation]
+    /// How many configurations each method of the search may try for each register, key or lock. A million take a few
+    /// seconds and a few hundred megabytes [default: 1000000, and 20 for each operation]
     #[arg(long, value_name = "NUMBER")]
     limit: Option<u64>,
     /// What tells which event came first. It is needed only where a file leaves that open
@@ -59,16 +59,8 @@ pub fn main(args: &Args) -> u8 {
 
 /// Prints the verdict of one file, and returns its exit code.
 fn check(path: &Path, options: Options, as_json: bool) -> Result<u8, String> {
-    let is_input = path == Path::new("-");
-    let name = if is_input { "standard input".to_owned() } else { path.display().to_string() };
-    let bytes = if is_input { read_all(io::stdin().lock()) } else { File::open(path).and_then(read_all) };
-    let bytes = bytes.map_err(|error| match error.kind() {
-        io::ErrorKind::IsADirectory => format!("{name}: this is a folder; name a file, such as the history.edn in it"),
-        _ => format!("{name}: cannot read the file: {error}"),
-    })?;
-    let checked = detcd_linearizability::decode(&name, bytes)
-        .and_then(|text| detcd_linearizability::check_file(&name, &text, options));
-    let (format, judgement) = checked.map_err(|error| error.to_string())?;
+    let (format, judgement) = if path.is_dir() { check_report(path, options)? } else { check_file(path, options)? };
+    let name = name(path);
     let print = if as_json { print_json } else { print_text };
     print(&name, format, &judgement);
     Ok(match judgement.verdict {
@@ -78,8 +70,66 @@ fn check(path: &Path, options: Options, as_json: bool) -> Result<u8, String> {
     })
 }
 
+fn name(path: &Path) -> String {
+    if path == Path::new("-") { "standard input".to_owned() } else { path.display().to_string() }
+}
+
+fn read(path: &Path) -> Result<String, String> {
+    let bytes = if path == Path::new("-") { read_all(io::stdin().lock()) } else { File::open(path).and_then(read_all) };
+    let bytes = bytes.map_err(|error| format!("{}: cannot read the file: {error}", name(path)))?;
+    detcd_linearizability::decode(&name(path), bytes).map_err(|error| error.to_string())
+}
+
+fn check_file(path: &Path, options: Options) -> Result<(Format, Judgement), String> {
+    let text = read(path)?;
+    let checked = detcd_linearizability::check_file(&name(path), &text, options).map_err(|error| error.to_string())?;
+    // Without the writes of the other clients, right answers would seem wrong.
+    let folder = path.canonicalize().ok().and_then(|path| Some(path.parent()?.to_owned()));
+    if checked.0 == Format::EtcdReport
+        && let Some(report) = folder.as_deref().filter(|folder| client_of(folder).is_some()).and_then(Path::parent)
+    {
+        return Err(format!("{}: this is only one client's part of a report; name {}", name(path), report.display()));
+    }
+    Ok(checked)
+}
+
+/// The client that a folder of etcd's report belongs to.
+fn client_of(folder: &Path) -> Option<&str> {
+    folder.file_name()?.to_str()?.strip_prefix("client-")
+}
+
+fn check_report(folder: &Path, options: Options) -> Result<(Format, Judgement), String> {
+    let entries = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut clients: Vec<PathBuf> = entries.map_err(|error| format!("{}: cannot read it: {error}", name(folder)))?;
+    clients.retain(|path| path.is_dir() && client_of(path).is_some());
+    clients.sort();
+    if clients.is_empty() {
+        return Err(format!(
+            "{}: this is a folder; name a file, such as the history.edn in it, or a report of etcd's robustness tests, \
+             which has the folders client-1, client-2 and so on",
+            name(folder)
+        ));
+    }
+    let mut report = EtcdReport::default();
+    for client in &clients {
+        // A client has only the files for which it has something to tell.
+        let file = |name: &str| [name, &format!("{name}.gz")].iter().map(|it| client.join(it)).find(|it| it.exists());
+        if let Some(path) = file("operations.json") {
+            report.add_operations(&name(&path), &read(&path)?, client_of(client)).map_err(|error| error.to_string())?;
+        }
+        if let Some(path) = file("watch.json") {
+            report.add_watches(&name(&path), &read(&path)?).map_err(|error| error.to_string())?;
+        }
+    }
+    Ok((Format::EtcdReport, report.check(&name(folder), options).map_err(|error| error.to_string())?))
+}
+
 fn print_text(name: &str, format: Format, Judgement { verdict, counts, order, notes }: &Judgement) {
-    let format = if format == Format::Empty { "empty".to_owned() } else { format!("{format:?} format") };
+    let format = match format {
+        Format::Empty => "empty".to_owned(),
+        Format::EtcdReport => "report of etcd's robustness tests".to_owned(),
+        Format::Jepsen | Format::Porcupine | Format::JsonLines => format!("{format:?} format"),
+    };
     match verdict {
         Verdict::Linearizable => println!("{name}: linearizable ({format})"),
         Verdict::Violation(violation) => println!("{name}: NOT LINEARIZABLE ({format}): {violation}"),

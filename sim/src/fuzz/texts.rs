@@ -34,7 +34,11 @@ pub static HISTORY: Reader = Reader {
         };
         [None, Some(Order::Lines), Some(Order::Time)].map(check).contains(&true)
     },
-    excesses: || vec![nested("{:process 0, :value ", "[", "]", "}"), nested(r#"{"client":1,"value":"#, "[", "]", "}")],
+    excesses: || {
+        let second_record = r#"{"process":0,"type":"info","f":"read"} {"value":"#;
+        let starts = ["{:process 0, :value ", r#"{"client":1,"value":"#, second_record];
+        starts.map(|start| nested(start, "[", "]", "}")).into()
+    },
 };
 
 const EDN: &str = r#"{:type :invoke, :f :write, :value [1 3], :process 0, :time 5}
@@ -64,7 +68,8 @@ const WHOLE_LINES: &str = r#"{"client":"ann","call":1.5,"return":3,"op":"put","k
 const WITHOUT_TIMES: &str = r#"{"client":1,"call":1,"op":"append","key":"a","value":"b","outcome":"ok"}
 {"client":2,"call":2,"op":"get","key":"a","value":"c","outcome":"ok"}
 "#;
-const JOINED_LOGS: &str = r#"{"client":1,"call":"a","op":"put","key":"a","value":"b","time":"2026-01-31T12:00:03.25+01:00"}
+const JOINED_LOGS: &str = r#"
+{"client":1,"call":"a","op":"put","key":"a","value":"b","time":"2026-01-31T12:00:03.25+01:00"}
 {"return":"a","outcome":"ok","time":"2026-01-31 11:00:04Z"}
 {"client":2,"call":"a","op":"get","key":"a","ts":"2026-01-31T11:00:01,5Z"}
 {"return":"a","outcome":"ok","ts":"2026-01-31T11:00:02Z"}
@@ -75,11 +80,28 @@ const TIMES_THAT_GO_BACK: &str = r#"{:type :invoke, :f :write, :value 1, :proces
 {:type :ok, :f :read, :value 1, :process "bob", :time 30}
 "#;
 
+const JSON_RECORDS: &str = r#"[{"process":0,"type":"invoke","f":"write","value":[1,{"a":null}],"index":0},
+{"process":"nemesis","type":"info","f":"start","value":"n1: \"cut\""},
+{"process":1,"type":"invoke","f":"read","value":[1,null]},{"process":1,"type":"ok","f":"read","value":[1,{"a":null}]}]
+"#;
+const LOCK: &str = "0 :invoke :acquire [1 nil]\n0 :ok :acquire [1 7]\n0 :invoke :release [1 nil]\n0 :info :release
+1 :invoke :acquire [1 nil]\n1 :ok :acquire [1 8]\n";
+const ETCD_OPERATIONS: &str = r#"{"ClientId":1,"Call":1,"Return":2,"Output":{"Revision":1},
+"Input":{"Type":"leaseGrant","Txn":null,"LeaseGrant":{"LeaseID":7}}}
+{"ClientId":1,"Call":3,"Return":4,"Output":{"Error":"late"},"Input":{"Type":"txn","Txn":{"Conditions":[{"Key":"a"}],
+"OperationsOnSuccess":[{"Type":"put-operation","Put":{"Key":"a","Value":{"Value":"1"},"LeaseID":7}}]}}}
+{"ClientId":2,"Call":5,"Return":6,"Input":{"Type":"range","Range":{"Start":"a","End":"b","Limit":1}},
+"Output":{"Revision":2,"Range":{"Count":1,"KVs":[{"Key":"a","Value":{"Value":"1"},"ModRevision":2,"Version":1}]}}}
+{"ClientId":2,"Call":7,"Return":8,"Input":{"Type":"compact","Compact":{"Revision":2}},"Output":{"Revision":-1}}
+"#;
+
 fn histories() -> Vec<Vec<u8>> {
     let utf16 = std::iter::once(0xfeff).chain(LOG.encode_utf16()).flat_map(u16::to_le_bytes).collect();
     let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
     gzip.write_all(PORCUPINE.as_bytes()).expect("a Vec grows");
     let plain = [EDN, LOG, PORCUPINE, JSON_LINES, WHOLE_LINES, WITHOUT_TIMES, JOINED_LOGS, TIMES_THAT_GO_BACK]
         .map(|text| text.as_bytes().to_vec());
-    plain.into_iter().chain([utf16, gzip.finish().expect("a Vec grows")]).collect()
+    let brought = [JSON_RECORDS, LOCK, ETCD_OPERATIONS].map(|text| text.as_bytes().to_vec());
+    let foreign = [b"WARN \xd5\n", LOG.as_bytes()].concat();
+    plain.into_iter().chain(brought).chain([foreign, utf16, gzip.finish().expect("a Vec grows")]).collect()
 }

@@ -52,7 +52,8 @@ impl<O> HistoryBuilder<O> {
     pub fn call(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         if self.open.insert(id.to_owned(), self.history.calls.len()).is_some() {
             return Err(place.excerpt.expected(format!(
-                "no call with the id {id} before its open call has ended (if that one never did, end it with an unknown outcome)"
+                "no call with the id {id} before its open call has ended (if that one never did, end it \
+                 with an unknown outcome)"
             )));
         }
         let call = Call { client: self.client(client), op, called: self.stamp(place), end: None };
@@ -60,15 +61,16 @@ impl<O> HistoryBuilder<O> {
         Ok(())
     }
 
-    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only with times,
-    /// because nothing else orders them.
+    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only with
+    /// times, because nothing else orders them.
     pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         let scope = place.time.is_some().then(|| self.client(client));
         let users = self.used_ids.entry(id.to_owned()).or_default();
         self.history.repeats_ids |= !users.is_empty();
         if !users.insert(scope) {
             return Err(place.excerpt.expected(format!(
-                "no call with the id {id} again (give each call its own; in logs that were joined, give each line a `time`)"
+                "no call with the id {id} again (give each call its own; in logs that were joined, give each \
+                 line a `time`)"
             )));
         }
         self.call(place, id, client, op)
@@ -120,11 +122,11 @@ impl<O> HistoryBuilder<O> {
     }
 }
 
-/// The history of processes. `operation` reads the operation of an event, and the return of a successful one repeats the
-/// call.
+/// The history of processes. `operation` reads the operation of an event, and the return of a successful one repeats
+/// the call.
 pub fn history_of<O: PartialEq + Display>(
     events: &[Event],
-    operation: impl Fn(&Event) -> Result<O, ParseError>,
+    mut operation: impl FnMut(&Event) -> Result<O, ParseError>,
     without_answer: fn(&O) -> O,
 ) -> Result<History<O>, ParseError> {
     let mut history = HistoryBuilder::new(false);

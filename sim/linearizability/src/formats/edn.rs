@@ -1,9 +1,10 @@
 //! Reads EDN, the notation of Clojure's data, in which Jepsen writes histories.
 //!
-//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those that
-//! it needs. So unknown fields cost little, also large ones.
+//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those
+//! that it needs. So unknown fields cost little, also large ones.
 //!
-//! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at once.
+//! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at
+//! once.
 use crate::excerpt::{Excerpt, ParseError};
 
 /// [`canonical`] calls itself for each level.
@@ -25,7 +26,7 @@ impl<'a> Iterator for Forms<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            self.rest = after(self.rest, blank_len(self.rest.text));
+            self.rest = self.rest.after(blank_len(self.rest.text));
             if self.rest.text.is_empty() {
                 return None;
             }
@@ -37,18 +38,12 @@ impl<'a> Iterator for Forms<'a> {
                 }
             };
             let form = Excerpt { text: &self.rest.text[..len], ..self.rest };
-            self.rest = after(self.rest, len);
+            self.rest = self.rest.after(len);
             if !form.text.starts_with("#_") {
                 return Some(Ok(form));
             }
         }
     }
-}
-
-fn after(excerpt: Excerpt, len: usize) -> Excerpt {
-    let (skipped, text) = excerpt.text.split_at(len);
-    let lines = skipped.bytes().filter(|byte| *byte == b'\n').count() as u64;
-    Excerpt { line: excerpt.line + lines, text, ..excerpt }
 }
 
 enum Token {
@@ -101,7 +96,7 @@ fn atom_len(text: &str) -> usize {
 }
 
 /// The length of a text with its quotation marks; `None` if it does not end.
-fn text_len(text: &str) -> Option<usize> {
+pub fn text_len(text: &str) -> Option<usize> {
     let mut escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
         let ends = byte == b'"' && !escaped;
@@ -118,7 +113,7 @@ fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     loop {
         at += blank_len(&from.text[at..]);
         let rest = &from.text[at..];
-        let here = || after(from, at);
+        let here = || from.after(at);
         if rest.is_empty() {
             let closer = closers.last().map_or("another form".to_owned(), |closer| format!("`{closer}`"));
             return Err(from.expected(format!("{closer} at the end of this, which may have been cut off")));
@@ -164,8 +159,8 @@ pub fn begins_with_map(mut text: &str) -> bool {
 /// The form without its tags: `{:process 0}` for `#jepsen.history.Op{:process 0}`.
 fn untagged(mut form: Excerpt) -> Excerpt {
     while let (Token::Tag, len) = token(form.text) {
-        form = after(form, len);
-        form = after(form, blank_len(form.text));
+        form = form.after(len);
+        form = form.after(blank_len(form.text));
     }
     form
 }

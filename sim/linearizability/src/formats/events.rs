@@ -1,11 +1,13 @@
 //! The calls and returns in the files of Jepsen and Porcupine.
 //!
-//! `history.edn` has a record for each, and perhaps a vector around all. The fields have any order, and more of them do not
-//! matter:
+//! `history.edn` has a record for each, and perhaps a vector around all. The fields have any order, and more of them do
+//! not matter:
 //!
 //! ```text
 //! {:process 3, :type :invoke, :f :cas, :value [1 2], :index 7, :time 1209}
 //! ```
+//!
+//! The same records may be objects of JSON, as elle-cli takes them.
 //!
 //! `history.txt` has a line for each, with the process, the phase, the function, the value and perhaps an error. In
 //! `jepsen.log`, the time and the logger come before them, and other lines are between them:
@@ -15,14 +17,17 @@
 //! INFO  jepsen.util - 3  :invoke  :cas  [1 2]
 //! ```
 //!
-//! A process is a number, a text or a keyword. `:nemesis` is no client, and neither is another keyword unless it calls a function of
-//! a store. Their events are left out.
+//! A process is a number, a text or a keyword. `:nemesis` is no client, and neither is another keyword unless it calls
+//! a function of a store. Their events are left out.
 use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
-const FUNCTIONS: [&str; 7] = ["read", "write", "cas", "get", "put", "append", "delete"];
+const FUNCTIONS: [&str; 9] = ["read", "write", "cas", "get", "put", "append", "delete", "acquire", "release"];
 
-/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found nothing.
+const NO_TRANSACTIONS: &str = "an operation on one register, key or lock; transactions are not read, Elle checks them";
+
+/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found
+/// nothing.
 pub const OTHER_NAMES_OF_VALUE: [&str; 12] =
     ["result", "res", "output", "out", "response", "val", "values", "v", "data", "read", "got", "ret"];
 
@@ -63,6 +68,16 @@ pub struct Event<'a> {
     pub time: Option<&'a str>,
 }
 
+impl Event<'_> {
+    /// The value of an operation that has failed, or may have, is not read.
+    fn checked(self) -> Result<Self, ParseError> {
+        let value = self.value.filter(|_| matches!(self.phase, Phase::Invoke | Phase::Ok));
+        let parts = [self.key, value].into_iter().flatten().map(|form| form.text);
+        parts.chain([&*self.process]).try_for_each(|part| self.excerpt.refuse_foreign_bytes_in(part))?;
+        Ok(self)
+    }
+}
+
 /// The name of a client; `None` if the process is no client.
 fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
     if process.starts_with(':') {
@@ -80,34 +95,54 @@ fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String
 }
 
 pub fn of_records<'a>(text: Excerpt<'a>) -> Result<Vec<Event<'a>>, ParseError> {
-    let (mut events, mut last_index) = (Vec::new(), None);
-    let mut add = |record: Excerpt<'a>| {
-        let (event, index) = of_record(record)?;
-        if index.is_some() && index < last_index {
-            return Err(record.expected("the records in the order of their `:index`"));
-        }
-        last_index = index.or(last_index);
-        events.extend(event);
-        Ok(())
-    };
+    let mut events = Records::default();
     for form in Forms::new(text) {
         let form = form?;
         match edn::elements(form) {
-            Some(mut records) => records.try_for_each(|record| add(record?))?,
-            None => add(form)?,
+            Some(mut records) => records.try_for_each(|record| record.and_then(|record| events.add(record, record)))?,
+            None => events.add(form, form)?,
         }
     }
-    Ok(events)
+    Ok(events.events)
+}
+
+/// `records` are those of a file of JSON, each with its form in EDN.
+pub fn of_json_records<'a>(records: &'a [(Excerpt, String)]) -> Result<Vec<Event<'a>>, ParseError> {
+    let mut events = Records::default();
+    records.iter().try_for_each(|(json, edn)| events.add(*json, Excerpt { text: edn, ..*json }))?;
+    Ok(events.events)
+}
+
+#[derive(Default)]
+struct Records<'a> {
+    events: Vec<Event<'a>>,
+    last_index: Option<i128>,
+}
+
+impl<'a> Records<'a> {
+    /// Errors show the `record` as the file has it.
+    fn add(&mut self, record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(), ParseError> {
+        let (event, index) = of_record(record, edn)?;
+        if index.is_some() && index < self.last_index {
+            return Err(record.expected("the records in the order of their `:index`"));
+        }
+        self.last_index = index.or(self.last_index);
+        self.events.extend(event.map(Event::checked).transpose()?);
+        Ok(())
+    }
 }
 
 /// The event, if its process is a client, and its index.
-fn of_record(record: Excerpt) -> Result<(Option<Event>, Option<i128>), ParseError> {
-    let fields = edn::fields(record).ok_or_else(|| record.expected("`{:process 0, :type :invoke, :f :read}`"))??;
+fn of_record<'a>(record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(Option<Event<'a>>, Option<i128>), ParseError> {
+    let fields = edn::fields(edn).ok_or_else(|| record.expected("`{:process 0, :type :invoke, :f :read}`"))??;
     let field = |name: &str| {
         let plain = fields.iter().find(|[key, _]| key.text.strip_prefix(':') == Some(name));
         let found = plain.or_else(|| fields.iter().find(|[key, _]| edn::name(key.text) == Some(name)));
         found.map(|[_, value]| *value)
     };
+    if field("valid?").is_some() && field("process").is_none() {
+        return Err(record.expected("the history of the run; the results of Jepsen's checkers are not read"));
+    }
     let required = |name| field(name).ok_or_else(|| record.expected(format!("a field `:{name}`")));
     let index = field("index").and_then(|index| edn::integer(index.text));
     let called = field("f").map_or("", |function| function.text);
@@ -115,6 +150,11 @@ fn of_record(record: Excerpt) -> Result<(Option<Event>, Option<i128>), ParseErro
         return Ok((None, index));
     };
     let phase = phase(record, required("type")?.text)?;
+    // Elle's examples have no function.
+    let first_element = field("value").and_then(|value| edn::elements(value)?.next()?.ok());
+    if field("f").is_none() && first_element.and_then(edn::elements).is_some() {
+        return Err(record.expected(NO_TRANSACTIONS));
+    }
     let function = function(record, required("f")?.text)?;
     for name in ["process", "type", "f", "key", "value"] {
         if fields.iter().filter(|[key, _]| key.text.strip_prefix(':') == Some(name)).nth(1).is_some() {
@@ -140,7 +180,11 @@ fn phase(event: Excerpt, keyword: &str) -> Result<Phase, ParseError> {
 }
 
 fn function<'a>(event: Excerpt, keyword: &'a str) -> Result<&'a str, ParseError> {
-    edn::name(keyword).ok_or_else(|| event.expected(format!("a function such as :read instead of `{keyword}`")))
+    match edn::name(keyword) {
+        Some("txn") => Err(event.expected(NO_TRANSACTIONS)),
+        Some(name) => Ok(name),
+        None => Err(event.expected(format!("a function such as :read instead of `{keyword}`"))),
+    }
 }
 
 /// In a `history.txt`, each line must be an event. In a log, which begins in another way, other lines are skipped.
@@ -159,7 +203,7 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
         };
         let event = Excerpt { text: &line.text[start..], ..line };
         in_error = event.text.split('\t').nth(4).is_some();
-        events.extend(of_line(line, event)?);
+        events.extend(of_line(line, event)?.map(Event::checked).transpose()?);
     }
     Ok(events)
 }
@@ -193,7 +237,7 @@ fn of_line<'a>(line: Excerpt<'a>, event: Excerpt<'a>) -> Result<Option<Event<'a>
     // The value of a failed operation, and an error after the value, may be any text.
     let has_value = matches!(phase, Phase::Invoke | Phase::Ok);
     let value = if has_value { Forms::new(event).nth(3).transpose()? } else { None };
-    if phase == Phase::Ok && value.is_none() {
+    if phase == Phase::Ok && value.is_none() && !super::locks::FUNCTIONS.contains(&function) {
         return Err(line.expected("a value after the function, or nil"));
     }
     let has_more = has_value && Forms::new(event).nth(4).is_some();

@@ -2,7 +2,8 @@
 //!
 //! - `:read` returns a value. `:write` has a value, and `:cas` a pair `[from to]`.
 //! - `jepsen.independent` puts each value in a pair with its key: `[7 [from to]]`.
-//! - Jepsen's test of etcd puts each value in a pair with its version, which a call does not know: `[7 [nil [from to]]]`.
+//! - Jepsen's test of etcd puts each value in a pair with its version, which a call does not know: `[7 [nil [from
+//!   to]]]`.
 //!
 //! The calls tell which pairs there are. `:fail` says that an operation had no effect, but not why. So a `:cas` that
 //! fails says nothing about the value.
@@ -27,7 +28,8 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// The call of the first read shows the pairs, because its own value is nil. Without reads, the first compare-and-set does.
+    /// The call of the first read shows the pairs, because its own value is nil. Without reads, the first
+    /// compare-and-set does.
     pub fn of(events: &[Event]) -> Pairs {
         let call = |function| {
             let mut calls = events.iter().filter(|event| event.phase == Phase::Invoke);
@@ -89,7 +91,8 @@ impl Pairs {
                 RegisterAction::Cas { from: value_of(from)?, to: value_of(to)?, swapped: is_answer.then_some(true) }
             }
             _ => {
-                let expected = "the function :read, :write or :cas of a register, as no others can be checked";
+                let expected = "the function :read, :write or :cas of a register; histories of sets, queues, counters \
+                                and the like are not read";
                 return Err(event.excerpt.expected(expected));
             }
         };

@@ -1,4 +1,5 @@
-//! Reads histories with a JSON object on each line. At first, no key exists. The simulator writes a line for each event:
+//! Reads histories with a JSON object on each line. At first, no key exists. The simulator writes a line for each
+//! event:
 //!
 //! ```text
 //! {"client":3,"call":17,"op":"put","key":"a","value":"b"}
@@ -19,8 +20,8 @@
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
 //!
-//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of both. Then `call`
-//! and `return` are times.
+//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of
+//! both. Then `call` and `return` are times.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
@@ -94,7 +95,8 @@ fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     }
     match with_end.into_values().min_by_key(|line| line.line) {
         Some(line) => Err(line.expected(
-            "a line with the `return` of this call, as other calls have (write all operations in one line, or all in two)",
+            "a line with the `return` of this call, as other calls have (write all operations in one line, \
+             or all in two)",
         )),
         None => Ok(history.finish()),
     }
@@ -247,7 +249,7 @@ impl<'a> Fields<'a> {
 
     fn text_or_null(&self, name: &str) -> Result<Option<String>, ParseError> {
         match self.fields.get(name) {
-            Some(Value::String(text)) => Ok(Some(text.clone())),
+            Some(Value::String(text)) => self.line.refuse_foreign_bytes_in(text).map(|()| Some(text.clone())),
             Some(Value::Null) | None => Ok(None),
             Some(_) => Err(self.line.expected(format!("a text in quotation marks or null in the field `{name}`"))),
         }

@@ -1,19 +1,28 @@
 //! Recognises the format of a history, reads it and checks it.
 mod builder;
 pub mod edn;
+pub mod etcd_report;
 pub mod events;
 pub mod jepsen;
+mod json;
 mod json_lines;
+mod locks;
 pub mod porcupine;
 pub mod text;
 
 use serde::Serialize;
 
-use self::{edn::Forms, events::Event};
+use self::{
+    edn::Forms,
+    etcd_report::EtcdReport,
+    events::{Event, Phase},
+    json::Kind,
+};
 use crate::{
     excerpt::{Excerpt, ParseError},
+    history::History,
     judge::{Judgement, Options, judge},
-    models::{Kv, KvOp, RegisterOp, Registers, Value},
+    models::{Kv, KvAsRead, KvOp, Locks, RegisterOp, Registers, Value},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -22,6 +31,7 @@ pub enum Format {
     Jepsen,
     Porcupine,
     JsonLines,
+    EtcdReport,
     /// The file has nothing that shows its format.
     Empty,
 }
@@ -29,33 +39,62 @@ pub enum Format {
 /// Searches a history for a linearization. `file` is its name in errors.
 pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, Judgement), ParseError> {
     let text = Excerpt { file, line: 1, text };
-    let has_answer = |op: &KvOp| *op != op.without_answer();
-    if is_json(text.text) {
-        let model = Kv { initial: options.initial.map(str::to_owned) };
-        let history = json_lines::parse_json_lines(text)?;
-        return Ok((Format::JsonLines, judge(text, &model, &history, has_answer, options)?));
+    match json::kind(text)? {
+        Some(Kind::Lines) => {
+            let history = json_lines::parse_json_lines(text)?;
+            Ok((Format::JsonLines, check_keys(text, &history, options.initial, options)?))
+        }
+        Some(Kind::Jepsen) => check_events(text, &events::of_json_records(&json::records_as_edn(text)?)?, options),
+        Some(Kind::EtcdOperations) => {
+            let mut report = EtcdReport::default();
+            report.add_operations(file, text.text, None)?;
+            Ok((Format::EtcdReport, report.check(file, options)?))
+        }
+        None if is_empty(text.text) => Ok((Format::Empty, check_events(text, &[], options)?.1)),
+        None if edn::begins_with_map(text.text) => check_events(text, &events::of_records(text)?, options),
+        None => match &events::of_lines(text)?[..] {
+            [] => Err(text.lines().next().unwrap_or(text).expected(
+                "a history: Jepsen's history.edn, history.txt or jepsen.log, Porcupine's test data, or a line of JSON \
+                 such as `{\"client\":1,\"call\":1,\"op\":\"get\",\"key\":\"a\"}` for each event; other formats are \
+                 not read",
+            )),
+            events => check_events(text, events, options),
+        },
     }
-    let is_empty = is_empty(text.text);
-    let is_edn = is_empty || edn::begins_with_map(text.text);
-    let events = if is_edn { events::of_records(text)? } else { events::of_lines(text)? };
-    match events.first() {
-        None if !is_edn => Err(text.lines().next().unwrap_or(text).expected(
-            "a history: Jepsen's history.edn, history.txt or jepsen.log, Porcupine's test data, or a line of JSON \
-             such as `{\"client\":1,\"call\":1,\"op\":\"get\",\"key\":\"a\"}` for each event",
-        )),
-        Some(Event { key: Some(_), .. }) => {
-            let model = Kv { initial: Some(options.initial.unwrap_or_default().to_owned()) };
-            Ok((Format::Porcupine, judge(text, &model, &porcupine::history(&events)?, has_answer, options)?))
+}
+
+/// The first call tells the model.
+fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Format, Judgement), ParseError> {
+    match events.iter().find(|event| event.phase == Phase::Invoke) {
+        Some(first) if locks::FUNCTIONS.contains(&first.function) => {
+            if options.initial.is_some() {
+                return Err(first.excerpt.expected("no `--initial` for a lock, which is free at first"));
+            }
+            Ok((Format::Jepsen, judge(text, &Locks, &locks::history(events)?, |op| op.has_answer, options)?))
+        }
+        // A table that became JSON has null in the columns that it does not use.
+        Some(Event { key: Some(key), .. }) if key.text != "nil" => {
+            let initial = Some(options.initial.unwrap_or_default());
+            Ok((Format::Porcupine, check_keys(text, &porcupine::history(events)?, initial, options)?))
         }
         _ => {
-            let (pairs, history) = jepsen::history(&events)?;
+            let (pairs, history) = jepsen::history(events)?;
             let initial = options.initial.map_or(Ok(None), initial_of_register)?;
             let model = Registers { initial, has_versions: pairs.with_version };
             let has_answer = |op: &RegisterOp| *op != op.without_answer();
-            let format = if is_empty { Format::Empty } else { Format::Jepsen };
-            Ok((format, judge(text, &model, &history, has_answer, options)?))
+            Ok((Format::Jepsen, judge(text, &model, &history, has_answer, options)?))
         }
     }
+}
+
+fn check_keys(
+    text: Excerpt,
+    history: &History<KvOp>,
+    initial: Option<&str>,
+    options: Options,
+) -> Result<Judgement, ParseError> {
+    let model = KvAsRead::new(Kv { initial: initial.map(str::to_owned) }, history.calls.iter().map(|call| &call.op));
+    judge(text, &model, history, |op| *op != op.without_answer(), options)
 }
 
 fn initial_of_register(text: &str) -> Result<Value, ParseError> {
@@ -71,12 +110,6 @@ fn initial_of_register(text: &str) -> Result<Value, ParseError> {
 fn is_empty(text: &str) -> bool {
     let text = text.trim();
     text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text).trim().is_empty()
-}
-
-/// Whether the text begins with an object of JSON, perhaps in an array.
-fn is_json(text: &str) -> bool {
-    let text = text.trim_start().trim_start_matches('[').trim_start();
-    text.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
 /// [`check_file`] with only the verdict.

@@ -1,14 +1,21 @@
 //! The text of a file, however it is encoded: UTF-8, UTF-16 with a byte order mark, and either of them compressed with
 //! gzip.
+//!
+//! The log of a Java program has its errors in the encoding of the system. So bytes that are no UTF-8 are kept, and a
+//! format refuses them only in the parts that it reads.
 use std::io::{self, Read};
 
 use flate2::read::MultiGzDecoder;
 
-use crate::excerpt::{Excerpt, ParseError};
+use crate::excerpt::{Excerpt, ParseError, char_of_foreign};
+
+const WEB_PAGE: &str = "a history instead of a web page, such as the file history.edn, or the folder of etcd's report";
 
 /// How files begin that are not read, and what to do.
-const OTHERS: [(&[u8], &str); 5] = [
+const OTHERS: [(&[u8], &str); 7] = [
     (b"JEPSEN", "a text instead of Jepsen's own format, such as the file history.edn in the same folder"),
+    (b"<!", WEB_PAGE),
+    (b"<html", WEB_PAGE),
     (b"PK\x03\x04", "a text instead of a ZIP archive: unpack it first, for example with `unzip -p`"),
     (b"BZh", "a text instead of a file of bzip2: unpack it first, for example with `bzcat`"),
     (b"\xfd7zXZ", "a text instead of a file of xz: unpack it first, for example with `xzcat`"),
@@ -51,10 +58,13 @@ fn characters(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
     if let Some((_, expected)) = OTHERS.iter().find(|(begin, _)| bytes.starts_with(begin)) {
         return Err(start.expected(*expected));
     }
+    if bytes.get(257..262) == Some(b"ustar") && bytes[..257].contains(&0) {
+        return Err(start.expected("a text instead of an archive of tar: unpack it first, for example with `tar -xf`"));
+    }
     let unit: fn([u8; 2]) -> u16 = match bytes[..] {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return utf8(file, bytes),
+        _ => return Ok(utf8(bytes)),
     };
     let (pairs, rest) = bytes[2..].as_chunks();
     let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
@@ -62,21 +72,19 @@ fn characters(file: &str, mut bytes: Vec<u8>) -> Result<String, ParseError> {
     text.ok_or_else(|| start.expected("only whole characters, as the file begins as UTF-16 does"))
 }
 
-fn utf8(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
-    let mut text = String::from_utf8(bytes).map_err(|error| {
-        let (valid, rest) = error.as_bytes().split_at(error.utf8_error().valid_up_to());
-        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count() as u64;
-        let begin = valid.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        let end = rest.iter().position(|byte| *byte == b'\n').unwrap_or(rest.len());
-        let text = String::from_utf8_lossy(&error.as_bytes()[begin..valid.len() + end]);
-        let expected =
-            format!("UTF-8 instead of the byte 0x{:02x}: convert the file, for example with `iconv`", rest[0]);
-        Excerpt { file, line, text: &text }.expected(expected)
-    })?;
+fn utf8(bytes: Vec<u8>) -> String {
+    let mut text = String::from_utf8(bytes).unwrap_or_else(|error| {
+        let mut text = String::with_capacity(error.as_bytes().len());
+        for chunk in error.as_bytes().utf8_chunks() {
+            text.push_str(chunk.valid());
+            text.extend(chunk.invalid().iter().copied().map(char_of_foreign));
+        }
+        text
+    });
     if text.starts_with('\u{feff}') {
         text.drain(..'\u{feff}'.len_utf8());
     }
-    Ok(text)
+    text
 }
 
 #[cfg(test)]

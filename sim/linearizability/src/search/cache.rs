@@ -6,28 +6,30 @@ use std::{
     hash::{BuildHasherDefault, DefaultHasher, Hash},
 };
 
+use super::Meter;
+
 /// A configuration consists of the linearized operations, the linearized pending operations, and the state after them.
 /// The map has the sets of pending operations for each of the other two.
 ///
 /// Invariant: no set in a list contains another one.
 pub struct Cache<S> {
     pending_sets: HashMap<(CompactSet, S), Vec<BitSet>, BuildHasherDefault<DefaultHasher>>,
-    /// The cost of the search: configurations that were tried, and cached ones that they were compared with.
-    pub cost: u64,
 }
 
 impl<S> Default for Cache<S> {
     fn default() -> Self {
-        Cache { pending_sets: HashMap::default(), cost: 0 }
+        Cache { pending_sets: HashMap::default() }
     }
 }
 
 impl<S: Clone + Eq + Hash> Cache<S> {
     /// Adds a configuration. Returns false if the search need not try it, because the cache has the same one or one
     /// that differs only by fewer pending operations.
-    pub fn insert(&mut self, linearized: &BitSet, pending: &BitSet, state: &S) -> bool {
+    pub fn insert(&mut self, linearized: &BitSet, pending: &BitSet, state: &S, meter: &mut Meter) -> bool {
         let known = self.pending_sets.entry((linearized.compact(), state.clone())).or_default();
-        self.cost += 1 + known.len() as u64;
+        meter.add_configurations(1 + usize::from(!known.is_empty()));
+        meter.add_steps(known.len() * pending.words.len() / 4);
+        meter.add_bytes(2 * pending.bytes());
         if known.iter().any(|fewer| fewer.is_subset(pending)) {
             return false;
         }
@@ -73,7 +75,12 @@ impl BitSet {
 
     /// The same set in less memory. Nearly all early operations are linearized and nearly all late ones are not.
     fn compact(&self) -> CompactSet {
-        CompactSet { full_words: self.full_words, rest: self.words[self.full_words..self.used_words].into() }
+        let words = (self.full_words..self.used_words).map(|place| (place, self.words[place]));
+        CompactSet { used_words: self.used_words, not_full: words.filter(|(_, word)| *word != u64::MAX).collect() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        size_of_val(&*self.words)
     }
 
     pub fn contains(&self, number: usize) -> bool {
@@ -85,11 +92,11 @@ impl BitSet {
     }
 }
 
-/// A set with all numbers of its first words, then those in `rest`, and no others.
+/// A set of so many words. All but the listed ones have every number.
 #[derive(PartialEq, Eq, Hash)]
 struct CompactSet {
-    full_words: usize,
-    rest: Box<[u64]>,
+    used_words: usize,
+    not_full: Box<[(usize, u64)]>,
 }
 
 #[cfg(test)]
@@ -106,7 +113,7 @@ mod tests {
     fn a_configuration_with_more_pending_operations_is_not_tried() {
         let mut cache = Cache::default();
         let mut insert = |linearized: &[usize], pending: &[usize], state: char| {
-            cache.insert(&set(linearized), &set(pending), &state)
+            cache.insert(&set(linearized), &set(pending), &state, &mut Meter::new(crate::Budget(0)))
         };
         assert!(insert(&[0, 129], &[1, 64], 'a'));
         assert!(!insert(&[0, 129], &[1, 64], 'a'));

@@ -144,7 +144,8 @@ fn the_initial_value_is_written_as_in_the_file() {
         [None, Some("0"), Some("\"0\"")].map(|initial| verdict(read, initial)),
         ["violation", "linearizable", "violation"]
     );
-    let get = "{:process 0, :type :invoke, :f :get, :key \"a\", :value nil}\n{:process 0, :type :ok, :f :get, :key \"a\", :value \"0\"}";
+    let get = "{:process 0, :type :invoke, :f :get, :key \"a\", :value nil}\n\
+               {:process 0, :type :ok, :f :get, :key \"a\", :value \"0\"}";
     assert_eq!([None, Some("0")].map(|initial| verdict(get, initial)), ["violation", "linearizable"]);
     let get =
         "{\"client\":1,\"call\":1,\"op\":\"get\",\"key\":\"a\"}\n{\"return\":1,\"outcome\":\"ok\",\"value\":\"0\"}";
@@ -188,7 +189,6 @@ fn encodings_are_recognised() {
         let error = decode("h", bytes.into()).unwrap_err().to_string();
         assert!(error.starts_with(message), "{error}");
     }
-    check(b"a\nb \xe9\nc", "h:2: expected UTF-8 instead of the byte 0xe9");
     check(b"\xff\xfe\x00", "h:1: expected only whole characters");
     check(b"JEPSEN\x00", "h:1: expected a text instead of Jepsen's own format, such as the file history.edn");
     check(&cut, "h:1: expected a whole file of gzip");
@@ -225,7 +225,8 @@ fn errors_have_file_line_and_expectation() {
     lines(&["x :invoke :read nil"], "1: expected a process, which is a keyword, a text in quotation marks or a number");
     lines(
         &["18446744073709551616 :invoke :read nil"],
-        "1: expected a process, which is a keyword, a text in quotation marks or a number from 0 to 2^64 - 1, instead of `18446744073709551616`",
+        "1: expected a process, which is a keyword, a text in quotation marks or a number from 0 to 2^64 - 1, \
+         instead of `18446744073709551616`",
     );
     lines(&["0 :invoke :cas 4 5"], "1: expected a pair");
     lines(&["0 :invoke :add 4"], "1: expected the function :read, :write or :cas");
@@ -249,7 +250,8 @@ fn no_damage_makes_the_reader_panic() {
         "[{:index 0 :process 0, :type :invoke, :f :read, :value [nil nil]}\n\
          {:index 1 :process 0, :type :ok, :f :read, :value [2 #{1 {:a (b)}}]}]",
         "0\t:invoke\t:write\t1\n1\t:invoke\t:read\tnil\n0\t:info\t:write\t1\t:timeout\n1\t:ok\t:read\t1\n",
-        "{:process 0, :type :invoke, :f :put, :key \"7\", :value \"é\"}\n{:process 0, :type :fail, :f :put, :key \"7\"}\n",
+        "{:process 0, :type :invoke, :f :put, :key \"7\", :value \"é\"}\n\
+         {:process 0, :type :fail, :f :put, :key \"7\"}\n",
         "{\"client\":1,\"call\":1,\"op\":\"get\",\"key\":\"a\"}\n{\"return\":1,\"outcome\":\"ok\",\"value\":null}\n",
     ];
     const PIECES: &[u8] = b"{}[]()#_:\"\\;,^ \n\t0N-\xc3\xff";

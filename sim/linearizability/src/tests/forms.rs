@@ -80,7 +80,8 @@ fn whole_operations_without_times_need_an_order() {
 fn log(operations: &[(u8, u8, &str, &str, [&str; 2])]) -> String {
     let lines = |(client, call, op, value, [called, ended]): &(u8, u8, &str, &str, [&str; 2])| {
         format!(
-            "{{\"client\":{client},\"call\":{call},\"op\":\"{op}\",\"key\":\"k\",\"value\":\"{value}\",\"time\":{called}}}\n\
+            "{{\"client\":{client},\"call\":{call},\"op\":\"{op}\",\"key\":\"k\",\"value\":\"{value}\",\
+             \"time\":{called}}}\n\
              {{\"return\":{call},\"outcome\":\"ok\",\"value\":\"{value}\",\"time\":{ended}}}\n"
         )
     };
@@ -169,8 +170,10 @@ fn durations_and_numbers_of_calls_are_not_taken_for_times() {
 
 #[test]
 fn joined_records_need_an_order_unless_they_have_an_index() {
-    let records = "{:process 0, :type :invoke, :f :write, :value 1, :time 30}\n{:process 0, :type :ok, :f :write, :value 1, :time 40}\n\
-                   {:process 1, :type :invoke, :f :read, :time 10}\n{:process 1, :type :ok, :f :read, :value nil, :time 20}\n";
+    let records = "{:process 0, :type :invoke, :f :write, :value 1, :time 30}\n\
+                   {:process 0, :type :ok, :f :write, :value 1, :time 40}\n\
+                   {:process 1, :type :invoke, :f :read, :time 10}\n\
+                   {:process 1, :type :ok, :f :read, :value nil, :time 20}\n";
     check(records, "h:3: expected no time that goes back");
     assert_eq!(outcome(records, Some(Order::Time)), "linearizable");
     check(&records.replace('}', ", :index 0}"), "violation");
@@ -186,8 +189,10 @@ fn clients_may_have_names() {
     check(&stale(":writer", "0"), "violation");
     check(&stale("\"w\"", ":r"), "violation");
     check(&stale(":nemesis", "0"), "linearizable");
-    let records = "{:process :w, :type :invoke, :f :put, :key \"k\", :value \"x\"}\n{:process :w, :type :ok, :f :put, :key \"k\", :value \"x\"}\n\
-                   {:process \"r 1\", :type :invoke, :f :get, :key \"k\"}\n{:process \"r 1\", :type :ok, :f :get, :key \"k\", :value \"\"}";
+    let records = "{:process :w, :type :invoke, :f :put, :key \"k\", :value \"x\"}\n\
+                   {:process :w, :type :ok, :f :put, :key \"k\", :value \"x\"}\n\
+                   {:process \"r 1\", :type :invoke, :f :get, :key \"k\"}\n\
+                   {:process \"r 1\", :type :ok, :f :get, :key \"k\", :value \"\"}";
     check(records, "violation");
     check(
         "{\"client\":\"ann\",\"call\":\"a-1\",\"op\":\"get\",\"key\":\"k\"}\n{\"return\":\"a-1\",\"outcome\":\"ok\"}",
@@ -251,7 +256,8 @@ fn a_history_with_nothing_to_decide_is_undecided() {
 #[test]
 fn each_operation_is_counted_once() {
     let text = "0 :invoke :write [7 1]\n0 :ok :write [7 1]\n0 :invoke :read [8 nil]\n0 :ok :read [8 nil]\n\
-                1 :invoke :cas [7 [2 3]]\n1 :fail :cas [7 [2 3]]\n1 :invoke :write [7 4]\n1 :info :write [7 4]\n2 :invoke :read [7 nil]\n";
+                1 :invoke :cas [7 [2 3]]\n1 :fail :cas [7 [2 3]]\n1 :invoke :write [7 4]\n1 :info :write [7 4]\n\
+                2 :invoke :read [7 nil]\n";
     let shown = "5 operations of 3 clients on 2 keys: 2 ok, 1 failed, 1 unknown, 1 without an end; 1 answer to check";
     assert_eq!(judgement(text).counts.to_string(), shown);
 }

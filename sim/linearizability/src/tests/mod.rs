@@ -20,8 +20,11 @@ use crate::{
     *,
 };
 
+mod brought;
+mod etcd;
 mod files;
 mod forms;
+mod random;
 
 fn fixture(path: &str) -> String {
     let histories = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/histories"));
@@ -347,22 +350,23 @@ fn a_violation_shows_what_does_not_fit() {
 
 #[test]
 fn a_violation_counts_more_than_an_exhausted_budget() {
-    let text = fixture("kv/c10-bad.txt");
-    let (_, verdict) = check_text("h", &text, None, Some(Budget(1))).unwrap();
+    let (_, verdict) = check_text("h", &fixture("kv/c10-ok.txt"), None, Some(Budget(1))).unwrap();
     assert_eq!(name(&verdict), "undecided");
     // The search of key a exceeds the budget. Key b has a violation.
-    let mut lines: Vec<String> =
-        (1..=20).map(|n| format!(r#"{{"client":1,"call":{n},"op":"append","key":"a","value":"{n}"}}"#)).collect();
+    let call = |n| format!(r#"{{"client":1,"call":{n},"op":"append","key":"a","value":"{n}"}}"#);
+    let mut lines: Vec<String> = (1..=20).map(call).collect();
+    lines.extend((1..=20).map(|n| format!(r#"{{"return":{n},"outcome":"ok"}}"#)));
     lines.push(r#"{"client":1,"call":21,"op":"get","key":"a"}"#.into());
-    lines.push(r#"{"return":21,"outcome":"ok","value":"none of it"}"#.into());
+    lines.push(r#"{"return":21,"outcome":"ok","value":"none of it but 1"}"#.into());
     let (_, verdict) = check_text("h", &lines.join("\n"), None, Some(SMALL)).unwrap();
-    let why = "the search of key a reached its limit of 20000 configurations at event 22".to_owned();
-    assert_eq!(verdict, Verdict::Undecided { why });
+    let why = "the search of key a reached its limit of 20000 configurations at event 42; raise it, for example with \
+               `--limit 1000000`";
+    assert_eq!(verdict, Verdict::Undecided { why: why.to_owned() });
     lines.push(r#"{"client":1,"call":22,"op":"get","key":"b"}"#.into());
     lines.push(r#"{"return":22,"outcome":"ok","value":"c"}"#.into());
     let (_, verdict) = check_text("h", &lines.join("\n"), None, Some(SMALL)).unwrap();
     let Verdict::Violation(violation) = verdict else { panic!("{verdict:?}") };
-    assert_eq!((violation.partition.as_deref(), violation.at), (Some("b"), 24));
+    assert_eq!((violation.partition.as_deref(), violation.at), (Some("b"), 44));
 }
 
 /// Tries all orders of the operations that returned and of any pending ones. A linearization has only right answers,

@@ -1,15 +1,12 @@
-//! The sequential models of registers and of a key-value store.
-//!
-//! - [`Registers`] hold values of any kind: read, write, compare-and-set. There is one, or one for each key.
-//! - [`Kv`] has keys with text values: get, put, append, compare-and-set, delete.
-//!
-//! Each key is a partition of its own, so a state is that of one key.
+//! Registers that hold values of any kind: read, write, compare-and-set. There is one, or one for each key.
 use std::{fmt, sync::Arc};
 
-use crate::operation::Model;
-
-/// The answer that the client got; `None` if it got none. Then any answer is right, and only the effect matters.
-pub type Answer<T> = Option<T>;
+use super::{
+    Answer,
+    impossible::{Access, Write, impossible_read},
+    is_right, show_answer, swapped_text,
+};
+use crate::operation::{Effect, Impossible, Model, Operation};
 
 /// The value of a register, such as `4` or `"a"`; `None` for nil. Equal values have equal texts.
 pub type Value = Option<Arc<str>>;
@@ -103,6 +100,26 @@ impl Model for Registers {
         op.key.as_deref()
     }
 
+    fn effect(&self, op: &RegisterOp) -> Effect {
+        match &op.action {
+            RegisterAction::Read { .. } | RegisterAction::Cas { swapped: Some(false), .. } => Effect::None,
+            RegisterAction::Write { .. } if !self.has_versions => Effect::Overwrite,
+            _ => Effect::Other,
+        }
+    }
+
+    fn is_too_late(&self, state: &RegisterState, op: &RegisterOp) -> bool {
+        op.version.zip(state.version).is_some_and(|(answered, present)| answered < present)
+    }
+
+    fn impossible(&self, operations: &[&Operation<RegisterOp>]) -> Option<Impossible> {
+        impossible_read(self.initial.as_deref(), operations, |op| match &op.action {
+            RegisterAction::Read { result } => Access::read(result.as_ref().map(Option::as_deref)),
+            RegisterAction::Write { value } => Access::write(Write::Value(value.as_deref())),
+            RegisterAction::Cas { from, to, swapped } => Access::cas(from.as_deref(), to.as_deref(), *swapped),
+        })
+    }
+
     fn expected(&self, state: &RegisterState, op: &RegisterOp) -> String {
         let value = nil_or(&state.value);
         let version = state.version.map_or_else(String::new, |version| format!(" in version {version}"));
@@ -116,124 +133,8 @@ impl Model for Registers {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct KvOp {
-    pub key: String,
-    pub action: KvAction,
-}
-
-/// `None` stands for the value of a key that does not exist.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum KvAction {
-    Get {
-        result: Answer<Option<String>>,
-    },
-    Put {
-        value: String,
-    },
-    /// Creates the key if it does not exist.
-    Append {
-        value: String,
-    },
-    /// Compare-and-set. From nil, it creates the key. To nil, it deletes the key.
-    Cas {
-        from: Option<String>,
-        to: Option<String>,
-        swapped: Answer<bool>,
-    },
-    Delete,
-}
-
-impl KvOp {
-    /// The same operation without its answer.
-    pub fn without_answer(&self) -> KvOp {
-        let mut call = self.clone();
-        match &mut call.action {
-            KvAction::Get { result } => *result = None,
-            KvAction::Cas { swapped, .. } => *swapped = None,
-            KvAction::Put { .. } | KvAction::Append { .. } | KvAction::Delete => {}
-        }
-        call
-    }
-}
-
-impl fmt::Display for KvOp {
-    fn fmt(&self, f: &mut fmt::Formatter) -> fmt::Result {
-        let key = &self.key;
-        match &self.action {
-            KvAction::Get { result } => write!(f, "get {key} -> {}", show_answer(result, quoted)),
-            KvAction::Put { value } => write!(f, "put {key} {value:?}"),
-            KvAction::Append { value } => write!(f, "append {key} {value:?}"),
-            KvAction::Cas { from, to, swapped } => {
-                let (from, to) = (quoted(from), quoted(to));
-                write!(f, "cas {key} {from} to {to} -> {}", show_answer(swapped, swapped_text))
-            }
-            KvAction::Delete => write!(f, "delete {key}"),
-        }
-    }
-}
-
-/// Keys with text values. `initial` is the first value of every key.
-#[derive(Debug, Clone, Default)]
-pub struct Kv {
-    pub initial: Option<String>,
-}
-
-impl Model for Kv {
-    type State = Option<String>;
-    type Op = KvOp;
-
-    fn initial(&self) -> Option<String> {
-        self.initial.clone()
-    }
-
-    fn step(&self, state: &Option<String>, op: &KvOp) -> Option<Option<String>> {
-        match &op.action {
-            KvAction::Get { result } => is_right(result.as_ref(), state).then(|| state.clone()),
-            KvAction::Put { value } => Some(Some(value.clone())),
-            KvAction::Append { value } => Some(Some(state.clone().unwrap_or_default() + value)),
-            KvAction::Cas { from, to, swapped } => {
-                let swaps = state == from;
-                let next = if swaps { to } else { state };
-                is_right(swapped.as_ref(), &swaps).then(|| next.clone())
-            }
-            KvAction::Delete => Some(None),
-        }
-    }
-
-    fn partition<'a>(&self, op: &'a KvOp) -> Option<&'a str> {
-        Some(&op.key)
-    }
-
-    fn expected(&self, state: &Option<String>, op: &KvOp) -> String {
-        match &op.action {
-            KvAction::Cas { from, .. } => {
-                format!("{}, as the value is {}", swapped_text(&(state == from)), quoted(state))
-            }
-            _ => quoted(state),
-        }
-    }
-}
-
-/// Whether the client got the right answer, or none.
-fn is_right<T: PartialEq>(answer: Option<&T>, right: &T) -> bool {
-    answer.is_none_or(|answer| answer == right)
-}
-
-fn show_answer<T>(answer: &Answer<T>, show: impl Fn(&T) -> String) -> String {
-    answer.as_ref().map_or_else(|| "unknown".to_owned(), show)
-}
-
 fn nil_or(value: &Value) -> String {
     value.as_deref().unwrap_or("nil").to_owned()
-}
-
-fn quoted(value: &Option<String>) -> String {
-    value.as_ref().map_or_else(|| "nil".to_owned(), |value| format!("{value:?}"))
-}
-
-fn swapped_text(swapped: &bool) -> String {
-    if *swapped { "swapped" } else { "not swapped" }.to_owned()
 }
 
 #[cfg(test)]
@@ -291,31 +192,6 @@ mod tests {
     }
 
     #[test]
-    fn a_key_accepts_only_right_answers() {
-        #[track_caller]
-        fn check(state: Option<&str>, action: KvAction, next: Option<Option<&str>>) {
-            let op = KvOp { key: "a".into(), action };
-            let model = Kv::default();
-            let got = model.step(&state.map(Into::into), &op);
-            assert_eq!(got.as_ref().map(|value| value.as_deref()), next, "{op}");
-            assert!(model.step(&state.map(Into::into), &op.without_answer()).is_some(), "{op}");
-        }
-        use KvAction::{Append, Cas, Delete, Get, Put};
-        let text = |value: &str| Some(value.to_owned());
-        check(None, Get { result: Some(None) }, Some(None));
-        check(None, Get { result: Some(text("")) }, None); // a missing key is not an empty value
-        check(Some("x"), Get { result: Some(text("x")) }, Some(Some("x")));
-        check(Some("x"), Put { value: "y".into() }, Some(Some("y")));
-        check(Some("x"), Append { value: "y".into() }, Some(Some("xy")));
-        check(None, Append { value: "y".into() }, Some(Some("y")));
-        check(Some("x"), Delete, Some(None));
-        check(None, Cas { from: None, to: text("y"), swapped: Some(true) }, Some(Some("y")));
-        check(Some("x"), Cas { from: None, to: text("y"), swapped: Some(true) }, None);
-        check(Some("x"), Cas { from: text("x"), to: None, swapped: Some(true) }, Some(None));
-        check(Some("x"), Cas { from: text("y"), to: None, swapped: Some(false) }, Some(Some("x")));
-    }
-
-    #[test]
     fn operations_and_right_answers_are_readable() {
         let cas = RegisterOp { key: None, action: cas("1", "2", true), version: None };
         assert_eq!(cas.to_string(), "cas 1 to 2 -> swapped");
@@ -323,8 +199,5 @@ mod tests {
         assert_eq!(RegisterOp { key: Some("7".into()), ..cas.clone() }.to_string(), "key 7: cas 1 to 2 -> swapped");
         let registers = Registers::default();
         assert_eq!(registers.expected(&registers.initial(), &cas), "not swapped, as the value is nil");
-        let get = KvOp { key: "a".into(), action: KvAction::Get { result: Some(Some("x".into())) } };
-        assert_eq!(get.to_string(), r#"get a -> "x""#);
-        assert_eq!(Kv::default().expected(&None, &get), "nil");
     }
 }

@@ -1,0 +1,48 @@
+//! What the answers of a history tell of the write that made each revision.
+//!
+//! A report may have hundreds of writes without an answer, and any of them could have made any revision. But an answer
+//! that shows a key with the revision of its last change has named the write of that revision. If the history is
+//! linearizable, such answers are right. So a search that obeys them loses no linearization.
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::op::{Change, EtcdOp};
+
+#[derive(Default)]
+pub struct Writers {
+    /// The changes that each revision is said to have made.
+    changes: BTreeMap<i64, Vec<Change>>,
+    /// For each put that only one operation has: the revisions that it is said to have made.
+    revisions: BTreeMap<Change, BTreeSet<i64>>,
+}
+
+impl Writers {
+    /// `said` has changes with their revisions.
+    pub fn new<'a>(history: impl Iterator<Item = &'a EtcdOp>, said: impl Iterator<Item = (Change, i64)>) -> Writers {
+        let mut counts = BTreeMap::<Change, usize>::new();
+        for put in history.flat_map(EtcdOp::actions).filter_map(|action| action.change(|_| false)) {
+            *counts.entry(put).or_default() += 1;
+        }
+        let mut writers = Writers::default();
+        for (change, revision) in said.collect::<BTreeSet<_>>() {
+            if counts.get(&change) == Some(&1) {
+                writers.revisions.entry(change.clone()).or_default().insert(revision);
+            }
+            writers.changes.entry(revision).or_default().push(change);
+        }
+        writers
+    }
+
+    /// Whether a write with these changes may have made the revision. If answers contradict each other, each one is
+    /// believed, so that the search fails at one of them.
+    pub fn allow(&self, changes: &[Change], revision: i64) -> bool {
+        let fits = |change| self.revisions.get(change).is_none_or(|revisions| revisions.contains(&revision));
+        self.changes.get(&revision).is_none_or(|said| changes.iter().any(|change| said.contains(change)))
+            && changes.iter().all(fits)
+    }
+}
+
+/// The changes that an answer shows, with their revisions.
+pub fn said_by(op: &EtcdOp) -> impl Iterator<Item = (Change, i64)> {
+    let read = op.found().filter_map(|found| Some(((found.key.clone(), Some(found.value.clone()?)), found.modified)));
+    read.chain(op.changes().filter_map(|change| Some((change, op.revision()?))))
+}

@@ -1,0 +1,32 @@
+//! The sequential models: registers, a key-value store, locks, and etcd.
+//!
+//! In all but the last, each key is a partition of its own, so a state is that of one key.
+pub mod etcd;
+mod impossible;
+mod kv;
+mod lock;
+mod register;
+
+#[cfg(test)]
+pub use self::register::RegisterState;
+pub use self::{
+    kv::{Kv, KvAction, KvAsRead, KvOp},
+    lock::{LockOp, Locks},
+    register::{RegisterAction, RegisterOp, Registers, Value},
+};
+
+/// The answer that the client got; `None` if it got none. Then any answer is right, and only the effect matters.
+pub type Answer<T> = Option<T>;
+
+/// Whether the client got the right answer, or none.
+fn is_right<T: PartialEq>(answer: Option<&T>, right: &T) -> bool {
+    answer.is_none_or(|answer| answer == right)
+}
+
+fn show_answer<T>(answer: &Answer<T>, show: impl Fn(&T) -> String) -> String {
+    answer.as_ref().map_or_else(|| "unknown".to_owned(), show)
+}
+
+fn swapped_text(swapped: &bool) -> String {
+    if *swapped { "swapped" } else { "not swapped" }.to_owned()
+}
