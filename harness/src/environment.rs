@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use detcd_sim_core::scenario::Scenario;
+use detcd_sim_core::{report::program, scenario::Scenario};
 
 /// Names the only seed to run.
 const SEED: &str = "DETCD_SEED";
@@ -81,7 +81,7 @@ impl Replay {
 
 impl fmt::Display for Replay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={} cargo test", self.variable, self.value)?;
+        write!(f, "{}={} cargo test", self.variable, program::quote(&self.value))?;
         self.test.iter().try_for_each(|test| write!(f, " {test} -- {}", options().join(" ")))
     }
 }
@@ -95,6 +95,12 @@ fn options() -> &'static [&'static str] {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_of_a_file_is_one_word_of_the_command() {
+        let command = Replay::of_file(Path::new("my runs/repro.toml")).to_string();
+        assert!(command.starts_with("DETCD_REPRO='my runs/repro.toml' cargo test"), "{command}");
+    }
 
     #[test]
     fn a_range_without_seeds_is_a_mistake() {

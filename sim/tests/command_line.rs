@@ -204,11 +204,33 @@ fn a_verdict_has_counts_and_is_undecided_without_an_answer() {
 }
 
 #[test]
+fn a_report_of_etcds_robustness_tests_is_checked_as_a_whole() {
+    let report = folder("robustness");
+    let write = |client: &str, input: &str, output: &str, at: u64| {
+        let file = report.join(client).join("operations.json");
+        fs::create_dir_all(report.join(client)).expect("it can be created");
+        let object = format!(r#"{{"ClientId":1,"Input":{input},"Call":{at},"Output":{output},"Return":{}}}"#, at + 1);
+        fs::write(&file, object).expect("it can be written");
+        file.display().to_string()
+    };
+    let put = r#"{"Type":"txn","Txn":{"OperationsOnSuccess":[{"Type":"put-operation","Put":{"Key":"a"}}]}}"#;
+    let get = r#"{"Type":"range","Range":{"Start":"a"},"Txn":null}"#;
+    let check = |path: &str| cargo_sim(&["check-history", path]).status.code();
+    let nothing = r#"{"Range":{"KVs":[],"Count":0},"Revision":1}"#;
+    write("client-1", put, r#"{"Txn":{"Results":[{}]},"Revision":2}"#, 10);
+    let file = write("client-2", get, nothing, 5);
+    assert_eq!(check(&report.display().to_string()), Some(0));
+    assert_eq!(check(&file), Some(64), "the other clients are missing");
+    write("client-2", get, nothing, 20);
+    assert_eq!(check(&report.display().to_string()), Some(1));
+}
+
+#[test]
 fn options_change_the_limit_and_the_initial_value() {
     let read = "0 :invoke :read nil\n0 :ok :read 0\n";
     check_history(&[], read, 1);
     check_history(&["--initial", "0"], read, 0);
-    check_history(&["--initial", "0", "--limit", "0"], read, 2);
+    assert!(check_history(&["--initial", "0", "--limit", "0"], read, 2).contains("with `--limit 1000000`"));
 }
 
 /// The bug strikes after the second election. Of dozens of faults only one causes that, so the smallest run is known.

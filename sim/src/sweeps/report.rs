@@ -62,7 +62,7 @@ pub fn markdown(totals: &Totals) -> String {
     for ((result, Failure { checker, cause }), group) in &totals.groups {
         let result = if *result == RunResult::Violated { "**violated**" } else { "undecided" };
         let cause = cause.replace('|', "\\|");
-        let replay = group.smallest().replay();
+        let replay = group.smallest().replay().replace('|', "\\|");
         // Writing to a String cannot fail.
         let _ = writeln!(out, "| {result} | {checker} | {cause} | {} | `{replay}` |", group.runs);
     }
@@ -104,7 +104,8 @@ pub fn annotations(totals: &Totals) -> String {
         let summary = group.smallest();
         let text = format!("{failure} ({})\n{}\n{}", runs_of(group), summary.replay(), why(summary));
         let title = failure.checker.replace([',', ':'], " ");
-        out += &format!("::{level} file={},title={title}::{}\n", summary.scenario, escape(&text));
+        let file = escape(&summary.scenario).replace(':', "%3A").replace(',', "%2C");
+        out += &format!("::{level} file={file},title={title}::{}\n", escape(&text));
     }
     out
 }

@@ -302,15 +302,28 @@ fn rare_node_event(event: &NodeEvent) -> String {
     }
 }
 
-/// The id in the description of a fault, such as `kill/1`.
+/// The id and the targets in the description of a fault: `NAME/NUMBER [KIND] on TARGETS [(DETAILS)]`. The name is the
+/// user's and may be any text, so the description is read from its end. The faults that a test injects have no id.
+fn parts_of_fault(fault: &str) -> Option<(&str, &str)> {
+    fault.rmatch_indices('/').find_map(|(slash, _)| {
+        let (number, rest) = fault[slash + 1..].split_once(' ')?;
+        number.parse::<u64>().ok()?;
+        let targets = rest.strip_prefix("on ").or_else(|| rest.split_once(' ')?.1.strip_prefix("on "))?;
+        Some((&fault[..slash + 1 + number.len()], targets))
+    })
+}
+
+/// The id in the description of a fault, such as `kill/1`. Without an id it is the kind.
 pub fn id_of_fault(fault: &str) -> &str {
-    fault.split(' ').next().unwrap_or(fault)
+    parts_of_fault(fault).map_or_else(|| fault.split(' ').next().unwrap_or(fault), |(id, _)| id)
 }
 
 /// The nodes or programs in the description of a fault, such as `f1/1 kill on n2 n3 (torn = true)`.
 pub fn targets_of_fault(fault: &str) -> impl Iterator<Item = &str> {
-    let targets = fault.split_once(" on ").map_or("", |(_, targets)| targets);
-    targets.split_whitespace().take_while(|word| !word.starts_with('('))
+    let targets = parts_of_fault(fault).map(|(_, targets)| targets);
+    // A test injects a fault into one machine, and may give that any name.
+    let machine = fault.split_once(" on ").map(|(_, machine)| machine).filter(|_| targets.is_none());
+    targets.unwrap_or_default().split_whitespace().take_while(|word| !word.starts_with('(')).chain(machine)
 }
 
 pub fn nodes_of_fault(fault: &str) -> impl Iterator<Item = NodeNumber> {
@@ -427,6 +440,12 @@ mod tests {
         let applied = NodeEvent::Applied { index, term, request, revision, digest: Default::default() };
         check(&node(applied), "n3 applies entry 7 with request ff, revision 5");
         assert_eq!(nodes_of_fault("f1/1 kill on n2 n3 (torn = true)").collect::<Vec<_>>(), [2, 3].map(NodeNumber));
+        for name in ["f1", "leader dies", "cut on n1 (slow)", "1/2 loss on n1", ""] {
+            let fault = format!("{name}/7 kill on n2 n3 (torn = true)");
+            assert_eq!(id_of_fault(&fault), format!("{name}/7"));
+            assert_eq!(targets_of_fault(&fault).collect::<Vec<_>>(), ["n2", "n3"]);
+        }
+        assert_eq!(targets_of_fault("pause on worker 1").collect::<Vec<_>>(), ["worker 1"]);
         assert_eq!(trace(TraceId(OpId::new(4, 6).0)), "c4#6");
         assert_eq!(trace(TraceId(CHANGE_TRACE | 2)), "change 2");
         check(&Event::Return { op: OpId::new(4, 6), outcome: Outcome::Failed("no".into()) }, "c4 c4#6 fails: no");

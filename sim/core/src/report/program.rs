@@ -1,5 +1,5 @@
 //! How the user starts this program.
-use std::{env, path::PathBuf, process::Command, sync::OnceLock};
+use std::{env, fmt::Display, path::PathBuf, process::Command, sync::OnceLock};
 
 /// Set by a program whose runs differ from those of `cargo sim`, so that it is named in the commands that replay them.
 pub static OTHER_NAME: OnceLock<&str> = OnceLock::new();
@@ -11,6 +11,13 @@ pub fn name() -> &'static str {
     }
     // Cargo sets this for the programs that it runs.
     if env::var_os("CARGO").is_some() { "cargo sim" } else { "detcd-sim" }
+}
+
+/// An argument of a printed command, such as the name of a file, in a form that a POSIX shell reads as one word.
+pub fn quote(argument: impl Display) -> String {
+    let text = argument.to_string();
+    let is_plain = !text.is_empty() && text.chars().all(|char| char.is_alphanumeric() || "-_./:,+@%".contains(char));
+    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Starts this very program once more, also if its file has been replaced by another build.

@@ -60,6 +60,6 @@ pub fn folder(summary: &Summary) -> String {
     let name = name.trim_start_matches('/').replace('/', "-");
     let name = if summary.is_served { format!("serve-{}", name.replace("--members ", "")) } else { name };
     let bug = summary.bug.as_ref().map(|bug| format!("-{bug}")).unwrap_or_default();
-    let options = summary.options.replace(" --", "-").replace([' ', '/'], "-");
+    let options = summary.options.replace(" --", "-").replace([' ', '/'], "-").replace(['\'', '\\'], "");
     format!("{name}-{}{bug}{options}", summary.seed)
 }

@@ -242,7 +242,11 @@ impl PlannedFault {
     /// The fault as an entry of a scenario's `faults`. With the same seed, the entry is this fault, with all its random
     /// choices.
     pub fn to_toml(&self) -> String {
-        let mut text = format!("{{ name = '{}', kind = '{}', on = '{}'", self.id, self.fault.kind(), self.on());
+        let id = self.id.to_string();
+        // A literal string of TOML has no escapes.
+        let is_literal = !id.contains(|char: char| char == '\'' || char.is_control());
+        let name = if is_literal { format!("'{id}'") } else { toml::Value::from(id).to_string() };
+        let mut text = format!("{{ name = {name}, kind = '{}', on = '{}'", self.fault.kind(), self.on());
         match self.start {
             Start::At(at) => text += &format!(", at_ms = [{}]", at.as_millis()),
             Start::When { trigger, by, from, until } => {
@@ -260,7 +264,7 @@ impl PlannedFault {
 impl PlannedId {
     /// The id of the first fault of an entry with this name. An entry named `power_loss/3` stands for the third fault of
     /// `power_loss`.
-    fn first_of(entry: &str) -> PlannedId {
+    pub(super) fn first_of(entry: &str) -> PlannedId {
         let parts = entry.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse().ok()?)));
         let (name, number) = parts.unwrap_or((entry, 1));
         PlannedId { name: name.to_owned(), number }

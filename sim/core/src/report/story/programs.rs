@@ -51,18 +51,21 @@ fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterato
         Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,
         _ => "",
     };
-    let mut left: BTreeMap<_, _> = why.split([' ', ',']).map(|word| (word, PRINTED_SHOWN)).collect();
+    let words = format!(" {} ", why.replace(',', " "));
+    let shown = move |program: &str| if words.contains(&format!(" {program} ")) { PRINTED_SHOWN } else { 0 };
+    let mut left = BTreeMap::new();
     // The last event is the one that fails.
     before.iter().rev().skip(1).filter(move |stamped| match &stamped.event {
         Event::Program {
             program,
             what: ProgramEvent::Entered { .. } | ProgramEvent::Wrote { .. } | ProgramEvent::Applied { .. },
         } => {
-            left.remove(&**program);
+            left.insert(&**program, 0);
             false
         }
         Event::Program { program, what: ProgramEvent::Printed { line } } if !line.contains(MARK) => {
-            left.get_mut(&**program).filter(|left| **left > 0).map(|left| *left -= 1).is_some()
+            let left = left.entry(&**program).or_insert_with(|| shown(program));
+            left.checked_sub(1).map(|fewer| *left = fewer).is_some()
         }
         _ => false,
     })
