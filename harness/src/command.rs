@@ -1,61 +1,65 @@
-//! An unchanged binary that a test starts.
+//! A test describes an unchanged binary with a [`Command`].
 use std::{fmt::Display, path::Path};
 
 use detcd_sim_core::programs::{OnExit, ProgramOptions};
 
-/// What [`World::start_command`](crate::World::start_command) starts.
+/// A `Command` describes the binary that [`World::start_command`](crate::World::start_command) starts.
 ///
-/// In arguments and variables, `{endpoints}` is replaced by the members' URLs with commas between them, `{name}` by the name of the
-/// machine and `{address}` by its address. The first two are also in `DETCD_ENDPOINTS` and `DETCD_NAME`.
+/// Arguments and environment variables may contain placeholders. `{endpoints}` becomes the members' URLs, separated by
+/// commas, `{name}` the name of the machine, and `{address}` its IP address. The first two are also available as
+/// `DETCD_ENDPOINTS` and `DETCD_NAME`.
 ///
-/// The run fails if the program panics, and by default if it ends.
+/// By default the run fails if the program panics or exits.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct Command(ProgramOptions);
 
 impl Command {
-    /// A name without a slash is looked for in `PATH`.
+    /// Names the program to run. A name without a slash is looked up in `PATH`.
     pub fn new(program: impl AsRef<Path>) -> Command {
         Command(ProgramOptions::new(program.as_ref().display().to_string()))
     }
 
+    /// Adds an argument.
     pub fn arg(self, argument: impl Display) -> Command {
         self.args([argument])
     }
 
+    /// Adds several arguments.
     pub fn args(mut self, arguments: impl IntoIterator<Item = impl Display>) -> Command {
         self.0.command.extend(arguments.into_iter().map(|argument| argument.to_string()));
         self
     }
 
-    /// The program inherits no variable.
+    /// Sets an environment variable. The program inherits none from the test.
     pub fn env(mut self, name: impl Display, value: impl Display) -> Command {
         self.0.env.insert(name.to_string(), value.to_string());
         self
     }
 
-    /// Copies a file or a folder into the working directory, which is empty otherwise. The directory outlives restarts.
+    /// Copies a file or a directory into the program's working directory, which starts empty and survives restarts.
     pub fn file(mut self, path: impl AsRef<Path>) -> Command {
         self.0.files.push(path.as_ref().display().to_string());
         self
     }
 
-    /// The program may end with one of these codes. It stays down until [`Machine::restart`](crate::Machine::restart).
+    /// Allows the program to exit with one of these codes. It then stays down until
+    /// [`Machine::restart`](crate::Machine::restart) is called.
     pub fn may_exit(self, codes: impl IntoIterator<Item = u8>) -> Command {
         self.on_exit(OnExit::Stay, codes)
     }
 
-    /// The program must have ended with one of these codes when the test does.
+    /// Requires that the program has exited with one of these codes by the end of the test.
     pub fn must_exit(self, codes: impl IntoIterator<Item = u8>) -> Command {
         self.on_exit(OnExit::Done, codes)
     }
 
-    /// The program may end with one of these codes, and starts again after a second.
+    /// Allows the program to exit with one of these codes, and restarts it one second later.
     pub fn restarts_after(self, codes: impl IntoIterator<Item = u8>) -> Command {
         self.on_exit(OnExit::Restart, codes)
     }
 
-    /// The program may print the report of a panic.
+    /// Allows the program to print a panic message without failing the run.
     pub fn may_panic(self) -> Command {
         Command(ProgramOptions { may_panic: true, ..self.0 })
     }

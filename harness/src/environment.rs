@@ -1,4 +1,4 @@
-//! The variables that choose the runs of a test, and the command that repeats one.
+//! Environment variables choose the runs of a test. This module reads them, and builds the command that repeats a run.
 use std::{
     env, fmt, fs,
     ops::RangeInclusive,
@@ -9,19 +9,19 @@ use std::{
 
 use detcd_sim_core::{report::program, scenario::Scenario};
 
-/// Names the only seed to run.
+/// This variable names the only seed to run.
 const SEED: &str = "DETCD_SEED";
-/// Names the first and the last seed to run.
+/// This variable names the first and the last seed to run.
 const SEEDS: &str = "DETCD_SEEDS";
-/// Names a file that repeats a run.
+/// This variable names a repro file to run.
 const REPRO: &str = "DETCD_REPRO";
 
-/// The file that the environment asks to repeat.
+/// Returns the repro file that the environment names.
 pub fn repro_file() -> Option<PathBuf> {
     env::var_os(REPRO).map(PathBuf::from)
 }
 
-/// The scenario that repeats a run, and its seed.
+/// Returns the scenario and the seed of a repro file.
 pub fn read_repro(file: &Path) -> (Scenario, RangeInclusive<u64>) {
     let name = file.display();
     let text = fs::read_to_string(file).unwrap_or_else(|error| panic!("{REPRO}={name}: cannot read the file: {error}"));
@@ -31,7 +31,7 @@ pub fn read_repro(file: &Path) -> (Scenario, RangeInclusive<u64>) {
     (scenario, seed..=seed)
 }
 
-/// The seeds that the environment asks for.
+/// Returns the seeds that the environment asks for.
 pub fn seeds() -> Option<RangeInclusive<u64>> {
     if let Ok(text) = env::var(SEED) {
         let seed = text.parse().unwrap_or_else(|_| panic!("{SEED}={text}: expected the number of a seed, such as 7"));
@@ -47,12 +47,13 @@ fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
     Some(first.parse().ok()?..=last.parse().ok()?).filter(|seeds| !seeds.is_empty())
 }
 
-/// The full path of the test that runs, which its thread has for a name. A test that is a program of its own runs in `main`.
+/// Returns the full path of the running test, which libtest gives to its thread as a name. A test without libtest's
+/// harness runs in the thread `main`, and has no name.
 pub fn test_name() -> Option<String> {
     thread::current().name().filter(|name| *name != "main").map(str::to_owned)
 }
 
-/// The command that repeats one run of the test, and runs no other test.
+/// A `Replay` is the command that repeats one run of this test, and runs no other test.
 pub struct Replay {
     variable: &'static str,
     value: String,
@@ -68,7 +69,7 @@ impl Replay {
         Replay { variable: REPRO, value: file.display().to_string(), test: test_name() }
     }
 
-    /// What cargo starts for this command.
+    /// Returns the process that cargo would start for this command.
     pub fn process(&self) -> Result<Command, String> {
         let test = self.test.as_ref().ok_or("this thread does not have the name of a test")?;
         let program = env::current_exe().map_err(|error| format!("the test's program is not found: {error}"))?;
@@ -86,7 +87,7 @@ impl fmt::Display for Replay {
     }
 }
 
-/// The test may have `#[ignore]`. Then the command would pass without running it.
+/// Returns libtest's options. Without `--include-ignored`, the command would skip a test with `#[ignore]` and pass.
 fn options() -> &'static [&'static str] {
     let runs_ignored = env::args_os().any(|argument| argument == "--ignored" || argument == "--include-ignored");
     if runs_ignored { &["--exact", "--include-ignored"] } else { &["--exact"] }

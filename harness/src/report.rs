@@ -1,4 +1,4 @@
-//! What a test says of a run that failed, or that proves nothing.
+//! This module writes the report of a run that has failed, or that proves nothing.
 use std::{
     env, fmt,
     path::{Path, PathBuf},
@@ -11,21 +11,22 @@ use detcd_sim_core::{
 };
 
 use crate::{
-    again::Call,
     environment::{self, Replay},
-    shrink::{Shrunk, Tried},
+    rerun::Call,
+    shrink::{Attempt, Shrunk},
 };
 
-/// How many events of the programs are shown of a run that proves nothing.
+/// The report of a run that proves nothing shows this many of the programs' last events.
 const NOTES_SHOWN: usize = 8;
 
-/// The first run that failed. Its text is the whole report.
+/// A `Failure` describes the first run that failed. Its `Display` output is the whole report.
 #[derive(Debug, Clone)]
 pub struct Failure {
+    /// The run with this seed failed.
     pub seed: u64,
-    /// What went wrong first.
+    /// This text says what went wrong first.
     pub why: String,
-    /// Whether the run was made again, and did the same. If not, the report says why.
+    /// This is true if a second run did exactly the same. Otherwise the report says why not.
     pub repeats: bool,
     report: String,
 }
@@ -36,7 +37,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What went wrong first, what led to it, and how to see and repeat it.
+/// Builds the report: what went wrong first, what led to it, and how to view and repeat the run.
 pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
     let mut summary = summary(&smallest);
     let seed = summary.seed;
@@ -55,52 +56,53 @@ pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
         // The files belong to the process that has started this one.
         return Failure { seed, why, repeats: true, report: format!("{head}\n\n{text}") };
     }
-    // The command may need one of the files.
+    // The run is saved before it is repeated, because the command may need the repro file.
     let mut page = save(&summary, &text, &smallest);
-    let again = call.run_again(&smallest, &replay);
-    if let Some(warning) = again.warning {
+    let rerun = call.run_again(&smallest, &replay);
+    if let Some(warning) = rerun.warning {
         text = format!("{warning}\n\n{text}");
         page = save(&summary, &text, &smallest);
     }
-    let report = format!("{head}\n\n{text}\nagain     {}\n{page}", again.summary);
-    Failure { seed, why, repeats: again.is_same, report }
+    let report = format!("{head}\n\n{text}\nagain     {}\n{page}", rerun.summary);
+    Failure { seed, why, repeats: rerun.is_same, report }
 }
 
-/// What the programs did last in a run that proves nothing, and its page.
-pub fn last_steps(tried: &Tried, problem: &str) -> String {
-    let history = &tried.run.history;
+/// Describes what the programs did last in a run that proves nothing, and saves the page of that run.
+pub fn last_steps(attempt: &Attempt, problem: &str) -> String {
+    let history = &attempt.run.history;
     let lines = report::event_lines(history).zip(history);
     let notes = lines.filter(|(_, stamped)| matches!(stamped.event, Event::Note { .. } | Event::Program { .. }));
     let notes: Vec<_> = notes.map(|(line, _)| line).collect();
-    let seed = tried.plan.seed;
+    let seed = attempt.plan.seed;
     let steps = match &notes[notes.len().saturating_sub(NOTES_SHOWN)..] {
         [] => format!("With seed {seed} no program made a call."),
         last => format!("What the programs did last with seed {seed}:\n  {}", last.join("\n  ")),
     };
     let command = Some(replay(seed).to_string());
-    let summary = Summary { command, result: RunResult::Undecided, why: vec![problem.to_owned()], ..summary(tried) };
-    let page = save(&summary, &report::print(&summary, &tried.plan, &tried.run), tried);
+    let summary = Summary { command, result: RunResult::Undecided, why: vec![problem.to_owned()], ..summary(attempt) };
+    let page = save(&summary, &report::print(&summary, &attempt.plan, &attempt.run), attempt);
     format!("{steps}\n{page}")
 }
 
-fn summary(Tried { plan, run, wall }: &Tried) -> Summary {
+fn summary(Attempt { plan, run, wall }: &Attempt) -> Summary {
     Summary::new(environment::test_name().as_deref().unwrap_or("test"), plan, run, *wall)
 }
 
-/// A run that came from a file has other faults than its seed alone.
+/// Returns the command that repeats the run. A run from a repro file needs that file, because its seed alone would give
+/// other faults.
 fn replay(seed: u64) -> Replay {
     environment::repro_file().map_or_else(|| Replay::of_seed(seed), |file| Replay::of_file(&file))
 }
 
-/// Returns the line that names the page.
-fn save(summary: &Summary, text: &str, Tried { plan, run, .. }: &Tried) -> String {
+/// Saves the run, and returns the line of the report that names its page.
+fn save(summary: &Summary, text: &str, Attempt { plan, run, .. }: &Attempt) -> String {
     match report::save(&runs(), summary, text, plan, run) {
         Ok(folder) => format!("page      {}", folder.join("page.html").display()),
         Err(error) => format!("page      not written: {error}"),
     }
 }
 
-/// `target/detcd-test`, as far as that can be told.
+/// Returns `target/detcd-test`. The path is derived from that of the test binary, which is in `target/PROFILE/deps`.
 fn runs() -> PathBuf {
     let target = env::current_exe().ok().and_then(|test| Some(test.ancestors().nth(3)?.to_owned()));
     target.unwrap_or_else(|| Path::new("target").to_owned()).join("detcd-test")

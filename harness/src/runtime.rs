@@ -1,4 +1,4 @@
-//! Runs a program on a tokio runtime of its own, whose time is the simulated one.
+//! Runs a program on a tokio runtime of its own, whose clock follows the simulated time.
 use std::{
     cell::RefCell,
     future::{Future, poll_fn},
@@ -24,80 +24,81 @@ use tokio::{
 
 use crate::threads;
 
-/// The granularity of tokio's timers.
+/// Tokio's timers have this granularity.
 const TICK: Duration = Duration::from_millis(1);
-/// The runtime looks at its timers so often. They are late by as much, as on a busy machine.
-const LOOK: Duration = Duration::from_millis(5);
+/// The runtime checks its timers at this interval, so they fire up to this much late, as on a busy machine.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 thread_local! {
-    /// That of the runtime that runs.
-    static BORDER: RefCell<Option<Arc<Border>>> = const { RefCell::new(None) };
-    /// What destructors do at the end of a program, each with the text that decides the order.
-    static LAST_ACTS: RefCell<Option<Vec<(String, Act)>>> = const { RefCell::new(None) };
+    /// This is the bridge of the runtime that is currently running.
+    static BRIDGE: RefCell<Option<Arc<Bridge>>> = const { RefCell::new(None) };
+    /// The actions of destructors wait here while a program is being dropped, each with the text that it is sorted by.
+    static DEFERRED: RefCell<Option<Vec<(String, Act)>>> = const { RefCell::new(None) };
 }
 
 type Act = Box<dyn FnOnce()>;
 
-/// Where a runtime meets the rest of the simulation.
+/// A `Bridge` connects a tokio runtime to the rest of the simulation.
 #[derive(Default)]
-struct Border {
+struct Bridge {
     /// Something outside of the runtime has woken one of its tasks.
     has_woken: AtomicBool,
     runtime: AtomicWaker,
-    /// In the order in which they were opened. Some may be closed.
+    /// The connections are in the order in which they were opened. Some of them may be closed.
     connections: Mutex<Vec<Weak<Stream>>>,
 }
 
-/// No task of a runtime can go on.
+/// `Idle` signals that no task of a runtime can make progress.
 #[derive(Default)]
 struct Idle {
     is_idle: AtomicBool,
     main: AtomicWaker,
 }
 
-/// Wakes a task and its runtime.
+/// This waker wakes both a task and its runtime.
 struct Outside {
     task: Waker,
-    border: Arc<Border>,
+    bridge: Arc<Bridge>,
 }
 
 impl Wake for Outside {
     fn wake(self: Arc<Self>) {
         self.task.wake_by_ref();
-        self.border.has_woken.store(true, Relaxed);
-        self.border.runtime.wake();
+        self.bridge.has_woken.store(true, Relaxed);
+        self.bridge.runtime.wake();
     }
 }
 
-/// A program and its runtime.
+/// `Running` owns a program and its runtime.
 struct Running<'a, T> {
     program: Option<LocalBoxFuture<'a, T>>,
     runtime: Option<Runtime>,
-    border: Arc<Border>,
+    bridge: Arc<Bridge>,
 }
 
-/// Ends the program as a system ends a process. Tokio would drop the tasks, with their connections, in an order that depends on all
-/// that the process of the test has done before.
+/// Ends the program as a kernel ends a process, by closing its connections first. Tokio would drop the tasks, and their
+/// connections with them, in an order that depends on everything that the test process has done before.
 impl<T> Drop for Running<'_, T> {
     fn drop(&mut self) {
-        let connections = mem::take(&mut *self.border.connections.lock());
+        let connections = mem::take(&mut *self.bridge.connections.lock());
         connections.iter().filter_map(Weak::upgrade).for_each(|stream| drop(stream.lock().take()));
-        let before = LAST_ACTS.replace(Some(Vec::new()));
+        let before = DEFERRED.replace(Some(Vec::new()));
         watchdog::ignore_panics(|| {
             let _context = self.runtime.as_ref().map(Runtime::enter);
             self.program = None;
         });
         watchdog::ignore_panics(|| self.runtime = None);
-        let mut acts = LAST_ACTS.replace(before).unwrap_or_default();
+        let mut acts = DEFERRED.replace(before).unwrap_or_default();
         acts.sort_by(|(a, _), (b, _)| a.cmp(b));
         acts.into_iter().for_each(|(_, act)| act());
     }
 }
 
-/// Does something now. What the destructors of a program do at its end is done in the order of these texts.
+/// Runs `act` at once, unless a program is being dropped. In that case all such actions are collected and then run in
+/// the order of their texts, because the order of the destructors does not repeat.
 pub fn in_order(text: String, act: impl FnOnce() + 'static) {
     let act: Act = Box::new(act);
-    let now = LAST_ACTS.with_borrow_mut(|acts| match acts {
+    let now = DEFERRED.with_borrow_mut(|acts| match acts {
         Some(acts) => {
             acts.push((text, act));
             None
@@ -109,16 +110,18 @@ pub fn in_order(text: String, act: impl FnOnce() + 'static) {
     }
 }
 
-/// Runs a program and the tasks that it starts. They end with it, or when this future is dropped.
+/// Runs a program and the tasks that it spawns. The tasks end with the program, or when this future is dropped.
 ///
-/// The runtime goes on when a message arrives, and now and then for its timers.
+/// The runtime is polled whenever a message arrives, and at regular intervals for its timers.
 pub async fn on_tokio<T>(program: impl Future<Output = T>) -> T {
-    let (border, idle) = (Arc::<Border>::default(), Arc::<Idle>::default());
+    let bridge = Arc::<Bridge>::default();
+    let idle = Arc::<Idle>::default();
     let on_idle = {
-        let (border, idle) = (border.clone(), idle.clone());
+        let bridge = bridge.clone();
+        let idle = idle.clone();
         move || {
-            // Whatever was woken has run.
-            border.has_woken.store(false, Relaxed);
+            // Every task that was woken has run.
+            bridge.has_woken.store(false, Relaxed);
             idle.is_idle.store(true, Relaxed);
             idle.main.wake();
         }
@@ -126,34 +129,37 @@ pub async fn on_tokio<T>(program: impl Future<Output = T>) -> T {
     let mut builder = Builder::new_current_thread();
     builder.enable_time().start_paused(true).on_thread_park(on_idle).thread_name_fn(threads::name_for_blocking_work);
     let runtime = builder.build().expect("a runtime without input and output needs nothing of the system");
-    let mut running = Running { program: Some(Box::pin(program)), runtime: Some(runtime), border: border.clone() };
+    let mut running = Running { program: Some(Box::pin(program)), runtime: Some(runtime), bridge: bridge.clone() };
     let time = SimTime::current();
-    let (started, mut ticks) = (time.now(), 0_u32);
+    let started = time.now();
+    let mut ticks = 0_u32;
     loop {
-        // After a pause of the process its time jumps.
+        // The runtime's clock jumps ahead after the process was paused.
         let due = ((time.now() - started).as_nanos() / TICK.as_nanos()) as u32;
-        let before = BORDER.replace(Some(border.clone()));
-        let result = running.go_on(&idle, (due - ticks) * TICK);
-        BORDER.set(before);
+        let before = BRIDGE.replace(Some(bridge.clone()));
+        let result = running.run_until_idle(&idle, (due - ticks) * TICK);
+        BRIDGE.set(before);
         if watchdog::has_panicked() {
-            panic::resume_unwind(Box::new("a task of the program has panicked")); // the first message is kept
+            // The report keeps the message of the first panic.
+            panic::resume_unwind(Box::new("a task of the program has panicked"));
         }
         if let Some(result) = result {
             return result;
         }
         ticks = due;
-        let mut look = pin!(time.sleep_until(started + due * TICK + LOOK));
+        let mut timer = pin!(time.sleep_until(started + due * TICK + POLL_INTERVAL));
         poll_fn(|cx| {
-            border.runtime.register(cx.waker());
-            if border.has_woken.load(Relaxed) { Poll::Ready(()) } else { look.as_mut().poll(cx) }
+            bridge.runtime.register(cx.waker());
+            if bridge.has_woken.load(Relaxed) { Poll::Ready(()) } else { timer.as_mut().poll(cx) }
         })
         .await;
     }
 }
 
 impl<T> Running<'_, T> {
-    /// Lets so much time pass, and runs all tasks until they wait. Returns the result of the program if it has ended.
-    fn go_on(&mut self, idle: &Idle, passed: Duration) -> Option<T> {
+    /// Advances the clock by `passed`, and runs all tasks until they wait. Returns the program's result if it has
+    /// ended.
+    fn run_until_idle(&mut self, idle: &Idle, passed: Duration) -> Option<T> {
         let (Some(program), Some(runtime)) = (&mut self.program, &self.runtime) else { return None };
         runtime.block_on(async {
             if !passed.is_zero() {
@@ -172,20 +178,20 @@ impl<T> Running<'_, T> {
     }
 }
 
-/// Polls something outside of the runtime, so that it can wake the runtime.
+/// Polls something outside the runtime, with a waker that also wakes the runtime.
 pub fn poll_outside<T>(cx: &mut Context<'_>, poll: impl FnOnce(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
-    let Some(border) = BORDER.with_borrow(Clone::clone) else { return poll(cx) };
-    let waker = Waker::from(Arc::new(Outside { task: cx.waker().clone(), border }));
+    let Some(bridge) = BRIDGE.with_borrow(Clone::clone) else { return poll(cx) };
+    let waker = Waker::from(Arc::new(Outside { task: cx.waker().clone(), bridge }));
     poll(&mut Context::from_waker(&waker))
 }
 
-/// `None` once the program has ended.
+/// The stream is `None` once the program has ended.
 type Stream = Mutex<Option<Io>>;
 
-/// A connection of the simulated network, which is outside of the runtime.
+/// A `Connection` is a stream of the simulated network, which lives outside the runtime.
 pub struct Connection(Arc<Stream>);
 
-/// Tells whether a connection has ended, and does not keep it open.
+/// A `WeakConnection` tells whether a connection has ended, without keeping it open.
 #[derive(Default)]
 pub struct WeakConnection(Weak<Stream>);
 
@@ -196,12 +202,12 @@ impl WeakConnection {
 }
 
 impl Connection {
-    /// It ends with the program that runs.
+    /// Wraps a stream so that it is closed when the current program ends.
     pub fn new(stream: Io) -> Connection {
         let stream = Arc::new(Mutex::new(Some(stream)));
-        BORDER.with_borrow(|border| {
-            if let Some(border) = border {
-                let mut connections = border.connections.lock();
+        BRIDGE.with_borrow(|bridge| {
+            if let Some(bridge) = bridge {
+                let mut connections = bridge.connections.lock();
                 connections.retain(|stream| stream.strong_count() > 0);
                 connections.push(Arc::downgrade(&stream));
             }

@@ -1,4 +1,4 @@
-//! Leaves faults out of a run that failed, as long as it fails in the same way.
+//! Removes faults from a failed run for as long as the run still fails in the same way.
 use std::time::{Duration, Instant};
 
 use detcd_sim_core::{
@@ -10,30 +10,30 @@ use detcd_sim_core::{
     report::{delta_debugging::minimise, repro::Repro, symptom::symptoms},
 };
 
-/// How long this may take. The failure is already there.
+/// Shrinking stops after this time, because the user is waiting for a failure that has already been found.
 const TIME: Duration = Duration::from_secs(15);
 
-/// In place of tokio's advice to enable input and output, which is wrong here.
-const REAL_SOCKET: &str = "the program opens a real socket, as `Client::connect` and `TcpListener::bind` do. A closure of \
-                           `World::start` has none: give its client `network.default_channel()`. Or run the program's binary as it \
-                           is, with `World::start_command`";
+/// This text replaces tokio's advice to enable I/O, which would be wrong here.
+const REAL_SOCKET: &str = "the program opens a real socket, as `Client::connect` and `TcpListener::bind` do. A closure \
+                           of `World::start` has none: give its client `network.default_channel()`. Or run the \
+                           program's binary as it is, with `World::start_command`";
 
-/// A run, and how long it took.
-pub struct Tried {
+/// An `Attempt` is a finished run, together with its plan and the real time that it took.
+pub struct Attempt {
     pub plan: Plan,
     pub run: Run,
     pub wall: Duration,
 }
 
-impl Tried {
-    pub fn new(plan: Plan) -> Tried {
+impl Attempt {
+    pub fn new(plan: Plan) -> Attempt {
         let begun = Instant::now();
         let mut run = runner::run(&plan, &|_| {});
         if let Some(abort) = run.abort.as_mut().filter(|abort| abort.text.contains("IO is disabled")) {
             let backtrace = abort.text.find('\n').unwrap_or(abort.text.len());
             abort.text.replace_range(..backtrace, REAL_SOCKET);
         }
-        Tried { plan, run, wall: begun.elapsed() }
+        Attempt { plan, run, wall: begun.elapsed() }
     }
 
     fn failure(&self) -> Option<Failure> {
@@ -42,23 +42,25 @@ impl Tried {
 }
 
 pub struct Shrunk {
-    pub smallest: Tried,
-    /// How many of the scenario's faults the failure does without.
+    pub smallest: Attempt,
+    /// The failure still occurs without this many of the scenario's faults.
     pub left_out: usize,
 }
 
-pub fn leave_out_faults(failed: Tried) -> Shrunk {
+pub fn leave_out_faults(failed: Attempt) -> Shrunk {
     let repro = Repro::of_run(&failed.plan, &failed.run).filter(|_| !failed.run.is_thread_lost());
     let Some(repro) = repro else { return Shrunk { smallest: failed, left_out: 0 } };
-    let (failure, program, ends) = (failed.failure(), failed.plan.program.clone(), Instant::now() + TIME);
+    let failure = failed.failure();
+    let program = failed.plan.program.clone();
+    let ends = Instant::now() + TIME;
     let mut smallest = failed;
     let mut fails = |repro: &Repro| {
         let Some(scenario) = repro.scenario().ok().filter(|_| Instant::now() < ends) else { return false };
         let plan = Plan::new(scenario, repro.found.seed);
-        let tried = Tried::new(Plan { program: program.clone(), ..plan });
-        let fails = tried.failure() == failure;
+        let attempt = Attempt::new(Plan { program: program.clone(), ..plan });
+        let fails = attempt.failure() == failure;
         if fails {
-            smallest = tried;
+            smallest = attempt;
         }
         fails
     };

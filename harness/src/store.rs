@@ -1,4 +1,4 @@
-//! The library's own calls to the cluster. They are made until a member answers.
+//! The library makes these calls to the cluster itself. Each call is retried until a member answers.
 use std::{future::Future, time::Duration};
 
 use detcd_node::proto::etcdserverpb::{
@@ -9,8 +9,8 @@ use tonic::{Code, Response, Status, transport::Channel};
 
 use crate::world::World;
 
-/// A member that does not answer for this long is taken for broken.
-const ANSWER: Duration = Duration::from_secs(3);
+/// A call is retried if its member has not answered after this time.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(100);
 
 pub struct Store(Channel);
@@ -20,7 +20,7 @@ impl Store {
         Store(world.network().channel())
     }
 
-    /// The newest versions of these keys, as a quorum has them.
+    /// Reads these keys with a linearizable read.
     pub async fn range(&self, key: &[u8], end: &[u8]) -> RangeResponse {
         let request = RangeRequest { key: key.to_vec().into(), range_end: end.to_vec().into(), ..Default::default() };
         let call = || {
@@ -36,17 +36,18 @@ impl Store {
         answer.header.expect("every answer has a header").revision
     }
 
-    /// Forgets what was before this revision. An attempt without an answer may have done it.
+    /// Compacts the store at this revision.
     pub async fn compact(&self, revision: i64) {
         let call = || {
             let mut client = KvClient::new(self.0.clone());
             async move { client.compact(CompactionRequest { revision, physical: true }).await }
         };
-        // It is refused if it has been done.
+        // The store refuses the call if it is already compacted, perhaps by an earlier attempt that got no answer.
         let _ = answered(call).await.0;
     }
 
-    /// Returns whether there was such a lease. An attempt without an answer may have ended it.
+    /// Revokes a lease, and returns whether it existed. "Not found" on a retry counts as success, because the attempt
+    /// that got no answer may have revoked it.
     pub async fn revoke(&self, lease: i64) -> bool {
         let call = || {
             let mut client = LeaseClient::new(self.0.clone());
@@ -59,14 +60,14 @@ impl Store {
     }
 }
 
-/// Tries again until the answer is a result or a refusal. Also returns whether it took more than one attempt.
+/// Retries a call until the store answers or refuses it. Also returns whether that took more than one attempt.
 async fn answered<T, F>(call: impl Fn() -> F) -> (Result<T, Status>, bool)
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
     let mut is_repeated = false;
     loop {
-        match timeout(ANSWER, call()).await {
+        match timeout(CALL_TIMEOUT, call()).await {
             Ok(Ok(answer)) => return (Ok(answer.into_inner()), is_repeated),
             Ok(Err(status)) if matches!(status.code(), Code::OutOfRange | Code::NotFound | Code::InvalidArgument) => {
                 return (Err(status), is_repeated);

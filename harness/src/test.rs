@@ -26,20 +26,21 @@ use detcd_sim_core::{
 use tokio::runtime::Handle;
 
 use crate::{
-    again::Call,
+    coverage::{Coverage, Expected},
     environment,
     report::{self, Failure},
+    rerun::Call,
     runtime::on_tokio,
-    shrink::{Tried, leave_out_faults},
-    tally::{Expected, Tally},
+    shrink::{Attempt, leave_out_faults},
     threads,
     world::World,
 };
 
-/// Runs a test with three members and 20 seeds. See [`Test`] for other numbers, and for faults that come by themselves.
+/// Runs a test against three members with 20 seeds. Use [`Test`] to change these numbers, or to add faults that occur
+/// at random times.
 ///
 /// # Panics
-/// As [`Test::run`].
+/// It panics in the same cases as [`Test::run`].
 pub fn run<F>(program: impl Fn(World) -> F + Send + Sync + 'static)
 where
     F: Future<Output = ()> + 'static,
@@ -47,7 +48,7 @@ where
     Test::default().run(program);
 }
 
-/// A cluster, what goes wrong in it, and how often it is tried.
+/// A `Test` describes the cluster, the faults that occur in it, and the seeds to try.
 #[derive(Debug, Clone)]
 pub struct Test {
     members: usize,
@@ -72,63 +73,81 @@ impl Default for Test {
 }
 
 impl Test {
+    /// Sets the number of members. The default is three.
     pub fn members(self, members: usize) -> Test {
         Test { members, ..self }
     }
 
+    /// Sets the seeds to try. The default is `1..=20`.
+    ///
     /// # Panics
-    /// If the range is empty.
+    /// It panics if the range is empty.
     pub fn seeds(self, seeds: RangeInclusive<u64>) -> Test {
         assert!(!seeds.is_empty(), "Test::seeds({seeds:?}): expected the first and the last seed, such as 1..=20");
         Test { seeds, ..self }
     }
 
-    /// A run fails if it takes longer, in simulated time. The default is ten minutes.
+    /// Sets the simulated time after which a run fails. The default is ten minutes.
     pub fn time_limit(self, time_limit: Duration) -> Test {
         Test { time_limit, ..self }
     }
 
-    /// Faults that come by themselves, and anything else that a scenario of detcd can have, as TOML:
+    /// Adds faults that occur without the test's doing, or any other field of a detcd scenario, written as TOML:
     ///
-    /// ```toml
-    /// [[faults]]
-    /// kind = "power_loss"
-    /// on = "leader"
-    /// every_ms = 7_000
-    /// duration_ms = [500, 3_000]
+    /// ```
+    /// # use std::time::Duration;
+    /// let faults = r#"
+    ///     [[faults]]
+    ///     kind = "power_loss"
+    ///     on = "leader"
+    ///     every_ms = 7_000
+    ///     duration_ms = [500, 3_000]
+    /// "#;
+    /// detcd_test::Test::default().seeds(1..=2).scenario(faults).run(|world| async move {
+    ///     detcd_test::sleep(Duration::from_secs(15)).await;
+    ///     world.in_time("a compaction", Duration::from_secs(30), world.compact()).await;
+    /// });
     /// ```
     ///
-    /// They are injected for a minute, or as long as `run_ms` says. If not one of them comes, whatever the seed, [`Test::run`] panics,
-    /// because the test would not show what it seems to.
+    /// The faults are injected for one minute, or for `run_ms` if the scenario sets it. If no seed sees any of them,
+    /// [`Test::run`] panics, because the test would prove less than it appears to.
     pub fn scenario(self, toml: &str) -> Test {
         Test { scenario: toml.to_owned(), ..self }
     }
 
-    /// A check with this name must run with at least one seed. Every check that the test makes must do so anyway. Name those that the
-    /// service makes on its way, such as [`World::holds`] and [`World::in_time`], because a service that ends early never makes them.
+    /// Requires that a check with this name runs with at least one seed.
+    ///
+    /// That is required anyway of every check that has been created. Use this method for checks that the service
+    /// creates while it works, such as [`World::holds`] and [`World::in_time`], because a service that exits early
+    /// never creates them.
     pub fn must_run(mut self, check: &str) -> Test {
         self.checks.must_run.insert(check.to_owned());
         self
     }
 
-    /// The test may pass although the check with this name never runs.
+    /// Lets the test pass even if the check with this name never runs.
     pub fn need_not_run(mut self, check: &str) -> Test {
         self.checks.need_not_run.insert(check.to_owned());
         self
     }
 
-    /// Programs may start threads and call `spawn_blocking`. Simulated time does not wait for that work, no fault affects it, and it
-    /// differs from run to run. So this is only for work on which no check depends, such as the writing of a log.
+    /// Allows programs to start threads and to call `spawn_blocking`.
+    ///
+    /// Simulated time does not wait for such work, no fault affects it, and it differs from run to run. Allow it only
+    /// for work that no check depends on, such as writing a log.
     pub fn allow_threads(self) -> Test {
         Test { allows_threads: true, ..self }
     }
 
-    /// Runs the test with one seed after the other. With `DETCD_SEED=7` in the environment it runs with this seed only, and with
-    /// `DETCD_SEEDS=1..200` with these. `DETCD_REPRO` names the file of a run that failed, and repeats it.
+    /// Runs the test with one seed after another.
+    ///
+    /// Environment variables override the seeds: `DETCD_SEED=7` runs only that seed, and `DETCD_SEEDS=1..200` runs a
+    /// range. `DETCD_REPRO=FILE` repeats the run that a failure has saved in that file.
     ///
     /// # Panics
-    /// If a run fails, if the scenario has mistakes, or if the test proves nothing: a check runs with no seed, or no fault of the
-    /// scenario comes. If the environment picks a single run, the latter is only a warning.
+    /// It panics if a run fails or if the scenario is invalid. It also panics if the test proves nothing, because one
+    /// of its checks never ran or no fault of its scenario was injected. When the environment selects a single run,
+    /// these last two cases only print a warning.
     pub fn run<F>(self, program: impl Fn(World) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + 'static,
@@ -138,17 +157,18 @@ impl Test {
         }
     }
 
-    /// As [`Test::run`], but returns the first failure. So a test can show that a service without its mending fails.
+    /// Works like [`Test::run`], but returns the first failure instead of panicking. A test can use this to show that a
+    /// service fails without its fix.
     ///
     /// # Panics
-    /// If the scenario has mistakes, or if the test proves nothing.
+    /// It panics if the scenario is invalid, or if the test proves nothing.
     pub fn failure<F>(self, program: impl Fn(World) -> F + Send + Sync + 'static) -> Option<Failure>
     where
         F: Future<Output = ()> + 'static,
     {
         let call = Call::next();
-        let tally = Tally::default();
-        let program = self.program(program, tally.clone());
+        let coverage = Coverage::default();
+        let program = self.program(program, coverage.clone());
         let repro = environment::repro_file().map(|file| environment::read_repro(&file));
         let is_repro = repro.is_some();
         let (scenario, seeds) =
@@ -157,24 +177,24 @@ impl Test {
         let mut first = None;
         for seed in seeds.clone() {
             let plan = Plan { program: Some(program.clone()), ..Plan::new(scenario.clone(), seed) };
-            let mut tried = Tried::new(plan);
-            call.hand_over(&tried.run);
-            if let Some(why) = tally.obstacle() {
+            let mut attempt = Attempt::new(plan);
+            call.hand_over(&attempt.run);
+            if let Some(why) = coverage.obstacle() {
                 panic!("seed {seed} proves nothing: {why}");
             }
-            if !symptoms(&tried.run).is_empty() {
-                return Some(report::failure(call, leave_out_faults(tried)));
+            if !symptoms(&attempt.run).is_empty() {
+                return Some(report::failure(call, leave_out_faults(attempt)));
             }
-            repetition::confirm(&mut tried.run, &tried.plan, |plan| runner::run(plan, &|_| {}));
-            if let Some(why) = tried.run.undecided(REPETITION) {
+            repetition::confirm(&mut attempt.run, &attempt.plan, |plan| runner::run(plan, &|_| {}));
+            if let Some(why) = attempt.run.undecided(REPETITION) {
                 panic!("seed {seed} passes, but {why}");
             }
-            unseen = unseen.and_then(|unseen| unseen.after(&tried));
-            first.get_or_insert(tried);
+            unseen = unseen.and_then(|unseen| unseen.after(&attempt));
+            first.get_or_insert(attempt);
         }
-        let problems = [idle_checks(&tally.idle(&self.checks), &seeds), unseen.and_then(UnseenFaults::problem)];
+        let problems = [idle_checks(&coverage.idle(&self.checks), &seeds), unseen.and_then(UnseenFaults::problem)];
         let problem = problems.into_iter().flatten().reduce(|checks, faults| format!("{checks}\n{faults}"))?;
-        // One run that was picked from the test's own may well lack a check or a fault that the others have.
+        // A single run that the environment has selected may well lack a check or a fault that the other runs have.
         if is_repro || (seeds.start() == seeds.end() && seeds != self.seeds) {
             let name = environment::test_name().unwrap_or("the test".to_owned());
             // `eprintln!` is not shown for a test that passes.
@@ -184,7 +204,7 @@ impl Test {
         panic!("{problem}\n{}", report::last_steps(&first.expect("a test has seeds"), &problem));
     }
 
-    fn program<F>(&self, program: impl Fn(World) -> F + Send + Sync + 'static, tally: Tally) -> Program
+    fn program<F>(&self, program: impl Fn(World) -> F + Send + Sync + 'static, coverage: Coverage) -> Program
     where
         F: Future<Output = ()> + 'static,
     {
@@ -194,14 +214,14 @@ impl Test {
             if !allows_threads {
                 threads::refuse();
             }
-            let world = World::new(inside, tally.clone());
+            let world = World::new(inside, coverage.clone());
             world.end_at(time_limit);
             let program = program.clone();
-            let tally = tally.clone();
+            let coverage = coverage.clone();
             Box::pin(on_tokio(async move {
-                tally.begin_run();
-                until_failure(world.clone(), &tally, program(world)).await;
-                tally.end_run();
+                coverage.begin_run();
+                until_failure(world.clone(), &coverage, program(world)).await;
+                coverage.end_run();
             }))
         })
     }
@@ -218,7 +238,7 @@ impl Test {
     }
 }
 
-/// What is wrong, if any check never ran.
+/// Returns the error message if any check never ran.
 fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
     if idle.is_empty() {
         return None;
@@ -228,26 +248,27 @@ fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
         (first, last) => format!("seeds {first} to {last}"),
     };
     Some(format!(
-        "these checks never ran with {seeds}, so they could not fail:\n  {}\nSee whether the service ends early, as on its first \
-         error, or whether the test must run longer. If a check may stay idle, name it in `Test::need_not_run`.",
+        "these checks never ran with {seeds}, so they could not fail:\n  {}\nSee whether the service ends early, as \
+         on its first error, or whether the test must run longer. If a check may stay idle, name it in \
+         `Test::need_not_run`.",
         idle.join("\n  ")
     ))
 }
 
-/// The faults that a scenario plans, as long as no run has had one.
+/// This describes the faults that a scenario plans, for as long as no run has injected any of them.
 #[derive(Default)]
 struct UnseenFaults {
-    /// When the first one is due, and what it is.
+    /// The earliest fault is due at this time, and has this description.
     first: Option<(Duration, String)>,
-    /// How long the longest run took.
+    /// The longest run took this much simulated time.
     longest: Duration,
-    /// Why some were not injected although they were due.
+    /// These are the reasons why faults that were due were not injected.
     obstacles: BTreeSet<String>,
 }
 
 impl UnseenFaults {
-    /// `None` if a fault came in this run.
-    fn after(mut self, Tried { plan, run, .. }: &Tried) -> Option<UnseenFaults> {
+    /// Returns `None` if this run has injected a fault.
+    fn after(mut self, Attempt { plan, run, .. }: &Attempt) -> Option<UnseenFaults> {
         let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;
         if idle_faults(plan, run).len() < planned.len() {
             return None;
@@ -259,13 +280,13 @@ impl UnseenFaults {
         Some(self)
     }
 
-    /// What is wrong, if any fault was planned.
+    /// Returns the error message if any fault was planned.
     fn problem(self) -> Option<String> {
         let (_, first) = self.first?;
         let longest = self.longest.as_secs_f64();
         let mut text = format!(
-            "no fault of the scenario was injected, whatever the seed. The longest run ended after {longest:.3}s, and the first \
-             fault was planned as\n  {first}\nLet the test run longer, or let the faults come sooner"
+            "no fault of the scenario was injected, whatever the seed. The longest run ended after {longest:.3}s, and \
+             the first fault was planned as\n  {first}\nLet the test run longer, or let the faults come sooner"
         );
         for obstacle in self.obstacles {
             write!(text, "\nSome were not injected, because {obstacle}").expect("writing to a String cannot fail");
@@ -274,15 +295,15 @@ impl UnseenFaults {
     }
 }
 
-/// Ends as the program does, or panics as soon as a check has failed in any task.
-async fn until_failure(world: World, tally: &Tally, program: impl Future<Output = ()>) {
+/// Returns when the program does, or panics as soon as a check has failed in any task.
+async fn until_failure(world: World, coverage: &Coverage, program: impl Future<Output = ()>) {
     world.runs_on(Handle::current());
     let mut program = pin!(program);
     let check = |cx: &mut Context<'_>| match world.log().poll_stop(cx) {
         Poll::Pending => {}
         Poll::Ready(Stop::Failed(Abort { text, .. })) => panic_any(FailedCheck(text)),
         Poll::Ready(Stop::Undecided(why)) => {
-            tally.give_up(why.clone());
+            coverage.give_up(why.clone());
             panic_any(FailedCheck(why));
         }
     };
@@ -292,7 +313,7 @@ async fn until_failure(world: World, tally: &Tally, program: impl Future<Output 
         if result.is_ready() {
             world.finish();
         }
-        check(cx); // it may have failed in its last step
+        check(cx); // A check may have failed in the program's last step.
         result
     })
     .await;

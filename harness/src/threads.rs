@@ -1,39 +1,43 @@
 //! Fails a run whose program starts a thread.
 //!
-//! Simulated time does not wait for another thread. So the test may end, and pass, before that thread has done its work. Whether it
-//! does depends on the speed of the machine. Therefore the start is refused, and the verdict is the same in every run.
+//! Simulated time does not wait for another thread, so the test could end, and pass, before that thread has done its
+//! work. Whether it does would depend on the speed of the machine. Refusing the thread gives the same verdict in every
+//! run.
 use std::{cell::Cell, thread};
 
 const WHY: &str = "Simulated time does not wait for that thread, so the test could pass before the work is done";
 
 thread_local! {
-    // It needs no destructor, because a thread may start another one while it ends.
+    // The value must not need a destructor, because a thread may start another one while it exits.
     static ARE_REFUSED: Cell<bool> = const { Cell::new(false) };
 }
 
-/// From now on this thread, which runs a simulation, may start no other.
+/// Forbids the calling thread, which runs a simulation, to start other threads from now on.
 pub fn refuse() {
     ARE_REFUSED.set(true);
     #[cfg(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]
     glibc::keep();
 }
 
-/// A second panic would end the whole process, and the run has failed already.
+/// Nothing is refused during a panic: a second panic would abort the process, and the run has already failed.
 fn is_refused() -> bool {
     ARE_REFUSED.get() && !thread::panicking()
 }
 
-/// Tokio asks for this name within `spawn_blocking`, before it starts a thread. So the backtrace of the panic shows the call.
+/// Tokio asks for this name inside `spawn_blocking`, before it starts a thread, so the panic's backtrace shows the
+/// call.
 pub fn name_for_blocking_work() -> String {
     assert!(
         !is_refused(),
-        "the program calls `spawn_blocking`, or something that uses it, such as `tokio::fs` or `lookup_host`. {WHY}. In the test, \
-         do the work in place, with `sleep` for the time that it takes. If no check depends on it, say `Test::allow_threads`"
+        "the program calls `spawn_blocking`, or something that uses it, such as `tokio::fs` or `lookup_host`. {WHY}. \
+         In the test, do the work in place, with `sleep` for the time that it takes. If no check depends on it, say \
+         `Test::allow_threads`"
     );
     "tokio-blocking".to_owned()
 }
 
-/// Replaces glibc's function in the whole program. A program that is linked statically would have no way to the original.
+/// This module replaces `pthread_create(3)` in the whole test binary. A statically linked binary is left alone, because
+/// it could not look up the original function.
 #[cfg(all(target_os = "linux", target_env = "gnu", not(target_feature = "crt-static")))]
 mod glibc {
     use std::{
@@ -53,13 +57,13 @@ mod glibc {
         fn dlsym(handle: *mut c_void, name: *const c_char) -> *mut c_void;
     }
 
-    /// Nothing else in this crate refers to the function, and then the linker might leave it out.
+    /// Keeps the linker from dropping `pthread_create`, which nothing else in this crate refers to.
     pub fn keep() {
         black_box(pthread_create as Create);
     }
 
     /// # Safety
-    /// As for the function of glibc.
+    /// The caller must meet the requirements of `pthread_create(3)`.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn pthread_create(
         thread: *mut c_void,
@@ -68,11 +72,11 @@ mod glibc {
         argument: *mut c_void,
     ) -> c_int {
         if is_refused() {
-            // No panic may leave this function. One that is caught fails the run all the same, with its backtrace.
+            // No panic may leave this function. A caught panic still fails the run, with its backtrace.
             let _ = panic::catch_unwind(|| {
                 panic!(
-                    "the program starts a thread. {WHY}. Use `tokio::spawn` in its place, or start the thread before the test \
-                     runs. If no check depends on it, say `Test::allow_threads`"
+                    "the program starts a thread. {WHY}. Use `tokio::spawn` in its place, or start the thread before \
+                     the test runs. If no check depends on it, say `Test::allow_threads`"
                 )
             });
             return EPERM;
@@ -80,7 +84,7 @@ mod glibc {
         // SAFETY: the name ends with a zero, and glibc's function has this type.
         let create =
             unsafe { mem::transmute::<*mut c_void, Option<Create>>(dlsym(RTLD_NEXT, c"pthread_create".as_ptr())) };
-        // SAFETY: passed on as it came.
+        // SAFETY: the arguments are the caller's, unchanged.
         unsafe { create.expect("glibc has this function")(thread, attributes, start, argument) }
     }
 }

@@ -1,4 +1,4 @@
-//! The channels for services behave as that of `etcd-client` in production.
+//! The channels for services behave like the channel of `etcd-client` in production.
 use std::{collections::BTreeSet, future::ready, time::Duration};
 
 use detcd_node::proto::etcdserverpb::{
@@ -62,7 +62,8 @@ async fn machine(world: &World, id: u64) -> Machine {
     world.member(name[1..].parse().unwrap())
 }
 
-/// Whether a service that watches anew after an error learns of a change within this time, after this fault of its member.
+/// Returns whether a service that reopens its watch after an error sees a change within `time` after this fault of its
+/// member.
 async fn sees_change(world: &World, channel: BalancedChannel, fault: fn(&Machine), time: Duration) -> bool {
     let (mut changes, member) = watch(&channel).await;
     fault(&machine(world, member).await);

@@ -1,4 +1,4 @@
-//! Each check with both verdicts.
+//! These tests make each check pass and fail.
 use std::{
     collections::BTreeMap,
     future::{Future, pending},
@@ -106,7 +106,7 @@ fn a_holder_has_its_key_and_its_lease() {
         let lease = grant(&world, 5).await;
         put(&world, "lock", "a", lease).await;
         let _held = world.holds("a", "lock", lease);
-        sleep(60 * SECOND).await; // nobody renews the lease
+        sleep(60 * SECOND).await; // The lease is never renewed.
     });
     check(Some("in the store it has no lease"), |world| async move {
         let lease = grant(&world, 5).await;
@@ -129,7 +129,7 @@ fn a_cache_equals_the_store() {
         put(&world, "d", "of no interest", 0).await;
         world.equals_store("cache", "c/", || BTreeMap::from([("c/1", "x")])).await;
         world.equals_store("cache of all keys", "", || [("c/1", "x"), ("d", "of no interest")]).await;
-        // It may follow later.
+        // The cache may catch up later.
         let (begin, own) = (world.now(), world.clone());
         let late = move || (own.now() > begin + 5 * SECOND).then_some(("c/1", "x"));
         world.equals_store("late cache", "c/", late).await;

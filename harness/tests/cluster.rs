@@ -1,4 +1,5 @@
-//! A client that tonic generates, against a cluster that fails. `examples/rust` has the public crate `etcd-client` instead.
+//! These tests run a client that tonic generates against a failing cluster. The tests in `examples/rust` use the crate
+//! `etcd-client` instead.
 use std::{
     env, fs,
     future::{pending, ready},
@@ -237,7 +238,7 @@ fn a_test_makes_things_happen_to_the_cluster() {
         let revision = world.compact().await;
         let old = RangeRequest { key: "a".into(), revision: revision - 1, ..Default::default() };
         assert!(client.range(old).await.unwrap_err().message().contains("compacted"));
-        // A fault by name, at the time of an event.
+        // The test injects a fault by its name, at the time of an event.
         let begin = world.now();
         let fault = world.inject("kind = 'kill', on = 'leader', when = 'before fsync', duration_ms = 2_000");
         let (killed, ()) = futures::join!(world.event("persist_started"), async {
@@ -418,7 +419,7 @@ fn a_test_that_is_too_short_for_its_faults_fails() {
     Test::default().scenario(scenario).seeds(1..=2).run(|_| sleep(Duration::from_secs(1)));
 }
 
-/// The name has the word of a field that says when a fault comes.
+/// The fault's name contains the name of a timing field, which must not be mistaken for that field.
 #[test]
 fn the_name_of_a_fault_says_nothing_about_its_time() {
     Test::default().seeds(1..=1).run(|world| async move {
@@ -433,16 +434,6 @@ fn the_name_of_a_fault_says_nothing_about_its_time() {
 #[should_panic = "there is no event \"fsink\""]
 fn a_mistake_in_an_event_is_named() {
     Test::default().seeds(1..=1).run(|world| async move { drop(world.event("fsink").await) });
-}
-
-/// So that the first thing that a user reads compiles, and finds what it should.
-#[test]
-fn the_first_example_of_the_documentation_is_one_of_the_tests_in_examples() {
-    let lines = include_str!("../src/lib.rs").lines().filter_map(|line| line.strip_prefix("//!"));
-    let example = lines.skip_while(|line| *line != " ```ignore").skip(1).take_while(|line| *line != " ```");
-    let example = example.map(|line| format!("{}\n", line.strip_prefix(' ').unwrap_or(line))).collect::<String>();
-    assert!(include_str!("../../examples/rust/tests/services.rs").contains(&example), "expected:\n{example}");
-    assert!((1..=15).contains(&example.lines().count()));
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn test() -> Test {
     Test::default().seeds(1..=2)
 }
 
-/// Expects that no run fails and that the test panics all the same, with these texts.
+/// Expects that no run fails, but that the test still panics with these texts.
 #[track_caller]
 fn proves_nothing<F>(test: Test, expected: &[&str], program: impl Fn(World) -> F + Send + Sync + 'static)
 where

@@ -1,4 +1,4 @@
-//! A gRPC channel on madsim. tonic's own channel needs tokio's tasks, timers and sockets.
+//! This gRPC channel runs on madsim. Tonic's own channel cannot, because it needs tokio's tasks, timers and sockets.
 //!
 //! Each call goes to a random endpoint, or to the next one that accepts a connection. No call is sent twice.
 //! There are no timeouts and no pings.
@@ -14,12 +14,14 @@ use tower::{BoxError, service_fn, util::BoxCloneSyncService};
 
 use crate::net;
 
-/// What `etcd_client::Channel::Custom` takes.
+/// `etcd_client::Channel::Custom` takes this type.
 pub type Channel = BoxCloneSyncService<Request<Body>, Response<Body>, BoxError>;
 
-/// A channel to endpoints of the form `http://host:port`. It connects at the first call, and again after a failure.
+/// Returns a channel to endpoints of the form `http://host:port`. It connects at the first call, and again after a
+/// failure.
 ///
-/// Each madsim node needs an IP address and a channel of its own, because a connection belongs to the node that made it.
+/// Each madsim node needs an IP address and a channel of its own, because a connection belongs to the node that opened
+/// it.
 pub fn channel(endpoints: &[impl AsRef<str>]) -> Channel {
     assert!(!endpoints.is_empty(), "a channel needs at least one endpoint");
     let endpoint = |url: &str| Endpoint { url: url.to_owned(), connection: Mutex::default() };
@@ -49,7 +51,7 @@ struct Endpoint {
 }
 
 impl Endpoint {
-    /// The open connection, or a new one.
+    /// Returns the open connection, or opens a new one.
     async fn connection(&self) -> Result<SendRequest<Body>, BoxError> {
         let known = self.connection.lock().clone();
         if let Some(open) = known.filter(|connection| !connection.is_closed()) {
@@ -63,7 +65,7 @@ impl Endpoint {
     }
 }
 
-/// Starts hyper's tasks on the caller's node.
+/// This executor starts hyper's tasks on the caller's node.
 #[derive(Clone)]
 struct Spawner;
 

@@ -12,22 +12,23 @@ use crate::{disk::MemoryDisk, host};
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-/// The size of a segment of the log, and of the log between two checkpoints. It is small, because files are in memory.
+/// A WAL segment has this size, and a member writes a checkpoint after this much WAL. The value is small because the
+/// files are in memory.
 const LOG_BYTES: u64 = 1 << 20;
-/// The least that bcrypt allows.
+/// This is the lowest cost that bcrypt allows.
 const BCRYPT_COST: u32 = 4;
 
-/// Running members. They keep running when this is dropped.
+/// A `Cluster` describes running members. They keep running when it is dropped.
 #[derive(Debug, Clone)]
 pub struct Cluster {
-    /// The members' nodes, in the order of their addresses. madsim can kill, restart, pause and clog them.
+    /// The members run on these nodes, in the order of their addresses. madsim can kill, restart, pause and clog them.
     pub nodes: Vec<NodeId>,
-    /// The members' URLs for clients, in the same order.
+    /// Clients reach the members at these URLs, which are in the same order.
     pub endpoints: Vec<String>,
 }
 
 impl Cluster {
-    /// Starts a member at each address. Call it inside a simulation. A member that fails panics.
+    /// Starts a member at each address. Call this inside a simulation. If a member fails, its task panics.
     pub fn start(ips: &[IpAddr]) -> Cluster {
         assert!(!ips.is_empty(), "a cluster needs at least one address");
         Cluster {

@@ -1,6 +1,8 @@
-//! A disk in memory. madsim's own files have no directories, and cannot be renamed or removed.
+//! A member's disk is kept in memory. madsim's own files would not do, because they have no directories and cannot be
+//! renamed or removed.
 //!
-//! Each operation takes effect at its call, and is durable at once. So a kill loses nothing, and there are no faults.
+//! Each operation takes effect and is durable as soon as it is called, so a kill loses nothing. There are no disk
+//! faults.
 use std::{
     collections::{BTreeMap, BTreeSet},
     future::ready,
@@ -16,7 +18,7 @@ use parking_lot::Mutex;
 /// A sync takes time, so that a kill can come between a write and its acknowledgement.
 const SYNC_TIME: Duration = Duration::from_millis(1);
 
-/// Clones are the same disk.
+/// Clones refer to the same disk.
 #[derive(Clone, Default)]
 pub struct MemoryDisk(Arc<Mutex<Tree>>);
 
@@ -54,7 +56,7 @@ impl Disk for MemoryDisk {
         })
     }
 
-    /// Only for files, because a member renames no directory.
+    /// This renames only files, because a member never renames a directory.
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>> {
         let mut tree = self.0.lock();
         let Some(file) = tree.files.remove(from) else { return done(Err(ErrorKind::NotFound.into())) };

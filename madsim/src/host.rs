@@ -1,4 +1,4 @@
-//! The [`Host`] of a member's process: madsim's tasks, clock and random numbers, with our disk and network.
+//! A member's [`Host`] consists of madsim's tasks, clock and random numbers, and of this crate's disk and network.
 use std::{
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -59,7 +59,7 @@ impl Threads for Machine {
     }
 }
 
-/// Events are for checkers, and there are none here.
+/// Events are dropped, because only checkers read them and madsim has none.
 impl Probe for Machine {
     fn note(&self, _: NodeEvent) {}
 }

@@ -1,4 +1,4 @@
-//! Connections on madsim's TCP, for members and clients. There is no TLS.
+//! Members and clients connect over madsim's TCP. There is no TLS.
 use std::{
     io::{self, ErrorKind},
     pin::Pin,
@@ -10,7 +10,7 @@ use detcd_node::runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net};
 use madsim::net::{TcpListener, TcpStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The network of the madsim node whose task calls it.
+/// `MadsimNet` uses the network of the madsim node whose task calls it.
 pub struct MadsimNet {
     pub connect_timeout: Duration,
 }
@@ -29,7 +29,7 @@ pub async fn connect(url: &str) -> io::Result<Io> {
     Ok(Box::new(Connection(TcpStream::connect(address(url)?).await?)))
 }
 
-/// The `host:port` of a URL. As for etcd's clients, `http://` may be left out.
+/// Returns the `host:port` of a URL. As with etcd's clients, `http://` may be left out.
 pub fn address(url: &str) -> io::Result<&str> {
     let address = url.strip_prefix("http://").unwrap_or(url);
     if address.contains('/') {
@@ -46,7 +46,7 @@ impl Listener for Port {
     }
 }
 
-/// Sends at each write, as a real socket does.
+/// This connection sends its data at each write, as a real socket does.
 ///
 /// madsim's stream sends only at a flush, and then even if it has no bytes. HTTP/2 flushes whenever it is woken, so
 /// both sides would wake each other with empty packets for ever.
@@ -70,7 +70,7 @@ impl AsyncWrite for Connection {
         Poll::Ready(Ok(()))
     }
 
-    /// madsim ignores it. The other side sees the end when the connection is dropped.
+    /// madsim ignores a shutdown. The other side sees the end of the stream when the connection is dropped.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(cx)
     }

@@ -1,4 +1,4 @@
-//! The real client against three members: a watch, a lock and a compaction, while members are killed and restarted.
+//! The real client uses a watch, a lock and a compaction on three members, which are killed and restarted meanwhile.
 //!
 //! `MADSIM_TEST_SEED=7 madsim/run` tries another seed.
 use std::{env, time::Duration};
@@ -10,7 +10,7 @@ use madsim::{
     time::{TimeHandle, sleep, timeout},
 };
 
-/// What depends on the seed.
+/// These results depend on the seed.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     killed_leader: usize,
@@ -26,7 +26,7 @@ fn a_watch_a_lock_and_a_compaction_outlive_kills_and_a_seed_repeats() {
     assert_ne!(outcome, simulate(seed + 1));
 }
 
-/// As `#[madsim::test]` does it, but with a given seed.
+/// Runs the simulation as `#[madsim::test]` does, but with the given seed.
 fn simulate(seed: u64) -> Outcome {
     let builder = Builder { seed, time_limit: Some(Duration::from_secs(120)), ..Builder::from_env() };
     builder.run(|| async {

@@ -1,14 +1,14 @@
-//! Nothing is applied twice.
+//! This check verifies that nothing is applied twice.
 use std::fmt::Display;
 
 use detcd_sim_core::programs::checks;
 
 use crate::{
-    tally::{Check, Kind},
+    coverage::{Check, Kind},
     world::World,
 };
 
-/// Orders, payments or messages, each of which may take effect once. Clones share their state.
+/// `Applied` tracks orders, payments or messages that may each take effect only once. Clones share their state.
 #[derive(Clone)]
 pub struct Applied {
     check: Check,
@@ -16,7 +16,7 @@ pub struct Applied {
 }
 
 impl World {
-    /// Things of which none may be applied twice.
+    /// Creates a check that fails the run if anything is applied twice.
     #[track_caller]
     pub fn applied(&self, name: impl Display) -> Applied {
         let check = self.check(Kind::Applied, name);
@@ -25,13 +25,15 @@ impl World {
 }
 
 impl Applied {
-    /// Call it where the thing takes effect. Fails the run if it has taken effect before.
+    /// Records that `who` has applied `what`, and fails the run if it had been applied before. Call this at the place
+    /// where the effect happens.
     pub fn apply(&self, who: impl Display, what: impl Display) {
         self.check.mark_run();
         self.state.apply(&who.to_string(), &what.to_string());
     }
 
-    /// How many were applied. A test that asks judges the number itself, so it may also be 0.
+    /// Returns how many different things were applied. A test that calls this is expected to assert on the number
+    /// itself, so it may pass even if nothing was applied.
     pub fn count(&self) -> usize {
         self.check.mark_read();
         self.state.applied()

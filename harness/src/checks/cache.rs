@@ -1,30 +1,31 @@
-//! A cache that is fed by watches equals the store, once nothing changes any more.
+//! This check verifies that a cache which is fed by watches equals the store once the writes have stopped.
 use std::{collections::BTreeMap, fmt::Display, future::pending, time::Duration};
 
 use tokio::time::sleep;
 
 use crate::{
+    coverage::{Check, Kind},
     store::Store,
-    tally::{Check, Kind},
     world::World,
 };
 
-/// A cache has so long to follow the last change.
-const FOLLOWS: Duration = Duration::from_secs(10);
-/// The time between two looks at the store.
-const LOOK: Duration = Duration::from_millis(100);
-/// The revision of a store before its first write.
+/// A cache has this much time to catch up with the last change.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// The check reads the store at this interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A store has this revision before its first write.
 const UNWRITTEN: i64 = 1;
-/// How many differences are reported.
+/// The report lists at most this many differences.
 const SHOWN: usize = 5;
 
 type Content = BTreeMap<Vec<u8>, Vec<u8>>;
 
 impl World {
-    /// Waits until a cache has the same keys and values as the store has under this prefix. Fails the run if they still differ ten
-    /// seconds after the store's last change.
+    /// Waits until a cache has the same keys and values as the store has under this prefix. Fails the run if they still
+    /// differ ten seconds after the store's last change.
     ///
-    /// `cache` returns what the cache has, such as a clone of its map. All keys have the prefix `""`.
+    /// The closure `cache` returns the content of the cache, for example a clone of its map. Use the prefix `""` to
+    /// compare all keys.
     #[track_caller]
     pub fn equals_store<C, K, V>(
         &self,
@@ -47,8 +48,10 @@ impl World {
     async fn compare(&self, check: Check, prefix: &str, cache: impl Fn() -> Content) {
         let name = &check.name;
         let store = Store::of(self);
-        let (first, end) = (if prefix.is_empty() { b"\0" } else { prefix.as_bytes() }, end_of(prefix.as_bytes()));
-        let (mut last, mut since) = (None, self.now());
+        let first = if prefix.is_empty() { b"\0" } else { prefix.as_bytes() };
+        let end = end_of(prefix.as_bytes());
+        let mut last = None;
+        let mut since = self.now();
         loop {
             let answer = store.range(first, &end).await;
             let revision = answer.header.expect("every answer has a header").revision;
@@ -62,20 +65,22 @@ impl World {
                 return self.note(name, format_args!("equals the store at revision {revision}"));
             }
             if last.as_ref() != Some(&stored) {
-                (last, since) = (Some(stored), self.now());
-            } else if self.now() - since >= FOLLOWS {
+                last = Some(stored);
+                since = self.now();
+            } else if self.now() - since >= CATCH_UP_TIME {
                 let differences = differences(&cached, &stored);
                 self.fail(format_args!(
-                    "{name} differs from the store, which has not changed for {FOLLOWS:?}: {differences}"
+                    "{name} differs from the store, which has not changed for {CATCH_UP_TIME:?}: {differences}"
                 ));
                 return pending().await;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// The first key that does not have this prefix. `\0` stands for the end of all keys.
+/// Returns the first key after all keys with this prefix, as `GetPrefixRangeEnd` of etcd's Go client does. `\0` stands
+/// for the end of the key space.
 fn end_of(prefix: &[u8]) -> Vec<u8> {
     let length = prefix.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1);
     let mut end = prefix[..length].to_vec();

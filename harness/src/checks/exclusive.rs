@@ -1,35 +1,36 @@
-//! One holder at a time.
+//! This check verifies that a lock has one holder at a time.
 use std::fmt::Display;
 
 use detcd_sim_core::programs::checks;
 
 use crate::{
+    coverage::{Check, Kind},
     runtime::in_order,
-    tally::{Check, Kind},
     world::World,
 };
 
-/// Something that only one program may do at a time, such as to lead. Clones share their state.
+/// `Exclusive` is a critical section, such as being the leader, that only one program may be in at a time. Clones share
+/// their state.
 #[derive(Clone)]
 pub struct Exclusive {
     check: Check,
     state: checks::Check,
 }
 
-/// The program that entered is inside until it drops this. The end of its process drops it, too.
+/// A program is inside the critical section until it drops this guard, or until its process ends.
 #[must_use = "the program leaves when this is dropped"]
 pub struct Inside {
     state: checks::Check,
     entry: checks::Entry,
-    /// Orders what ends together.
+    /// When a process ends, its guards are released in the order of this text, so that the order repeats.
     text: String,
 }
 
 impl World {
-    /// Something that only one program may do at a time.
+    /// Creates a check that fails the run if two programs are in a critical section at the same time.
     ///
-    /// A paused program is still inside. No lock keeps another program out then, so with pauses check the writes instead:
-    /// [`World::fenced`].
+    /// A paused program still counts as being inside, and no lock can keep another program out once the paused one's
+    /// lease has expired. If your test pauses programs, use [`World::fenced`] instead.
     #[track_caller]
     pub fn exclusive(&self, name: impl Display) -> Exclusive {
         let check = self.check(Kind::Exclusive, name);
@@ -38,7 +39,7 @@ impl World {
 }
 
 impl Exclusive {
-    /// Fails the run if another program is inside.
+    /// Enters the critical section, and fails the run if another program is inside.
     pub fn enter(&self, who: impl Display) -> Inside {
         self.check.mark_run();
         let who = who.to_string();
@@ -49,7 +50,8 @@ impl Exclusive {
         }
     }
 
-    /// How many times a program has entered. A test that asks judges the number itself, so it may also be 0.
+    /// Returns how many times a program has entered. A test that calls this is expected to assert on the number itself,
+    /// so it may pass even if no program has entered.
     pub fn entered(&self) -> usize {
         self.check.mark_read();
         self.state.runs()

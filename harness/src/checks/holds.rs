@@ -1,4 +1,4 @@
-//! The holder of a lock has a lease.
+//! This check verifies that the holder of a lock still has its key and its lease.
 use std::{
     fmt::Display,
     sync::{
@@ -11,30 +11,30 @@ use std::{
 use tokio::time::sleep;
 
 use crate::{
+    coverage::{Check, Kind},
     store::Store,
-    tally::{Check, Kind},
     world::World,
 };
 
-/// The time between two looks at the store.
-const LOOK: Duration = Duration::from_millis(100);
+/// The check reads the store at this interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A program claims a key until it drops this.
+/// A program claims to own a key until it drops this guard.
 #[must_use = "the claim ends when this is dropped"]
 pub struct Holds(Arc<AtomicBool>);
 
 impl World {
-    /// A program holds a lock, leads, or is registered: from now on this key must be in the store, with this lease. The run fails if
-    /// the store says otherwise.
+    /// Declares that a program holds a lock, is the leader, or is registered. Until the guard is dropped, the key must
+    /// be in the store and attached to this lease. Otherwise the run fails.
     ///
-    /// A program that is paused cannot notice that its lease has run out. So do not pause it for longer than the lease lasts.
+    /// A paused program cannot notice that its lease has expired, so do not pause it for longer than the lease's TTL.
     #[track_caller]
     pub fn holds(&self, who: impl Display, key: impl AsRef<[u8]>, lease: i64) -> Holds {
         let check = self.check(Kind::Holds, who);
         let key = key.as_ref().to_vec();
         self.note(&check.name, format_args!("has {} with lease {lease:x}", key.escape_ascii()));
         let has_ended = Arc::new(AtomicBool::new(false));
-        self.spawn(look(self.clone(), check, key, lease, has_ended.clone()));
+        self.spawn(verify(self.clone(), check, key, lease, has_ended.clone()));
         Holds(has_ended)
     }
 }
@@ -45,13 +45,13 @@ impl Drop for Holds {
     }
 }
 
-async fn look(world: World, check: Check, key: Vec<u8>, lease: i64, has_ended: Arc<AtomicBool>) {
+async fn verify(world: World, check: Check, key: Vec<u8>, lease: i64, has_ended: Arc<AtomicBool>) {
     let store = Store::of(&world);
     let who = &check.name;
     let name = key.escape_ascii();
     while !has_ended.load(Relaxed) {
         let answer = store.range(&key, b"").await;
-        // The claim was there before the question, and only counts if it is still there.
+        // The answer counts only if the claim has lasted from before the read until after it.
         if has_ended.load(Relaxed) {
             return world.note(who, format_args!("gives {name} up"));
         }
@@ -59,7 +59,7 @@ async fn look(world: World, check: Check, key: Vec<u8>, lease: i64, has_ended: A
         let owner = answer.kvs.first().map(|kv| kv.lease);
         let why = match owner {
             Some(owner) if owner == lease => {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
                 continue;
             }
             None => "the store does not have it any more".to_owned(),

@@ -1,4 +1,4 @@
-//! Every call ends within its time.
+//! This check verifies that a call finishes within its time limit.
 use std::{
     fmt::Display,
     future::{Future, pending},
@@ -7,12 +7,13 @@ use std::{
 
 use tokio::time::timeout;
 
-use crate::{tally::Kind, world::World};
+use crate::{coverage::Kind, world::World};
 
 impl World {
-    /// Awaits `call` and returns its result, even an error. After `limit` it fails the run, and never returns.
+    /// Awaits `call` and returns its result, even if that is an error. If the call takes longer than `limit`, this
+    /// method fails the run and never returns.
     ///
-    /// Time goes on while a program is paused. So do not pause one that makes such a call.
+    /// Time keeps passing while a program is paused, so do not pause a program that uses this check.
     #[track_caller]
     pub fn in_time<T>(
         &self,

@@ -1,7 +1,7 @@
-//! Ready-made checks of what users of a service rely on.
+//! These checks cover what the users of a service usually rely on.
 //!
-//! A service, or a stand-in for something that it uses, reports to them what it does. They end the run as soon as a promise is
-//! broken, in whatever task that is, and leave events that explain what led to it.
+//! A service, or a stand-in for one of its dependencies, reports to a check what it does. The check ends the run as
+//! soon as a promise is broken, whichever task breaks it, and records events that explain what led to the failure.
 mod applied;
 mod cache;
 mod exclusive;

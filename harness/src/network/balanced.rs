@@ -1,6 +1,7 @@
-//! A channel as `etcd_client::Client::connect` makes it: a connection to each member, and tower's balancer above them.
+//! This channel is built like the one of `etcd_client::Client::connect`: it has a connection to each member, and
+//! tower's balancer chooses among them.
 //!
-//! Tonic's own balanced channel takes no connector, so it always opens real sockets. This one is built from the same parts.
+//! Tonic's own balanced channel takes no connector, so it always opens real sockets. This one uses the same parts.
 use std::{
     io, mem,
     sync::Arc,
@@ -34,18 +35,19 @@ use tower::{
 use super::Network;
 use crate::runtime::{Connection, WeakConnection};
 
-/// So many calls may wait for a connection, as in tonic.
+/// This many calls may wait for a connection, as in tonic.
 const CALLS_WAITING_MAX: usize = 1024;
 
 type Answer = BoxFuture<'static, Result<Response<Body>, BoxError>>;
 
-/// A channel that behaves as that of `etcd_client::Client::connect`. Clones share their connections.
+/// A `BalancedChannel` behaves like the channel that `etcd_client::Client::connect` creates. Clones share their
+/// connections.
 ///
-/// Each call goes to a random member. A member is left out while the client connects to it. If that attempt fails, one call gets
-/// the error. A member that has fallen silent keeps its connection and its share of the calls, unless the client pings. No call is
-/// repeated.
+/// Each call goes to a random member, and no call is retried. A member gets no calls while the client is connecting to
+/// it. If that attempt fails, one call receives the error. Unless the client sends pings, a member that has gone silent
+/// keeps its connection and its share of the calls.
 ///
-/// `etcd-client` takes it as `Channel::Custom(channel.into())`. Clients that tonic generates take it as it is.
+/// Pass it to `etcd-client` as `Channel::Custom(channel.into())`. Clients that tonic generates accept it as it is.
 #[derive(Clone)]
 pub struct BalancedChannel(Buffer<Request<Body>, Answer>);
 
@@ -78,21 +80,21 @@ impl Service<Request<Body>> for BalancedChannel {
     }
 }
 
-/// What `Channel::Custom` has in newer versions of `etcd-client`.
+/// Newer versions of `etcd-client` expect this type in `Channel::Custom`.
 impl From<BalancedChannel> for BoxCloneSyncService<Request<Body>, Response<Body>, BoxError> {
     fn from(channel: BalancedChannel) -> Self {
         BoxCloneSyncService::new(channel)
     }
 }
 
-/// What `Channel::Custom` has in older versions of `etcd-client`.
+/// Older versions of `etcd-client` expect this type in `Channel::Custom`.
 impl From<BalancedChannel> for BoxCloneService<Request<Body>, Response<Body>, BoxError> {
     fn from(channel: BalancedChannel) -> Self {
         BoxCloneService::new(channel)
     }
 }
 
-/// The balancer's random numbers, which the seed decides.
+/// The balancer takes its random numbers from here, so that the seed decides them.
 struct Choices(ChaCha8Rng);
 
 impl rng::Rng for Choices {
@@ -101,19 +103,20 @@ impl rng::Rng for Choices {
     }
 }
 
-/// One member, as the balancer sees it. Tonic's channel alone would not do, because it is also ready while it connects.
+/// The balancer sees each member as this service. Tonic's channel alone would not do, because it reports that it is
+/// ready while it is still connecting.
 struct Member {
     network: Network,
     number: usize,
     endpoint: Endpoint,
-    /// The latest one.
+    /// This is the latest connection to the member.
     connection: Arc<Mutex<WeakConnection>>,
     state: State,
 }
 
 enum State {
     Idle,
-    /// In a task of its own, because a kernel goes on connecting while the client makes no call.
+    /// The attempt runs in a task of its own, because a kernel keeps connecting while the client makes no call.
     Connecting(JoinHandle<Result<Channel, Error>>),
     Connected(Channel),
     /// The next call gets this error.

@@ -1,4 +1,4 @@
-//! The simulated network, as a program's client uses it.
+//! A program's client reaches the members through the simulated network.
 mod balanced;
 mod settings;
 
@@ -28,17 +28,17 @@ use tonic::transport::Channel;
 pub use self::{balanced::BalancedChannel, settings::ClientSettings};
 use crate::runtime::{Connection, poll_outside};
 
-/// [`Network::channel`]: a client that hears nothing for this long, and then gets no answer to a ping for as long again, connects anew.
+/// [`Network::channel`] sends a ping after this much silence, and reconnects if the ping is unanswered for as long.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// [`Network::channel`]: a connection that is not there after this time is tried anew.
+/// [`Network::channel`] gives up an attempt to connect after this time.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// The network as one machine sees it. Clones belong to the same machine.
+/// A `Network` is one machine's access to the simulated network. Clones belong to the same machine.
 #[derive(Clone)]
 pub struct Network {
     inside: Inside,
     net: ProcessNet,
-    /// Counts the connections.
+    /// This counts the connections, so that each new one goes to the next member.
     opened: Arc<AtomicUsize>,
     calls: Calls,
 }
@@ -48,20 +48,31 @@ impl Network {
         Network { inside: inside.clone(), net: inside.cluster.net.sockets(ip), opened: Arc::default(), calls }
     }
 
-    /// The channel that `etcd_client::Client::connect(all_members, None)` makes in production. It sends no pings and has no timeouts,
-    /// so a call or a watch whose member falls silent waits for minutes.
+    /// Returns a channel like the one that `etcd_client::Client::connect(all_members, None)` creates in production. It
+    /// sends no pings and has no timeouts, so a call or a watch waits for minutes if its member goes silent.
     ///
-    /// ```ignore
-    /// let client = Client::from_channel(Channel::Custom(network.default_channel().into()), None).await?;
+    /// Pass it to `etcd-client` as `Client::from_channel(Channel::Custom(network.default_channel().into()), None)`. A
+    /// client that tonic has generated accepts it as it is:
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use detcd_node::proto::etcdserverpb::{PutRequest, kv_client::KvClient};
+    /// detcd_test::Test::default().seeds(1..=2).run(|world| async move {
+    ///     detcd_test::sleep(Duration::from_secs(3)).await; // The members elect a leader.
+    ///     let mut client = KvClient::new(world.network().default_channel());
+    ///     let put = PutRequest { key: "greeting".into(), value: "hello".into(), ..Default::default() };
+    ///     let answer = client.put(put).await.unwrap().into_inner();
+    ///     assert_eq!(answer.header.unwrap().revision, 2);
+    /// });
     /// ```
     pub fn default_channel(&self) -> BalancedChannel {
         self.channel_with(ClientSettings::new())
     }
 
-    /// The channel that `etcd_client::Client::connect` makes in production if the service gives it these settings.
+    /// Returns a channel like the one that `etcd_client::Client::connect` creates in production with these settings.
     ///
     /// # Panics
-    /// If the settings name no member, or one that does not exist.
+    /// It panics if the settings name no member, or a member that does not exist.
     #[track_caller]
     pub fn channel_with(&self, settings: ClientSettings) -> BalancedChannel {
         let endpoint = settings.endpoint();
@@ -73,16 +84,18 @@ impl Network {
         BalancedChannel::new(self, &members, &endpoint)
     }
 
-    /// A channel for the test's own calls. It pings after a second of silence, gives up the connection after another, and fails over
-    /// to the member after the one that its machine tried last. An attempt to connect ends after two seconds.
+    /// Returns a channel for the test's own calls. It sends a ping after one second of silence and drops the connection
+    /// after another. It then fails over to the member after the one that its machine tried last. An attempt to connect
+    /// times out after two seconds.
     ///
-    /// **The client in production does none of this**, unless it is set to. So a service that hangs there may pass with this channel.
-    /// Give a service [`Network::default_channel`] or [`Network::channel_with`].
+    /// **A production client does none of this** unless it is configured to, so a service that hangs in production may
+    /// pass with this channel. Give your service [`Network::default_channel`] or [`Network::channel_with`] instead.
     pub fn channel(&self) -> Channel {
         self.connect(None)
     }
 
-    /// A channel to one member, from 1. It pings as [`Network::channel`] does; the client in production does not. For a service use
+    /// Returns a channel to a single member, for the test's own calls. Members are numbered from 1. The channel sends
+    /// pings like [`Network::channel`], which a production client does not. For a service, use
     /// [`ClientSettings::with_members`].
     #[track_caller]
     pub fn channel_to(&self, member: usize) -> Channel {
@@ -90,7 +103,7 @@ impl Network {
         self.connect(Some(member))
     }
 
-    /// The number of machines on which members run at first. The others are spare.
+    /// Returns the number of machines that run a member at the start. The others are spares.
     fn members(&self) -> usize {
         self.inside.scenario.cluster.nodes
     }

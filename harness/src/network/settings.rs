@@ -1,17 +1,18 @@
-//! What a service sets when it connects.
+//! A service chooses these settings when it connects.
 use std::time::Duration;
 
 use tonic::transport::Endpoint;
 
-/// The settings of a client, for [`Network::channel_with`]. The methods have the names, the meaning and the defaults of those of
-/// `etcd_client::ConnectOptions::new()`, which `Client::from_channel` does not apply to a channel.
+/// `ClientSettings` configure the channel of [`Network::channel_with`]. The methods have the same names, meanings and
+/// defaults as those of `etcd_client::ConnectOptions`. They are needed because `Client::from_channel` does not apply
+/// those options to a channel that it is given.
 ///
 /// [`Network::channel_with`]: crate::Network::channel_with
 #[derive(Debug, Clone)]
 pub struct ClientSettings {
-    /// `None`: all members with which the cluster begins.
+    /// `None` stands for all members that the cluster starts with.
     pub(super) members: Option<Vec<usize>>,
-    /// The interval and the timeout of pings.
+    /// The first duration is the interval of pings, and the second their timeout.
     keep_alive: Option<(Duration, Duration)>,
     keep_alive_while_idle: bool,
     timeout: Option<Duration>,
@@ -25,7 +26,7 @@ impl Default for ClientSettings {
 }
 
 impl ClientSettings {
-    /// All members, no pings and no timeouts.
+    /// Returns the defaults: all members, no pings and no timeouts.
     pub const fn new() -> ClientSettings {
         ClientSettings {
             members: None,
@@ -36,22 +37,24 @@ impl ClientSettings {
         }
     }
 
-    /// The members, from 1, whose addresses the service gives to `Client::connect`.
+    /// Selects the members whose addresses the service passes to `Client::connect`. Members are numbered from 1.
     pub fn with_members(self, members: impl IntoIterator<Item = usize>) -> ClientSettings {
         ClientSettings { members: Some(members.into_iter().collect()), ..self }
     }
 
-    /// The client pings a member that has been silent for `interval`. Without an answer after `timeout` it ends the connection.
+    /// The client pings a member that has been silent for `interval`, and closes the connection if the ping is not
+    /// answered within `timeout`.
     pub fn with_keep_alive(self, interval: Duration, timeout: Duration) -> ClientSettings {
         ClientSettings { keep_alive: Some((interval, timeout)), ..self }
     }
 
-    /// Whether the client also pings while no call is open.
+    /// Sets whether the client also pings while no call is open.
     pub fn with_keep_alive_while_idle(self, enabled: bool) -> ClientSettings {
         ClientSettings { keep_alive_while_idle: enabled, ..self }
     }
 
-    /// A call fails if its answer has not begun after this time. As in production, the wait for a connection does not count.
+    /// A call fails if its answer has not begun after this time. As in production, the time spent waiting for a
+    /// connection does not count.
     pub fn with_timeout(self, timeout: Duration) -> ClientSettings {
         ClientSettings { timeout: Some(timeout), ..self }
     }

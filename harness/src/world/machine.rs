@@ -1,4 +1,4 @@
-//! What can happen to a machine: to that of a member, and to that of a program of yours.
+//! A test pauses, kills and disconnects the machines of members and of its own programs in the same way.
 use std::{collections::BTreeSet, future::Future, net::IpAddr, pin::Pin, sync::Arc};
 
 use detcd_sim_core::{
@@ -15,13 +15,13 @@ const KILL: &str = "kill";
 const POWER_OFF: &str = "power_off";
 const CUT_OFF: &str = "cut_off";
 
-/// The faults of a machine that have not ended.
+/// This set holds the faults that are active on a machine.
 pub(crate) type Faults = Arc<Mutex<BTreeSet<&'static str>>>;
 
-/// Starts a program anew.
+/// This function starts a program from its beginning.
 pub(crate) type Start = dyn Fn() -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync;
 
-/// A machine, and the process on it. Clones are the same machine.
+/// A `Machine` is one simulated machine and the process on it. Clones refer to the same machine.
 #[derive(Clone)]
 pub struct Machine {
     pub(crate) world: World,
@@ -39,12 +39,13 @@ pub(crate) enum Runs {
 }
 
 impl Machine {
-    /// `n2` for a member, as in reports, and for a program the name that it was given.
+    /// Returns the name that reports use: `n2` for the second member, and for a program the name that it was started
+    /// with.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Cuts the power: the process ends, and a member loses what it has not synced.
+    /// Cuts the power. The process ends without closing its connections, and a member loses what it has not synced.
     pub fn power_off(&self) {
         self.stops(POWER_OFF);
         match &self.runs {
@@ -60,7 +61,7 @@ impl Machine {
         }
     }
 
-    /// Kills the process. A member keeps what it has written.
+    /// Kills the process, as SIGKILL does. A member keeps everything that it has written.
     pub fn kill(&self) {
         self.stops(KILL);
         match &self.runs {
@@ -83,8 +84,9 @@ impl Machine {
         process.kill();
     }
 
-    /// Starts the process again after [`Machine::power_off`] or [`Machine::kill`]. A member finds its disk, a program begins
-    /// anew. Nothing happens if it runs. A member that an injected fault has stopped as well starts when that fault ends.
+    /// Starts the process again after [`Machine::power_off`] or [`Machine::kill`], and does nothing if it is running. A
+    /// member starts from its disk, and a program starts from its beginning. If an injected fault has also stopped the
+    /// member, it starts when that fault ends.
     pub fn restart(&self) {
         let was_stopped = self.end(&[POWER_OFF, KILL]);
         match &self.runs {
@@ -110,12 +112,13 @@ impl Machine {
         }
     }
 
-    /// The process does nothing until [`Machine::resume`]. Clocks and connections go on.
+    /// Freezes the process until [`Machine::resume`] is called. Its clocks keep running and its connections stay open.
     pub fn pause(&self) {
         self.begins(PAUSE);
         match &self.runs {
             Runs::Member { number, pause } => {
-                let (cluster, mut pause) = (&self.world.inside().cluster, pause.lock());
+                let cluster = &self.world.inside().cluster;
+                let mut pause = pause.lock();
                 let before = std::mem::replace(&mut *pause, cluster.pause(*number));
                 if let Some(before) = before {
                     cluster.resume(*number, before);
@@ -130,6 +133,7 @@ impl Machine {
         }
     }
 
+    /// Lets a paused process continue.
     pub fn resume(&self) {
         self.end(&[PAUSE]);
         match &self.runs {
@@ -147,27 +151,29 @@ impl Machine {
         }
     }
 
-    /// Cuts the links between this machine and all others, except that of the test itself.
+    /// Cuts the links between this machine and all others, except the machine on which the test itself runs.
     pub fn cut_off(&self) {
         if self.begins(CUT_OFF) {
             self.world.inside().injector.cut(&self.links());
         }
     }
 
-    /// Ends [`Machine::cut_off`]. Links that an injected fault or that of another machine cuts, too, stay cut until that ends.
+    /// Undoes [`Machine::cut_off`]. A link stays cut while an injected fault cuts it, or while the machine at its other
+    /// end is cut off.
     pub fn reconnect(&self) {
         if self.end(&[CUT_OFF]) {
             self.world.inside().injector.reconnect(&self.links());
         }
     }
 
-    /// Both directions of each.
+    /// Returns both directions of every link of this machine.
     fn links(&self) -> Vec<(IpAddr, IpAddr)> {
         let others = self.world.machines().filter(|ip| *ip != self.ip);
         others.flat_map(|other| [(self.ip, other), (other, self.ip)]).collect()
     }
 
-    /// The process is about to be stopped by this fault. No other one starts it before [`Machine::restart`].
+    /// Records that this fault is about to stop the process, and keeps other faults from starting it again before
+    /// [`Machine::restart`].
     fn stops(&self, fault: &'static str) {
         self.end(&[PAUSE]);
         let is_stopped = [POWER_OFF, KILL].iter().any(|fault| self.faults.lock().contains(fault));
@@ -184,7 +190,7 @@ impl Machine {
         }
     }
 
-    /// Shows in the timeline that a fault of this machine begins. Returns false if it had begun before.
+    /// Records in the timeline that a fault of this machine begins. Returns false if the fault was already active.
     fn begins(&self, fault: &'static str) -> bool {
         let is_new = self.faults.lock().insert(fault);
         if is_new {
@@ -193,7 +199,7 @@ impl Machine {
         is_new
     }
 
-    /// Returns whether there was one of them.
+    /// Ends these faults, and returns whether any of them was active.
     fn end(&self, faults: &[&'static str]) -> bool {
         let mut active = self.faults.lock();
         let ended = faults.iter().filter(|fault| active.remove(*fault));

@@ -1,4 +1,4 @@
-//! The simulated machines of one run.
+//! A [`World`] holds the simulated machines of one run.
 mod machine;
 
 use std::{
@@ -30,35 +30,36 @@ pub use self::machine::Machine;
 use self::machine::{Faults, Runs};
 use crate::{
     command::Command,
+    coverage::{Check, Coverage, Kind},
     network::Network,
     runtime::{in_order, on_tokio},
-    tally::{Check, Kind, Tally},
 };
 
-/// The machine on which the test itself runs.
+/// The test itself runs on the client machine with this number.
 const TEST: u64 = 250;
-/// A test may remove members, whose processes end then.
+/// A test may remove members from the cluster, so their processes are allowed to exit for that reason.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
 
-/// The machines of a run: three or more members, your programs, and the test itself. Clones are the same world.
+/// A `World` holds the machines of one run: the members, your programs, and the test itself. Clones refer to the same
+/// world.
 #[derive(Clone)]
 pub struct World(Arc<Parts>);
 
 struct Parts {
     inside: Inside,
-    /// That of the test itself.
+    /// The test itself runs in this simulated process.
     process: Process,
-    /// Counts random choices.
+    /// This counter gives each random choice a seed of its own.
     draws: AtomicU64,
     members: Vec<(Runs, Faults)>,
     network: Network,
-    tally: Tally,
-    /// Where the test itself runs.
+    coverage: Coverage,
+    /// The test itself runs on this runtime.
     runtime: OnceLock<Handle>,
 }
 
 impl World {
-    pub(crate) fn new(inside: Inside, tally: Tally) -> World {
+    pub(crate) fn new(inside: Inside, coverage: Coverage) -> World {
         let member = |number| (Runs::Member { number, pause: Arc::default() }, Faults::default());
         let members = inside.cluster.numbers().map(member).collect();
         inside.cluster.numbers().for_each(|number| inside.cluster.allow_exit(number, REMOVED));
@@ -69,7 +70,7 @@ impl World {
             process: Process::current(),
             draws: AtomicU64::new(0),
             members,
-            tally,
+            coverage,
             runtime: OnceLock::new(),
         }))
     }
@@ -82,33 +83,34 @@ impl World {
         self.0.inside.programs.log()
     }
 
-    /// The network of the machine on which the test itself runs. No fault affects it.
+    /// Returns the network of the machine on which the test itself runs. No fault affects that machine.
     pub fn network(&self) -> Network {
         self.0.network.clone()
     }
 
-    /// The machine of a member, from 1.
+    /// Returns the machine of a member. Members are numbered from 1.
     ///
     /// # Panics
-    /// If there is no such member.
+    /// It panics if there is no such member.
     pub fn member(&self, number: usize) -> Machine {
         let members = &self.0.members;
         let Some((runs, faults)) = number.checked_sub(1).and_then(|at| members.get(at)) else {
             panic!("there is no member {number}; they have the numbers 1 to {}", members.len());
         };
-        let (name, ip) = (NodeNumber(number).to_string().into(), node_ip(number));
+        let name = NodeNumber(number).to_string().into();
+        let ip = node_ip(number);
         Machine { world: self.clone(), name, ip, runs: runs.clone(), faults: faults.clone() }
     }
 
-    /// The machine of the member that leads, if there is one.
+    /// Returns the machine of the current leader, if there is one.
     pub fn leader(&self) -> Option<Machine> {
         self.0.inside.recorder.leader().map(|number| self.member(number.0))
     }
 
-    /// Starts a program of yours on a machine of its own. It is called again whenever the machine restarts.
+    /// Starts one of your programs on a machine of its own. The closure is called again whenever the machine restarts.
     ///
     /// # Panics
-    /// If there are 200 programs already.
+    /// It panics if the test already has 200 programs.
     pub fn start<F>(&self, name: impl Display, program: impl Fn(Network) -> F + Send + Sync + 'static) -> Machine
     where
         F: Future<Output = ()> + 'static,
@@ -121,8 +123,9 @@ impl World {
         let own = name.clone();
         let start = Arc::new(move || {
             world.log().record(&own, ProgramEvent::Started);
-            let (network, program) = (Network::of(world.inside(), ip, calls.clone()), program.clone());
-            // Also what the program does before its first `async` belongs to its runtime.
+            let network = Network::of(world.inside(), ip, calls.clone());
+            let program = program.clone();
+            // The closure is called inside the runtime, because it may use the runtime before it returns its future.
             Box::pin(on_tokio(async move { program(network).await })) as _
         });
         let process = Arc::new(Mutex::new(Process::start(start())));
@@ -130,18 +133,33 @@ impl World {
         Machine { world: self.clone(), name: name.into(), ip, runs, faults: Arc::default() }
     }
 
-    /// Starts an unchanged binary, in any language, on a machine of its own. Its threads, clocks, random numbers and sockets are
-    /// simulated, so it connects and listens as in production. Others reach it by this name. It needs Linux on x86-64.
+    /// Starts an unchanged binary on a machine of its own. Its threads, clocks, random numbers and sockets are
+    /// simulated, so it can connect and listen as it does in production. Other binaries reach it under `name`.
     ///
-    /// ```ignore
-    /// let report = world.fenced("report");
-    /// let worker = world.start_command("a", &Command::new(env!("CARGO_BIN_EXE_worker")).arg("--etcd={endpoints}"));
+    /// The lines that the binary prints feed the checks. Here, `@detcd write report 7` has the same effect as a call of
+    /// `report.write("a", 7)`:
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use detcd_test::{Command, Test, sleep};
+    /// # if detcd_guest::check_host().is_ok() {
+    /// Test::default().seeds(1..=2).run(|world| async move {
+    ///     let report = world.fenced("report");
+    ///     world.start_command("a", &Command::new("echo").arg("@detcd write report 7").must_exit([0]));
+    ///     sleep(Duration::from_secs(1)).await;
+    ///     assert_eq!(report.newest(), Some(7));
+    /// });
+    /// # }
     /// ```
     ///
-    /// A line `@detcd write report 7` that it prints is then a call of `report.write("a", 7)`. `docs/guides/programs.md` has all forms.
+    /// For a binary `worker` of your own crate, write
+    /// `Command::new(env!("CARGO_BIN_EXE_worker")).arg("--etcd={endpoints}")`.
+    ///
+    /// This needs Linux on x86-64, and the binary must not start child processes. `docs/guides/programs.md` in the
+    /// detcd repository lists all kinds of lines, and what the simulator does not support.
     ///
     /// # Panics
-    /// If there are 200 programs already.
+    /// It panics if the test already has 200 programs.
     pub fn start_command(&self, name: impl Display, command: &Command) -> Machine {
         let name = name.to_string();
         let ip = self.next_address(&name);
@@ -153,16 +171,19 @@ impl World {
 
     fn next_address(&self, name: &str) -> IpAddr {
         self.inside().programs.next_address().unwrap_or_else(|| {
-            panic!("{name} is one program too many: a test has at most {PROGRAMS_MAX}. To start one of them anew, restart its machine")
+            panic!(
+                "{name} is one program too many: a test has at most {PROGRAMS_MAX}. To start one of them anew, \
+                 restart its machine"
+            )
         })
     }
 
-    /// The simulated time since the start of the run.
+    /// Returns the simulated time since the start of the run.
     pub fn now(&self) -> Duration {
         self.0.inside.cluster.time.now()
     }
 
-    /// Shows an event of yours in the report and on the page of the run.
+    /// Adds an event of your own to the report and to the page of the run.
     pub fn note(&self, who: impl Display, text: impl Display) {
         let who = who.to_string();
         let text = text.to_string();
@@ -170,12 +191,12 @@ impl World {
         in_order(format!("{who} {text}"), move || log.note(&who, &text));
     }
 
-    /// Ends the run as a failure, whatever task calls it.
+    /// Fails the run with this message. Any task may call it.
     pub fn fail(&self, why: impl Display) {
         self.log().fail("check", why.to_string());
     }
 
-    /// The test has ended. Counts the checks that printed lines have fed, or should have.
+    /// Ends the programs when the test is over, and records the coverage of the checks that printed lines feed.
     pub(crate) fn finish(&self) {
         let programs = &self.inside().programs;
         programs.finish();
@@ -192,28 +213,28 @@ impl World {
         }
     }
 
-    /// Announces a check. The test does not pass unless the check runs.
+    /// Registers a check. The test does not pass unless the check runs.
     #[track_caller]
     pub(crate) fn check(&self, kind: Kind, name: impl Display) -> Check {
-        self.0.tally.add(kind, name.to_string())
+        self.0.coverage.add(kind, name.to_string())
     }
 
-    /// The test runs on this runtime.
+    /// Records the runtime on which the test itself runs.
     pub(crate) fn runs_on(&self, runtime: Handle) {
         self.0.runtime.get_or_init(|| runtime);
     }
 
-    /// Runs a task beside the test itself, so that no fault affects it, whatever program started it.
+    /// Spawns a task on the test's own runtime, so that no fault affects it, whichever program has asked for it.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.0.runtime.get().expect("the test runs").spawn(task);
     }
 
-    /// Starts a task of the test itself, outside of its runtime. It goes on when the program that calls this ends.
+    /// Starts a task in the test's process but outside its runtime. The task outlives the program that calls this.
     pub(crate) fn start_beside(&self, task: impl Future<Output = ()> + 'static) {
         drop(self.0.process.spawn(task));
     }
 
-    /// Ends the run as a failure at this time.
+    /// Fails the run if it is still going at this time.
     pub(crate) fn end_at(&self, limit: Duration) {
         let world = self.clone();
         self.start_beside(async move {
@@ -226,7 +247,8 @@ impl World {
         self.0.inside.seed.child(what, self.0.draws.fetch_add(1, Relaxed))
     }
 
-    /// All machines but that of the test itself, also those of programs that are still to be started.
+    /// Returns the addresses of all machines except the test's own, including those of programs that have not started
+    /// yet.
     pub(crate) fn machines(&self) -> impl Iterator<Item = IpAddr> {
         (1..=self.0.members.len()).map(node_ip).chain((0..PROGRAMS_MAX).map(client_ip))
     }

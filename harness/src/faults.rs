@@ -1,4 +1,4 @@
-//! What a test makes happen to the cluster, and what it can wait for.
+//! These methods let a test inject faults into the cluster, and wait for events of its members.
 use std::time::Duration;
 
 use detcd_sim_core::{
@@ -13,26 +13,31 @@ use crate::{
     world::{Machine, World},
 };
 
-/// How often the world is asked whether something has changed.
-const LOOK: Duration = Duration::from_millis(10);
+/// A test that waits for a leader checks for one at this interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl World {
-    /// Injects a fault now, and returns when it is over. It ends in its time, even if the program that calls this is killed before.
-    /// It has the fields that a fault of [`Test::scenario`] has:
+    /// Injects a fault now, and returns when the fault is over. The fault has the same fields as in [`Test::scenario`].
+    /// It ends on time even if the program that called this method is killed first.
     ///
-    /// ```ignore
-    /// world.inject("kind = 'latency', on = 'leader', extra_ms = 300, duration_ms = 5_000").await;
+    /// ```
+    /// # use std::time::Duration;
+    /// detcd_test::Test::default().seeds(1..=2).run(|world| async move {
+    ///     world.inject("kind = 'latency', on = 'leader', extra_ms = 300, duration_ms = 5_000").await;
+    ///     assert!(world.now() >= Duration::from_secs(5));
+    /// });
     /// ```
     ///
-    /// With `when` it begins at an event of a member: `when = 'before fsync 2 after proposed'`. If a quorum would not remain, it
-    /// waits up to five seconds until one does, or is not injected. `keep_quorum = false` injects it all the same.
+    /// With a field such as `when = 'before fsync 2 after proposed'`, the fault begins at that event of a member. If
+    /// the fault would leave the cluster without a quorum, it waits up to five seconds for that to change, and is
+    /// otherwise not injected. Set `keep_quorum = false` to inject it anyway.
     ///
     /// # Panics
-    /// If the fault has mistakes.
+    /// It panics if the description of the fault is invalid.
     ///
     /// [`Test::scenario`]: crate::Test::scenario
     pub async fn inject(&self, fault: &str) {
-        // If it has mistakes, the scenario names them.
+        // If the description is invalid, `Scenario::parse` reports the errors below.
         let fields = format!("fault = {{ {fault} }}").parse::<toml::Table>().unwrap_or_default();
         let has = |field| fields.get("fault").is_some_and(|fault| fault.get(field).is_some());
         let has_time = ["when", "at_ms", "every_ms"].into_iter().any(has);
@@ -48,24 +53,26 @@ impl World {
         let (over, ended) = oneshot::channel();
         self.start_beside(async move {
             injector.inject_also(schedule).await;
-            let _ = over.send(()); // the test may have ended
+            let _ = over.send(()); // The test may have ended.
         });
-        let _ = ended.await; // an error means that the run is over
+        let _ = ended.await; // An error means that the run is over.
     }
 
-    /// Waits until a member does this, and returns its machine. The events are those of `when` in a scenario, such as
-    /// `snapshot_sent` or `after fsync 3`. A task of its own goes on up to five milliseconds later. A fault that must come at the
-    /// very moment needs [`World::inject`].
+    /// Waits until a member reports this event, and returns that member's machine. The events are the same as for
+    /// `when` in a scenario, such as `snapshot_sent` or `after fsync 3`.
+    ///
+    /// A spawned task that awaits this method resumes up to five milliseconds after the event. Use [`World::inject`]
+    /// with `when` for a fault that must strike at the exact moment.
     ///
     /// # Panics
-    /// If there is no such event.
+    /// It panics if there is no event with this name.
     pub async fn event(&self, event: &str) -> Machine {
         let trigger = Trigger::parse(event).unwrap_or_else(|error| panic!("World::event: {error}"));
         let reached = self.inside().recorder.wait_for(trigger, Target::Any).await;
         self.member(reached.expect("the record lives as long as the run").0)
     }
 
-    /// Gives the leadership to another member, and returns its machine.
+    /// Transfers the leadership to another member, and returns the new leader's machine.
     pub async fn change_leader(&self) -> Machine {
         let old = self.wait_for_leader().await;
         loop {
@@ -81,13 +88,13 @@ impl World {
         loop {
             match self.leader() {
                 Some(leader) => return leader,
-                None => sleep(LOOK).await,
+                None => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
-    /// Compacts the store: it forgets all older versions of the keys. Watches that are behind are cancelled. Returns the oldest
-    /// revision that is left.
+    /// Compacts the store at its current revision, which discards all older versions of the keys and cancels the
+    /// watches that still need them. Returns the oldest revision that is left.
     pub async fn compact(&self) -> i64 {
         let store = Store::of(self);
         let revision = store.revision().await;
@@ -96,10 +103,10 @@ impl World {
         revision
     }
 
-    /// Ends a lease, as if its time were over: its keys are deleted.
+    /// Revokes a lease as if its TTL had run out, which deletes its keys.
     ///
     /// # Panics
-    /// If there is no such lease.
+    /// It panics if there is no such lease.
     pub async fn end_lease(&self, lease: i64) {
         assert!(Store::of(self).revoke(lease).await, "there is no lease {lease}");
         self.note("test", format_args!("ends lease {lease}"));

@@ -1,6 +1,7 @@
-//! Which checks of a test have run. A check that never runs cannot fail, so its test would pass whatever the service does.
+//! This module records which checks of a test have run. A check that never runs cannot fail, so its test would pass
+//! whatever the service does.
 //!
-//! All seeds of a test count together, because the faults of one seed may well keep a service from its work.
+//! All seeds of a test count together, because the faults of a single seed may well keep a service from doing any work.
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::Location,
@@ -9,10 +10,10 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// How many idle checks are reported.
+/// The report lists at most this many checks that never ran.
 const SHOWN: usize = 10;
 
-/// The method of `World` that makes a check.
+/// Each kind is named after the method of `World` that creates the check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Exclusive,
@@ -24,7 +25,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The method, and what is missing if its check never ran.
+    /// Returns the name of the method, and the reason why such a check would never run.
     fn describe(self) -> (&'static str, &'static str) {
         match self {
             Kind::Exclusive => ("exclusive", "no program called `enter`"),
@@ -37,50 +38,51 @@ impl Kind {
     }
 }
 
-/// What counts as one check.
+/// Two checks with the same kind and identity count as one.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Identity {
     Name(Arc<str>),
-    /// For checks that are made anew for each call or claim. The end of the run may cut the last one short, whatever its name.
+    /// Checks that are created anew for each call or claim are identified by their place in the source code. Their
+    /// names would not do, because the end of the run may cut the last one short.
     Place(&'static Location<'static>),
 }
 
-/// The checks of all runs of a test. Clones are the same tally.
+/// `Coverage` records the checks of all runs of a test. Clones share their state.
 #[derive(Clone, Default)]
-pub struct Tally(Arc<Mutex<State>>);
+pub struct Coverage(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Programs go on for a moment after the end of the test, when no check can fail it any more.
+    /// Programs keep running for a moment after the test has ended. No check can fail the test then, so none counts.
     is_counting: bool,
-    /// Each with its first name and place.
+    /// Each check is stored with the name and the place of its first use.
     made: BTreeMap<(Kind, Identity), (Arc<str>, &'static Location<'static>)>,
     ran: BTreeSet<(Kind, Identity)>,
     names_that_ran: BTreeSet<Arc<str>>,
     obstacle: Option<String>,
 }
 
-/// The entry of one check.
+/// A `Check` reports to the coverage that one check has run.
 #[derive(Clone)]
 pub struct Check {
-    tally: Tally,
+    coverage: Coverage,
     key: (Kind, Identity),
     pub name: Arc<str>,
 }
 
-/// What a test says of its checks, by their names.
+/// A test names here the checks that must run, and those that need not.
 #[derive(Debug, Clone, Default)]
 pub struct Expected {
     pub must_run: BTreeSet<String>,
     pub need_not_run: BTreeSet<String>,
 }
 
-impl Tally {
+impl Coverage {
     pub fn begin_run(&self) {
         self.0.lock().is_counting = true;
     }
 
-    /// The simulator cannot go on. That is no failure of the service.
+    /// Records that the simulator cannot go on, which is not a failure of the service.
     pub fn give_up(&self, why: String) {
         self.0.lock().obstacle = Some(why);
     }
@@ -105,10 +107,10 @@ impl Tally {
         if state.is_counting {
             state.made.entry(key.clone()).or_insert_with(|| (name.clone(), place));
         }
-        Check { tally: self.clone(), key, name }
+        Check { coverage: self.clone(), key, name }
     }
 
-    /// A line for each check that never ran although it should have.
+    /// Returns a line for each check that should have run and never did.
     pub fn idle(&self, expected: &Expected) -> Vec<String> {
         let state = self.0.lock();
         let idle = state.made.iter().filter(|(key, _)| !state.ran.contains(key));
@@ -130,14 +132,15 @@ impl Tally {
 }
 
 impl Check {
-    /// The test has read the check's count, and may expect that nothing happened. Only `must_run` still asks for more.
+    /// Records that the test has read the check's counter. The test may be asserting that nothing happened, so this
+    /// counts as a run unless `must_run` names the check.
     pub fn mark_read(&self) {
-        self.tally.0.lock().ran.insert(self.key.clone());
+        self.coverage.0.lock().ran.insert(self.key.clone());
     }
 
-    /// The check has judged something.
+    /// Records that the check has examined something.
     pub fn mark_run(&self) {
-        let mut state = self.tally.0.lock();
+        let mut state = self.coverage.0.lock();
         if state.is_counting {
             state.ran.insert(self.key.clone());
             state.names_that_ran.insert(self.name.clone());
