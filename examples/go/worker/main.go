@@ -1,7 +1,8 @@
-// Workers that take turns under a lock of etcd, and the storage to which they write a report.
+// These workers take turns under an etcd lock, and write a report to a storage server.
 //
-// The bug: a worker that was paused goes on writing, although another one has the lock by now. With MENDED=yes the storage
-// refuses the tokens of earlier holders. One printed line is all that the program has for the simulator.
+// The bug: a worker that was paused keeps writing, although another one holds the lock by now. With FIXED=yes the
+// storage refuses the fencing tokens of earlier holders. One printed line is all that the program does for the
+// simulator.
 package main
 
 import (
@@ -25,7 +26,7 @@ func main() {
 		log.Fatal("usage: worker storage | worker ENDPOINTS")
 	}
 	if os.Args[1] == "storage" {
-		log.Fatal(http.ListenAndServe(":8080", &storage{isFenced: os.Getenv("MENDED") == "yes"}))
+		log.Fatal(http.ListenAndServe(":8080", &storage{isFenced: os.Getenv("FIXED") == "yes"}))
 	}
 	client, err := clientv3.New(clientv3.Config{Endpoints: strings.Split(os.Args[1], ",")})
 	if err != nil {

@@ -1,7 +1,7 @@
 """Books payments in a journal, which is one key of etcd.
 
-The bug: after a timeout it books the payment again, although the first attempt may still take effect. With MENDED=yes it first
-looks whether the journal has the payment.
+The bug: after a timeout it books the payment again, although the first attempt may still take effect. With FIXED=yes
+it first checks whether the journal already has the payment.
 """
 
 import itertools
@@ -19,7 +19,7 @@ def book(client: etcd3.Etcd3Client, payment: str) -> list[str]:
         try:
             value, key = client.get("journal")
             journal: list[str] = value.decode().split() if value else []
-            if os.environ.get("MENDED") == "yes" and payment in journal:
+            if os.environ.get("FIXED") == "yes" and payment in journal:
                 return journal
             journal.append(payment)
             unchanged = client.transactions.mod("journal") == (key.mod_revision if key else 0)

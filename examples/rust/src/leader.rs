@@ -1,7 +1,7 @@
-//! Of several instances, one leads.
+//! Several instances of this service elect one leader.
 //!
-//! An instance that is cut off from the cluster gets no answer to its renewals. The old form waits for one, and goes on leading after
-//! its lease has run out and another instance leads. The mended form stops before that.
+//! An instance that is cut off from the cluster gets no answer to its lease renewals. The old form waits for one, and
+//! keeps leading after its lease has expired and another instance has taken over. The fixed form stops before that.
 use std::{convert::Infallible, time::Duration};
 
 use etcd_client::{Client, Error};
@@ -34,7 +34,7 @@ async fn serve_term(
         async move {
             match form {
                 Form::Old => renew_carelessly(client, lease).await,
-                Form::Mended => lease::renew(client, lease, begin).await,
+                Form::Fixed => lease::renew(client, lease, begin).await,
             }
         }
     };

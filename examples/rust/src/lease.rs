@@ -9,8 +9,8 @@ pub const TTL_S: i64 = 5;
 const VALID: Duration = Duration::from_secs(4);
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Renews a lease that the client requested at `begin`. If the renewals fail, it returns before the lease may run out. Then the owner
-/// must stop.
+/// Renews a lease that the client requested at `begin`. If the renewals fail, this returns before the lease can expire,
+/// and the owner must then stop.
 pub async fn renew(mut client: Client, lease: i64, begin: Instant) {
     let mut valid_until = begin + VALID;
     let Ok(Ok((mut keeper, mut answers))) = timeout_at(valid_until, client.lease_keep_alive(lease)).await else {

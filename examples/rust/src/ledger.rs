@@ -1,7 +1,7 @@
-//! Enters payments into a ledger.
+//! This service enters payments into a ledger.
 //!
-//! A call that gets no answer in time may have been done all the same. The old form takes it for not done, and enters the payment once
-//! more, under a new key. The mended form has one key for each payment, and only creates it.
+//! A call that times out may still have taken effect. The old form assumes that it has not, and enters the payment
+//! again under a new key. The fixed form has one key for each payment, and writes it only if it does not exist.
 use std::time::Duration;
 
 use etcd_client::{Client, Compare, CompareOp, Txn, TxnOp};
@@ -16,7 +16,7 @@ pub async fn enter(client: &mut Client, payment: u32, form: Form) {
     for attempt in 0.. {
         let key = match form {
             Form::Old => format!("ledger/{payment}-{attempt}"),
-            Form::Mended => format!("ledger/{payment}"),
+            Form::Fixed => format!("ledger/{payment}"),
         };
         let is_new = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
         let entry = Txn::new().when([is_new]).and_then([TxnOp::put(key, payment.to_string(), None)]);

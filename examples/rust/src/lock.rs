@@ -1,8 +1,8 @@
-//! A worker that writes while it holds a lock.
+//! This worker writes while it holds a lock.
 //!
-//! It may be paused between two writes: by a virtual machine that moves, or by a laptop that sleeps. Then its lease runs out, another
-//! worker gets the lock, and the next write of the first one comes too late. So the lock alone is not enough. The resource must
-//! compare the tokens of its writers, and refuse the older one.
+//! It may be paused between two writes, for example while its virtual machine is migrated. Its lease then expires,
+//! another worker gets the lock, and the first worker's next write comes too late. The lock alone is therefore not
+//! enough: the resource must compare the fencing tokens of its writers, and refuse the older one.
 use std::time::Duration;
 
 use etcd_client::{Client, Error, LockOptions};
@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::lease::{self, TTL_S};
 
-/// `write` gets the lock's token, which is higher for each new holder. It returns whether the resource has taken the write. A resource
-/// that takes every write has the bug.
+/// `write` receives the lock's fencing token, which is higher for each new holder, and returns whether the resource has
+/// accepted the write. A resource that accepts every write has the bug.
 pub async fn run(client: Client, write: impl Fn(i64) -> bool) {
     loop {
         // An error means that the cluster does not answer.

@@ -1,7 +1,8 @@
-//! A server that registers its address, so that clients find it.
+//! This server registers its address in etcd, so that clients can find it.
 //!
-//! The stream of renewals ends when the member at its other end does. In the old form the task that renews the lease ends with it, and the
-//! server does not notice: it goes on serving, but its address is gone. The mended form registers anew.
+//! The stream of lease renewals ends when the member at its other end stops. In the old form, the task that renews the
+//! lease ends with it and the server does not notice: it keeps serving, but its address is gone. The fixed form
+//! registers again.
 use std::{convert::Infallible, time::Duration};
 
 use etcd_client::{Client, Error, PutOptions};
@@ -35,7 +36,7 @@ async fn register(
             tokio::spawn(renew_in_background(client, lease));
             match serve(lease).await {}
         }
-        Form::Mended => {
+        Form::Fixed => {
             tokio::select! { biased; () = lease::renew(client, lease, begin) => Ok(()), never = serve(lease) => match never {} }
         }
     }

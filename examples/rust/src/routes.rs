@@ -1,7 +1,8 @@
-//! The routes of a gateway: a copy of all keys under `routes/`, which a watch keeps up to date.
+//! A gateway keeps a copy of all keys under `routes/`, which a watch keeps up to date.
 //!
-//! A gateway that was cut off for long may find that the store has compacted the changes it has missed. The old form goes on with the
-//! oldest change that is left, and keeps routes that were deleted before. The mended form reads all routes again.
+//! After a long disconnection, the store may have compacted the changes that the gateway missed. The old form resumes
+//! at the oldest change that is left, and so keeps routes that were deleted before it. The fixed form reads all routes
+//! again.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
@@ -40,7 +41,7 @@ async fn watch(client: &mut Client, routes: &Routes, next: &mut i64, form: Form)
         if answer.canceled() {
             *next = match form {
                 Form::Old => answer.compact_revision(),
-                Form::Mended => 0,
+                Form::Fixed => 0,
             };
             return Ok(());
         }

@@ -1,7 +1,7 @@
-//! The settings of a program: a copy of all keys under `settings/`, which a watch keeps up to date.
+//! A program keeps a copy of all keys under `settings/`, which a watch keeps up to date.
 //!
-//! When the connection breaks, the watch must go on behind the last change that was seen. The old form begins with what comes next, and
-//! never learns of the changes in between.
+//! When the connection breaks, the watch must resume right after the last change that it has seen. The old form starts
+//! from the current revision, and never learns of the changes in between.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},
@@ -39,7 +39,7 @@ async fn watch(client: &mut Client, settings: &Settings, seen: &mut Option<i64>,
     };
     let options = match form {
         Form::Old => WatchOptions::new().with_prefix(),
-        Form::Mended => WatchOptions::new().with_prefix().with_start_revision(from + 1),
+        Form::Fixed => WatchOptions::new().with_prefix().with_start_revision(from + 1),
     };
     let mut changes = client.watch(PREFIX, Some(options)).await?;
     while let Some(answer) = changes.message().await? {

@@ -1,11 +1,11 @@
-//! Each service twice: a seed shows the bug of the old form, and the mended form holds.
+//! Each service twice: a seed shows the bug of the old form, and the fixed form holds.
 use std::{env, future::pending, time::Duration};
 
 use detcd_test::{ClientSettings, Exclusive, Failure, Fenced, Machine, Network, Test, World};
 use etcd_client::{Channel, Client, GetOptions};
 use services::{
     CONNECT,
-    Form::{self, Mended, Old},
+    Form::{self, Fixed, Old},
     PING, leader, ledger, lock, registry, routes, settings,
 };
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ fn test() -> Test {
 /// Expects that this seed fails, and why. With other seeds than those of [`test`], another one may be the first.
 #[track_caller]
 fn fails(failure: Option<Failure>, seed: u64, why: &str) {
-    // The command that repeats a failure of the mended form names one seed, with which the old form may hold.
+    // The command that repeats a failure of the fixed form names one seed, with which the old form may hold.
     if failure.is_none() && env::var_os("DETCD_SEED").is_some() {
         return;
     }
@@ -56,7 +56,7 @@ fn start_worker(world: &World, name: &'static str, report: &Fenced, form: Form) 
                 report.write(name, token);
                 true
             }
-            Mended => report.write_if_newest(name, token),
+            Fixed => report.write_if_newest(name, token),
         };
         async move { lock::run(connect(network).await, write).await }
     })
@@ -80,7 +80,7 @@ fn only_the_holder_of_the_lock_writes() {
 fn a_report_that_compares_tokens_refuses_late_writes() {
     holds(test().failure(|world| async move {
         let report = world.fenced("report");
-        let workers = ["a", "b"].map(|name| start_worker(&world, name, &report, Mended));
+        let workers = ["a", "b"].map(|name| start_worker(&world, name, &report, Fixed));
         sleep(Duration::from_secs(5)).await;
         let first = report.newest().expect("one of them writes");
         for worker in workers {
@@ -121,7 +121,7 @@ fn one_leads(form: Form) -> Option<Failure> {
 #[test]
 fn a_leader_that_is_cut_off_stops_in_time() {
     fails(one_leads(Old), 1, "scheduler: ");
-    holds(one_leads(Mended));
+    holds(one_leads(Fixed));
 }
 
 async fn server(world: World, network: Network, form: Form) {
@@ -149,7 +149,7 @@ fn stays_registered(form: Form) -> Option<Failure> {
 #[test]
 fn a_server_stays_registered_when_a_member_dies() {
     fails(stays_registered(Old), 1, "the store does not have it any more");
-    holds(stays_registered(Mended));
+    holds(stays_registered(Fixed));
 }
 
 fn each_payment_is_entered_once(form: Form) -> Option<Failure> {
@@ -182,7 +182,7 @@ fn each_payment_is_entered_once(form: Form) -> Option<Failure> {
 #[test]
 fn a_payment_without_an_answer_is_entered_once() {
     fails(each_payment_is_entered_once(Old), 1, "again");
-    holds(each_payment_is_entered_once(Mended));
+    holds(each_payment_is_entered_once(Fixed));
 }
 
 /// Changes ten keys for a while, deletes half of them, and cuts the program off now and then.
@@ -221,7 +221,7 @@ fn settings_are_complete(form: Form) -> Option<Failure> {
 #[test]
 fn settings_have_the_changes_of_a_broken_connection() {
     fails(settings_are_complete(Old), 1, "differs from the store");
-    holds(settings_are_complete(Mended));
+    holds(settings_are_complete(Fixed));
 }
 
 fn routes_are_complete(form: Form) -> Option<Failure> {
@@ -240,7 +240,7 @@ fn routes_are_complete(form: Form) -> Option<Failure> {
 #[test]
 fn routes_that_were_deleted_before_a_compaction_are_gone() {
     fails(routes_are_complete(Old), 1, "differs from the store");
-    holds(routes_are_complete(Mended));
+    holds(routes_are_complete(Fixed));
 }
 
 /// Here the bug is in the options with which the program connects.
@@ -253,9 +253,9 @@ fn settings_outlive_their_member(form: Form) -> Option<Failure> {
             async move {
                 let client = match form {
                     Old => connect(network).await,
-                    Mended => connect_with_pings(network).await,
+                    Fixed => connect_with_pings(network).await,
                 };
-                settings::follow(client, own, Mended).await
+                settings::follow(client, own, Fixed).await
             }
         });
         for number in [1, 2, 3] {
@@ -275,5 +275,5 @@ fn settings_outlive_their_member(form: Form) -> Option<Failure> {
 #[test]
 fn a_watch_needs_pings_to_notice_that_its_member_has_lost_power() {
     fails(settings_outlive_their_member(Old), 1, "differs from the store");
-    holds(settings_outlive_their_member(Mended));
+    holds(settings_outlive_their_member(Fixed));
 }

@@ -1,7 +1,9 @@
-//! Serves a setting from a copy that a watch keeps up to date. With `probe` it is a client that changes the setting and asks for it.
+//! This program serves a setting from a copy that a watch keeps up to date. With the argument `probe` it is instead a
+//! client that changes the setting and then asks for it.
 //!
-//! The bug: the server's client sends no pings, so its watch waits for ever for a member that has lost power. `MENDED=yes` turns
-//! them on. It runs as a binary, with `Client::connect` and a real listener: see `settings.toml`.
+//! The bug: the server's etcd client sends no pings, so its watch waits forever for a member that has lost power.
+//! `FIXED=yes` turns the pings on. The program runs as a binary, with `Client::connect` and a real listener: see
+//! `settings.toml`.
 use std::{env, error::Error, time::Duration};
 
 use etcd_client::{Client, ConnectOptions};
@@ -27,13 +29,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if role == "probe" {
         return probe(Client::connect(endpoints, Some(careful)).await?).await;
     }
-    let is_mended = env::var("MENDED").is_ok_and(|value| value == "yes");
-    serve(Client::connect(endpoints, is_mended.then_some(careful)).await?).await
+    let is_fixed = env::var("FIXED").is_ok_and(|value| value == "yes");
+    serve(Client::connect(endpoints, is_fixed.then_some(careful)).await?).await
 }
 
 async fn serve(client: Client) -> Result<(), Box<dyn Error>> {
     let copy = settings::Settings::default();
-    tokio::spawn(settings::follow(client, copy.clone(), Form::Mended));
+    tokio::spawn(settings::follow(client, copy.clone(), Form::Fixed));
     let listener = TcpListener::bind("0.0.0.0:7000").await?;
     loop {
         let (mut connection, _) = listener.accept().await?;
