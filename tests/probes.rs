@@ -10,12 +10,14 @@ use std::{
 };
 
 /// The `cfg`, and a script that fails if it must be set.
-const SCRIPTS: [(&str, &str); 6] = [
+const SCRIPTS: [(&str, &str); 8] = [
     ("no_guests", "test \"$(uname -sm)\" = 'Linux x86_64' && setarch --addr-no-randomize true"),
     ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),
     ("no_network", "unshare --map-root-user --net --mount --pid --fork ip link set lo up"),
     ("no_veth", "unshare --map-root-user --net sh -c 'ip link add switch type bridge && ip link add cable type veth'"),
+    ("no_python", "python3 --version"),
     ("no_curl", "curl --version"),
+    ("no_system_python", "/usr/bin/python3 -c 'import urllib.request; dict[str, int]'"),
     ("no_openssl", "openssl req -help 2>&1 | grep -e -CAkey"),
 ];
 

@@ -15,45 +15,6 @@ fn cargo_sim(args: &[&str]) -> Output {
     output.expect("the simulator starts")
 }
 
-/// Every `cargo sim` command of the README with the output that follows it.
-fn commands(readme: &str) -> Vec<(Vec<&str>, Vec<&str>)> {
-    let mut commands: Vec<(Vec<&str>, Vec<&str>)> = Vec::new();
-    let mut is_output = false;
-    for line in readme.lines() {
-        if let Some(command) = line.strip_prefix("$ ") {
-            is_output = command.starts_with("cargo sim ");
-            if let Some(arguments) = command.strip_prefix("cargo sim ") {
-                commands.push((arguments.split_whitespace().collect(), Vec::new()));
-            }
-        } else if line.starts_with("```") {
-            is_output = false;
-        } else if is_output {
-            commands.last_mut().expect("output follows a command").1.push(line);
-        }
-    }
-    commands
-}
-
-/// Whether the lines occur in this order. `...` stands for any lines.
-fn shows(output: &str, expected: &[&str]) -> bool {
-    let mut lines = output.lines();
-    expected.iter().filter(|line| **line != "...").all(|expected| lines.any(|line| line == *expected))
-}
-
-#[test]
-fn commands_of_the_readme_print_what_it_shows() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let readme = fs::read_to_string(root.join("README.md")).expect("there is a README");
-    let mut commands = commands(&readme);
-    // These need a compiler of their language, so `examples/run-programs` compares them.
-    commands.retain(|(arguments, _)| !arguments.iter().any(|argument| argument.starts_with("examples/")));
-    assert!(commands.len() >= 2, "{commands:?}");
-    for (arguments, expected) in commands {
-        let output = String::from_utf8(cargo_sim(&arguments).stdout).expect("the report is text");
-        assert!(shows(&output, &expected), "the README shows {expected:#?}, but {arguments:?} prints\n{output}");
-    }
-}
-
 /// Runs the scenario with this text. Returns the exit code, the report and the errors. On a busy machine those have lines of progress.
 fn run_text(name: &str, scenario: &str) -> (Option<i32>, String, String) {
     let file = folder(name).join("scenario.toml");

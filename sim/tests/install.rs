@@ -62,7 +62,7 @@ fn the_documented_test_finds_its_bug_in_a_crate_elsewhere() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("elsewhere");
     let (repository, commit) = committed();
     let source = format!("git = \"{repository}\", rev = \"{commit}\"");
-    let dependencies = documented("[dev-dependencies]").replace("git = \"https://...\"", &source);
+    let dependencies = documented("[dev-dependencies]").replace("path = \"../detcd/harness\"", &source);
     let manifest = format!("[package]\nname = \"elsewhere\"\nedition = \"2024\"\n[workspace]\n{dependencies}");
     fs::create_dir_all(folder.join("src")).expect("it can be created");
     fs::create_dir_all(folder.join("tests")).expect("it can be created");

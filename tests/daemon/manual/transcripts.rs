@@ -1,0 +1,163 @@
+//! Runs the `cargo sim` commands that the manual shows, and compares their output.
+//!
+//! In a `console` block, a command begins with `$ ` and its output follows. A line `...` stands for any lines.
+use detcd_sim_core::scenario::Scenario;
+use detcd_tests::support::{binaries::simulator, files, process};
+use regex::Regex;
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+const TUTORIAL: &str = "docs/tutorials/first-bug.md";
+const DEPOSITS: &str = "examples/python/deposits";
+const BOUND: Duration = Duration::from_secs(600);
+
+/// This pattern matches times and the numbers of calls, requests and log entries. They depend on the version of Python.
+const DETAILS: &str = r" *\d+\.\d+s\b|(call|entry|request) [0-9a-f]+";
+/// This pattern matches all numbers, for pages that only show what an output looks like.
+const NUMBERS: &str = r" *\d+";
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(repository().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// Returns the language and the text of each code block.
+fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
+    page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
+}
+
+/// Returns each command of a `console` block with the lines that it must print.
+fn commands(block: &str) -> Vec<(&str, Vec<&str>)> {
+    let mut commands: Vec<(&str, Vec<&str>)> = Vec::new();
+    for line in block.lines().filter(|line| *line != "...") {
+        match line.strip_prefix("$ ") {
+            Some(command) => commands.push((command, Vec::new())),
+            None => commands.last_mut().expect("a block begins with a command").1.push(line),
+        }
+    }
+    commands
+}
+
+fn commands_of_page(page: &str) -> impl Iterator<Item = (&str, Vec<&str>)> {
+    blocks(page).filter(|(language, _)| *language == "console").flat_map(|(_, block)| commands(block))
+}
+
+/// Runs a command in bash, and expects these lines in this order. Text that matches `varying` is not compared.
+#[track_caller]
+fn expect_output(dir: &Path, line: &str, shown: &[&str], varying: Option<&str>) {
+    let mut command = Command::new("bash");
+    command.args(["-c", &format!("cargo() {{ shift; \"$SIMULATOR\" \"$@\"; }}; exec 2>&1; {line}")]);
+    // With the variable CARGO, the simulator calls itself `cargo sim` in the commands that it prints.
+    command.env("SIMULATOR", simulator()).env("CARGO", "cargo").current_dir(dir);
+    let output = process::run(command, "", BOUND).stdout;
+    let varying = varying.map(|pattern| Regex::new(pattern).expect("a valid pattern"));
+    let masked = |line: &str| varying.as_ref().map_or(line.into(), |it| it.replace_all(line, "#").into_owned());
+    let mut printed = output.lines().map(masked);
+    for expected in shown {
+        let wanted = masked(expected);
+        assert!(printed.any(|line| line == wanted), "the manual shows\n{expected}\nbut `{line}` prints\n{output}");
+    }
+}
+
+/// Returns a directory that has the tutorial's files in the same place as the repository has them.
+fn copy_of_deposits() -> tempfile::TempDir {
+    let dir = files::temp_dir();
+    fs::create_dir_all(dir.path().join(DEPOSITS)).expect("a directory");
+    for name in ["deposits.py", "deposits.toml"] {
+        fs::copy(repository().join(DEPOSITS).join(name), dir.path().join(DEPOSITS).join(name)).expect("a copy");
+    }
+    dir
+}
+
+/// Edits a file as a `diff` block shows it.
+fn apply(diff: &str, file: &Path) {
+    let without = |sign| -> String {
+        diff.lines().filter(|line| !line.starts_with(sign)).flat_map(|line| [&line[1..], "\n"]).collect()
+    };
+    let text = fs::read_to_string(file).expect("the file exists");
+    assert_eq!(text.matches(&without('+')).count(), 1, "this change has no single place in the file:\n{diff}");
+    fs::write(file, text.replace(&without('+'), &without('-'))).expect("the file can be written");
+}
+
+#[test]
+fn commands_of_the_readme_print_what_it_shows() {
+    let readme = read("README.md");
+    // The examples need a compiler for their language, so `examples/run-programs` compares their output.
+    let is_tested = |command: &str| command.starts_with("cargo sim ") && !command.contains(" examples/");
+    let commands: Vec<_> = commands_of_page(&readme).filter(|(command, _)| is_tested(command)).collect();
+    assert!(commands.len() >= 2, "{commands:?}");
+    for (command, shown) in commands {
+        expect_output(files::temp_dir().path(), command, &shown, None);
+    }
+}
+
+#[test]
+fn reports_look_as_the_guides_show_them() {
+    for guide in ["docs/guides/simulator.md", "docs/guides/debugging.md"] {
+        let page = read(guide);
+        assert_ne!(commands_of_page(&page).count(), 0, "{guide}");
+        for (command, shown) in commands_of_page(&page) {
+            expect_output(files::temp_dir().path(), command, &shown, Some(NUMBERS));
+        }
+    }
+}
+
+#[test]
+fn scenarios_of_the_guides_are_valid() {
+    for guide in ["docs/guides/scenarios.md", "docs/guides/faults.md", "docs/guides/programs.md"] {
+        let page = read(guide);
+        let is_scenario = |text: &str| ["claim", "[[faults]]", "[[programs]]"].iter().any(|it| text.starts_with(it));
+        let scenarios: Vec<_> = blocks(&page).map(|(_, text)| text).filter(|text| is_scenario(text)).collect();
+        assert!(scenarios.len() >= 2, "{guide}");
+        for text in scenarios {
+            let claim = if text.starts_with("claim") { "" } else { "claim = 'It holds.'\n" };
+            Scenario::parse(guide, &format!("{claim}{text}")).unwrap_or_else(|error| panic!("{error}\n{text}"));
+        }
+    }
+}
+
+#[test]
+fn the_tutorial_shows_the_files_of_its_example() {
+    let page = read(TUTORIAL);
+    for (language, name) in [("python", "deposits.py"), ("toml", "deposits.toml")] {
+        let file = read(&format!("{DEPOSITS}/{name}"));
+        assert!(blocks(&page).any(|block| block == (language, &file)), "{TUTORIAL} does not show {name} as it is");
+    }
+}
+
+#[test]
+#[cfg_attr(any(no_guests, no_system_python), ignore = "needs Linux on x86-64, ptrace, and /usr/bin/python3")]
+fn the_tutorial_finds_its_bug_and_fixes_it() {
+    let page = read(TUTORIAL);
+    let dir = copy_of_deposits();
+    let mut fixes = 0;
+    for (language, block) in blocks(&page) {
+        if language == "diff" {
+            apply(block, &dir.path().join(DEPOSITS).join("deposits.py"));
+            fixes += 1;
+        } else if language == "console" {
+            for (command, shown) in commands(block) {
+                expect_output(dir.path(), command, &shown, Some(DETAILS));
+            }
+        }
+    }
+    assert_eq!(fixes, 1);
+}
+
+#[test]
+#[cfg_attr(any(no_guests, no_system_python), ignore = "needs Linux on x86-64, ptrace, and /usr/bin/python3")]
+fn logs_and_traces_of_a_guest_look_as_the_guide_shows_them() {
+    let page = read("docs/guides/programs.md");
+    let dir = copy_of_deposits();
+    assert_ne!(commands_of_page(&page).count(), 0);
+    for (command, shown) in commands_of_page(&page) {
+        expect_output(dir.path(), command, &shown, Some(NUMBERS));
+    }
+}
