@@ -75,8 +75,13 @@ impl BitSet {
 
     /// The same set in less memory. Nearly all early operations are linearized and nearly all late ones are not.
     fn compact(&self) -> CompactSet {
-        let words = (self.full_words..self.used_words).map(|place| (place, self.words[place]));
-        CompactSet { used_words: self.used_words, not_full: words.filter(|(_, word)| *word != u64::MAX).collect() }
+        let rest = &self.words[self.full_words..self.used_words];
+        if rest.len() <= DENSE_WORDS_MAX {
+            return CompactSet { full_words: self.full_words, rest: rest.into() };
+        }
+        // One operation that stays open for long must not make every configuration large.
+        let not_full = (0..).zip(rest).filter(|(_, word)| **word != u64::MAX).flat_map(|(place, word)| [place, *word]);
+        CompactSet { full_words: !self.full_words, rest: not_full.chain([rest.len() as u64]).collect() }
     }
 
     pub fn bytes(&self) -> usize {
@@ -92,19 +97,24 @@ impl BitSet {
     }
 }
 
-/// A set of so many words. All but the listed ones have every number.
+/// A set with all numbers of its first words, then those in `rest`, and no others.
+///
+/// If more than [`DENSE_WORDS_MAX`] words follow the full ones, the bits of `full_words` are inverted. `rest` then has
+/// the place and the content of each word that is not full, and at last the number of the words.
 #[derive(PartialEq, Eq, Hash)]
 struct CompactSet {
-    used_words: usize,
-    not_full: Box<[(usize, u64)]>,
+    full_words: usize,
+    rest: Box<[u64]>,
 }
+
+const DENSE_WORDS_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn set(numbers: &[usize]) -> BitSet {
-        let mut bits = BitSet::new(130);
+        let mut bits = BitSet::new(1_000);
         assert!(numbers.iter().all(|&number| bits.insert(number)));
         bits
     }
@@ -127,8 +137,11 @@ mod tests {
 
     #[test]
     fn compact_sets_are_equal_only_if_the_sets_are() {
-        let all: Vec<usize> = (0..128).collect();
-        let sets = [&all[..64], &all, &all[64..], &all[..63], &[0], &[129], &[], &[&all[..], &[129]].concat()];
+        let all: Vec<usize> = (0..1_000).collect();
+        let with_gap = [&all[..128], &[129]].concat();
+        let short = [&all[..64], &all[..128], &all[64..128], &all[..63], &[0], &[129], &[], &with_gap];
+        let long = [&all[1..], &all[2..], &all[1..640], &all[1..704], &all[64..704], &[999]];
+        let sets = [&short[..], &long].concat();
         for (number, one) in sets.iter().enumerate() {
             let same = sets.iter().map(|other| set(one).compact() == set(other).compact());
             assert!(same.enumerate().all(|(other, same)| same == (other == number)), "{one:?}");
