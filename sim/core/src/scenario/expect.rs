@@ -83,7 +83,6 @@ impl Expect {
         let name_in_reports = |entry: String| super::schedule::PlannedId::first_of(&entry).name;
         let doc = "Each of these events must happen on some member at least once. The names are those for `when`, \
                    except `fsync`. By default no event is required.";
-        let name_in_reports = |entry: String| super::schedule::PlannedId::first_of(&entry).name;
         let must_observe = fields.texts("must_observe", doc).unwrap_or_default();
         let events = Vec::from_iter(event_names());
         for name in must_observe.iter().filter(|name| !events.contains(&name.as_str())) {
