@@ -1,5 +1,5 @@
 //! Finds the initial members, in the way that the flags ask for.
-use std::{collections::BTreeSet, mem::replace};
+use std::{collections::BTreeSet, mem::replace, time::Duration};
 
 use detcd_core::state_machine::membership::Member;
 use detcd_node::{
@@ -7,11 +7,15 @@ use detcd_node::{
     runtime::host::Net,
 };
 use detcd_tools::{dns, registry::Registry};
+use tokio::time::timeout;
 
 use crate::flags::{
     Flags,
     bootstrap::{Bootstrap, own_entry, set_members},
 };
+
+/// Time that a member with data waits for the DNS. The name servers may need this cluster to answer.
+const DNS_TIME_WITH_DATA: Duration = Duration::from_secs(3);
 
 /// Puts them into the configuration. A member with data needs them only if its log has none yet, or for a repair, so it goes on without.
 pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> Result<(), String> {
@@ -19,6 +23,10 @@ pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> R
     let found = match replace(&mut flags.bootstrap, Bootstrap::Listed) {
         Bootstrap::Listed => return Ok(()),
         Bootstrap::Impossible(error) => Err(error),
+        Bootstrap::Dns { domain, suffix } if has_data => {
+            let found = timeout(DNS_TIME_WITH_DATA, by_dns(config, net, &domain, &suffix)).await;
+            found.unwrap_or_else(|_| Err("--discovery-srv: the name servers have not answered in time".into()))
+        }
         Bootstrap::Dns { domain, suffix } => by_dns(config, net, &domain, &suffix).await,
         Bootstrap::Registry { .. } if has_data => return Ok(()),
         Bootstrap::Registry { .. } if config.initial_cluster_state == ClusterState::Existing => {

@@ -1,3 +1,4 @@
 //! Members are added, removed and moved to other addresses.
 mod addresses;
 mod churn;
+mod names;

@@ -4,7 +4,9 @@ printf '10.0.1.10 infra0.example.test\n10.0.1.11 infra1.example.test\n10.0.1.12 
 echo 'nameserver 127.0.0.1' >resolv.conf
 mount --bind hosts /etc/hosts
 mount --bind resolv.conf /etc/resolv.conf
-python3 "$(dirname "${BASH_SOURCE[0]}")/name_server.py" >names.log 2>&1 &
+python3 "$(dirname "${BASH_SOURCE[0]}")/../../support/net/name_server.py" \
+  _etcd-server-a._tcp.example.test=SRV:0:infra{0,1,2}.example.test:2380 \
+  _etcd-client-a._tcp.example.test=SRV:0:infra{0,1,2}.example.test:2379 >names.log 2>&1 &
 await grep listening names.log
 members=()
 

@@ -13,6 +13,7 @@ use tokio::{net::lookup_host, task::spawn_blocking};
 use webpki::EndEntityCert;
 
 use super::policies;
+use crate::resolver;
 
 pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io::Result<()> {
     let from = from.to_canonical();
@@ -50,8 +51,8 @@ fn is_host(name: &str) -> bool {
 
 /// Whether one of the host names belongs to the address. A failed lookup counts as no.
 async fn belongs_to(address: IpAddr, names: &[String]) -> bool {
-    let resolved = spawn_blocking(move || name_of(address)).await;
-    if resolved.is_ok_and(|resolved| resolved.is_ok_and(|resolved| matches_any(&resolved, names))) {
+    let first = spawn_blocking(move || name_of(address)).await.ok().and_then(Result::ok);
+    if first.as_ref().is_some_and(|first| matches_any(first, names)) {
         return true;
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
@@ -60,7 +61,8 @@ async fn belongs_to(address: IpAddr, names: &[String]) -> bool {
             return true;
         }
     }
-    false
+    // An address may have several names, and etcd's `isHostInDNS` tries them all.
+    first.is_some() && resolver::names_of(address).await.unwrap_or_default().iter().any(|name| matches_any(name, names))
 }
 
 fn matches_any(resolved: &str, names: &[String]) -> bool {
@@ -87,22 +89,17 @@ fn name_of(address: IpAddr) -> io::Result<String> {
     };
     let code = match address {
         IpAddr::V4(ip) => {
-            let socket = libc::sockaddr_in {
-                sin_family: libc::AF_INET as libc::sa_family_t,
-                sin_port: 0,
-                sin_addr: libc::in_addr { s_addr: u32::from_ne_bytes(ip.octets()) },
-                sin_zero: [0; 8],
-            };
+            // SAFETY: zeros are valid in all fields. macOS has more of them than Linux.
+            let mut socket: libc::sockaddr_in = unsafe { std::mem::zeroed() };
+            socket.sin_family = libc::AF_INET as libc::sa_family_t;
+            socket.sin_addr.s_addr = u32::from_ne_bytes(ip.octets());
             look_up((&raw const socket).cast(), size_of_val(&socket), &mut name)
         }
         IpAddr::V6(ip) => {
-            let socket = libc::sockaddr_in6 {
-                sin6_family: libc::AF_INET6 as libc::sa_family_t,
-                sin6_port: 0,
-                sin6_flowinfo: 0,
-                sin6_addr: libc::in6_addr { s6_addr: ip.octets() },
-                sin6_scope_id: 0,
-            };
+            // SAFETY: zeros are valid in all fields.
+            let mut socket: libc::sockaddr_in6 = unsafe { std::mem::zeroed() };
+            socket.sin6_family = libc::AF_INET6 as libc::sa_family_t;
+            socket.sin6_addr.s6_addr = ip.octets();
             look_up((&raw const socket).cast(), size_of_val(&socket), &mut name)
         }
     };

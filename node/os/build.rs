@@ -1,0 +1,7 @@
+//! Compiles the call of the system's resolver.
+fn main() {
+    println!("cargo::rerun-if-changed=src/resolver/search.c");
+    cc::Build::new().file("src/resolver/search.c").compile("search");
+    // Since glibc 2.34 the C library itself has the resolver. Earlier versions and macOS have it here.
+    println!("cargo::rustc-link-lib=resolv");
+}
