@@ -139,7 +139,7 @@ pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with ResourceExhausted. It has room for
 /// hundreds of URLs.
 pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
-/// The greatest limit on requests that an operator may choose, in bytes.
+/// The largest request that members can pass on, in bytes. It replaces a greater limit that an operator chooses.
 pub const CHOSEN_REQUEST_BYTES_MAX: usize = 64 << 20;
 /// Compares, and operations in each branch, of one transaction (etcd's default). A transaction with more fails with
 /// "too many operations".
@@ -260,6 +260,8 @@ pub const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
 /// A leader keeps up to this many times the tail while a live follower needs older entries. If the store has 16 to 256 MiB,
 /// that is half of its size.
 pub const LOG_TAIL_LEADER_FACTOR: u64 = 16;
+/// Bytes of committed entries that a start keeps in memory. It applies older ones while it reads the log.
+pub const RECOVERED_TAIL_BYTES: u64 = 2 << 20;
 /// Bytes of all entries in memory. Beyond it writes fail with "too many requests". A member comes that far if a command takes
 /// very long to apply, because all entries after it stay in memory.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
@@ -348,9 +350,12 @@ pub const BCRYPT_COST: u32 = 10;
 pub const TOKEN_TTL_MS: u64 = 300_000;
 /// Simple tokens that a member knows. Beyond it the oldest is forgotten, and its client logs in again.
 pub const SIMPLE_TOKENS_MAX: usize = 1 << 18;
-/// File descriptors that a member keeps for its own files (etcd's value). Connections of clients may use the rest, or
-/// half of all descriptors if that is more.
+/// File descriptors that a member keeps for its own files (etcd's value). Connections of clients may use what
+/// these and the peers leave, or half of all descriptors if that is more.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 150;
+/// Connections that a listener may have beyond the limit that it shares with others. They count among the reserved
+/// descriptors. So the port for metrics still answers probes while clients use all their connections.
+pub const LISTENER_OWN_CONNECTIONS: usize = 4;
 /// Connections that peers may have with a member, or an eighth of its file descriptors if that is less. A follower that runs etcd needs one
 /// for each renewal that it forwards. Further ones wait until another is closed. Beyond the half, each is closed after its first answer.
 pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;

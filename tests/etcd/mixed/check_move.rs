@@ -36,7 +36,8 @@ fn a_move_is_safe_only_with_valid_flags_and_a_quorum_of_the_others() {
     assert_says(check(&cluster.members[0], &["--backend-batch-limit=5"]), 0, &["warning  --backend-batch-limit"]);
     let open = ["warning  any program that reaches http://0.0.0.0:2380 can read and change all data"];
     assert_says(check(&cluster.members[0], &["--listen-peer-urls=http://0.0.0.0:2380"]), 0, &open);
-    assert_says(check(&cluster.members[0], &["--discovery=x"]), 1, &["--discovery=", "is not implemented"]);
+    assert_says(check(&cluster.members[0], &["--initial-cluster=", "--discovery=x"]), 0, &fine);
+    assert_says(check(&cluster.members[0], &["--feature-gates=AllAlpha=true"]), 1, &["is not implemented"]);
     assert_says(check(&cluster.members[0], &["--force-new-cluster"]), 1, &["PROBLEM  --force-new-cluster"]);
     for dir in [&cluster.members[2].data_dir, &cluster.members[0].data_dir.join("nothing")] {
         let flag = format!("--data-dir={}", dir.display());

@@ -99,7 +99,7 @@ fn they_also_renew_if_the_leader_has_room_for_few_connections() {
     fs::set_permissions(&limited, fs::Permissions::from_mode(0o755)).expect("it is ours");
     let mut cluster = start(Cluster::prepare(&etcd, &Addresses::reserve(3)), &limited);
     assert_that_all_renew(&mut cluster);
-    let idle: Vec<_> = (0..128).map(|_| std::net::TcpStream::connect(cluster.members[0].address.peer)).collect();
+    let idle: Vec<_> = (0..150).map(|_| std::net::TcpStream::connect(cluster.members[0].address.peer)).collect();
     cluster.members[0].wait_logged("too many connections of peers");
     drop(idle);
 }

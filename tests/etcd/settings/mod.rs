@@ -133,10 +133,7 @@ fn each_flag_and_command_of_etcd_is_there_or_listed_as_missing() {
     };
     let is_listed = |name: &str| section("What is missing").contains(&format!("`{name}`"));
     let theirs = help(reference.etcd(), "").expect("etcd has a help");
-    let ours = help(detcd(), "").expect("detcd has a help");
-    let refused =
-        ours.split("Not implemented").nth(1).and_then(|rest| rest.split("Without effect").next()).expect("two lists");
-    assert!(flags(&theirs).len() > 100 && flags(refused).iter().all(|flag| is_listed(flag)), "{refused}");
+    assert!(flags(&theirs).len() > 100, "{theirs}");
     for flag in flags(&theirs) {
         // Only an unknown flag is an error before `--help`.
         assert!(help(detcd(), &format!("{flag}=1")).is_some(), "detcd does not know {flag}");

@@ -43,7 +43,7 @@ pub enum Bootstrap {
 impl Values {
     /// Sets the initial members if the flags list them.
     pub fn bootstrap(&self, config: &mut Config, tls: &TlsFlags) -> Result<Bootstrap> {
-        let ways = ["initial-cluster", "discovery-srv", "discovery-endpoints"];
+        let ways = ["initial-cluster", "discovery", "discovery-srv", "discovery-endpoints"];
         let is_chosen = |name: &&str| !["", DEFAULT_CLUSTER].contains(&self.text(name).as_str());
         let chosen = Vec::from_iter(ways.into_iter().filter(is_chosen));
         let token = self.text("discovery-token");
@@ -54,6 +54,13 @@ impl Values {
             [] if self.is_given("initial-cluster") && self.text("initial-cluster").is_empty() => String::new(),
             [] => own_entry(config),
             ["initial-cluster"] => self.text("initial-cluster"),
+            ["discovery"] => {
+                return Ok(Bootstrap::Impossible(format!(
+                    "{}: discovery by the v2 API is not implemented; use --discovery-endpoints, --discovery-srv or \
+                     --initial-cluster",
+                    self.shown("discovery")
+                )));
+            }
             ["discovery-srv"] => {
                 return Ok(Bootstrap::Dns {
                     domain: self.text("discovery-srv"),

@@ -132,7 +132,7 @@ fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
             values.warnings.push(format!("{ignored} is ignored, because {file} replaces all flags and variables"));
         }
         for setting in file::read(&file.value, &file.shown, &mut values.warnings)? {
-            values.set(setting)?;
+            values.set(setting);
         }
         return Ok(values);
     }
@@ -144,7 +144,7 @@ fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
     }
     for setting in flags.into_iter().chain(variables) {
         match is_switch(canonical(&setting.name)) {
-            Some(_) => values.set(setting)?,
+            Some(_) => values.set(setting),
             None => {
                 let Setting { shown, value, .. } = setting;
                 values.warnings.push(format!("unrecognized environment variable {shown}={value}"));

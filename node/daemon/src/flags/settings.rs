@@ -58,7 +58,7 @@ impl Values {
             initial_cluster_token: self.text("initial-cluster-token"),
             heartbeat_ms,
             election_ms,
-            request_bytes_max: self.number("max-request-bytes", 1, limits::CHOSEN_REQUEST_BYTES_MAX as u64)? as usize,
+            request_bytes_max: self.request_bytes_max()?,
             txn_ops_max: self.number("max-txn-ops", 0, u64::MAX)? as usize,
             watch_progress_ms: self.watch_progress_ms()?,
             quota_bytes: self.quota()?,
@@ -185,6 +185,19 @@ impl Values {
         Ok(default_host::advertised(self.urls(name)?, default, &self.urls(listen)?))
     }
 
+    fn request_bytes_max(&mut self) -> Result<usize> {
+        let bytes = usize::try_from(self.number("max-request-bytes", 1, u64::MAX)?).unwrap_or(usize::MAX);
+        if bytes > limits::CHOSEN_REQUEST_BYTES_MAX {
+            self.warnings.push(format!(
+                "{}={bytes}: requests of more than {} MiB are refused, because members cannot pass them on; members \
+                 that run etcd must not accept any either",
+                self.shown("max-request-bytes"),
+                limits::CHOSEN_REQUEST_BYTES_MAX >> 20
+            ));
+        }
+        Ok(bytes)
+    }
+
     /// As in etcd, 0 means the default, and the shortest interval is 100 ms.
     fn watch_progress_ms(&self) -> Result<u64> {
         let ms = self.time("watch-progress-notify-interval")?;
@@ -204,13 +217,17 @@ impl Values {
         let mode = self.text("auto-compaction-mode");
         let text = self.text("auto-compaction-retention");
         let shown = self.shown("auto-compaction-retention");
-        let number = if text.is_empty() { Some(0) } else { text.parse::<u32>().ok() };
+        let number = if text.is_empty() { Some(0) } else { text.parse::<i64>().ok().filter(|number| *number >= 0) };
         match (mode.as_str(), number, parse_duration(&text)) {
             ("periodic" | "revision", Some(0), _) | ("periodic" | "revision", _, Some(0)) => Ok(None),
-            ("periodic", Some(hours), _) => Ok(Some(Retention::Time(Duration::from_secs(3_600 * u64::from(hours))))),
+            ("periodic", Some(hours), _) => {
+                // Longer times mean the same, and could overflow.
+                let hours = u32::try_from(hours).unwrap_or(u32::MAX);
+                Ok(Some(Retention::Time(Duration::from_secs(3_600 * u64::from(hours)))))
+            }
             ("periodic", _, Some(ms)) => Ok(Some(Retention::Time(Duration::from_millis(ms)))),
             ("periodic", ..) => Err(format!("{shown}={text:?} is not a number of hours or a duration such as 30m")),
-            ("revision", Some(revisions), _) => Ok(Some(Retention::Revisions(revisions.into()))),
+            ("revision", Some(revisions), _) => Ok(Some(Retention::Revisions(revisions))),
             ("revision", _, Some(ms)) => {
                 let revisions = (ms as i64).saturating_mul(1_000_000);
                 self.warnings.push(format!(

@@ -47,7 +47,7 @@ fn a_variable_replaces_a_flag_but_must_not_conflict_with_it() {
 fn unsupported_flags_are_refused_or_have_no_effect() {
     // detcd never ignores a setting that would change what it serves, neither a flag nor a variable.
     let error = parse(&["--discovery=http://a"], &[]).unwrap_err();
-    assert!(error.contains("--discovery=\"http://a\"") && error.contains("not implemented"), "{error}");
+    assert!(error.contains("--discovery: ") && error.contains("not implemented"), "{error}");
     let error = parse(&[], &[("ETCD_DISCOVERY", "a.example")]).unwrap_err();
     assert!(error.contains("ETCD_DISCOVERY") && error.contains("not implemented"), "{error}");
     // The default of a flag is always accepted.
@@ -138,7 +138,7 @@ fn errors_name_the_wrong_key_of_the_configuration_file() {
         ("name: [", &["--config-file", "not valid YAML: line 1"][..]),
         ("- name", &["not valid YAML"]),
         ("heartbeat-interval: soon", &["etcd.yml: heartbeat-interval=\"soon\" is not a number"]),
-        ("discovery: x", &["etcd.yml: discovery=", "not implemented"]),
+        ("discovery: x", &["etcd.yml: discovery: ", "not implemented"]),
         ("name: {first: m1}", &["etcd.yml: name must have", "must have a text"]),
         ("client-transport-security: {crl-file: x, cert-file: [{}]}", &["etcd.yml: cert-file must have"]),
     ] {
@@ -222,6 +222,16 @@ fn features_are_turned_on_by_their_present_and_former_names() {
         let error = parse(&["--feature-gates", gates], &[]).unwrap_err();
         assert!(error.contains(part), "{error}");
     }
+}
+
+#[test]
+fn numbers_that_stand_for_no_limit_are_accepted() {
+    let revisions = parse(&["--auto-compaction-mode=revision", "--auto-compaction-retention=9999999999"], &[]);
+    assert_eq!(revisions.unwrap().config.retention, Some(Retention::Revisions(9_999_999_999)));
+    let rotation = |json| crate::log::Rotation::parse(json).unwrap();
+    assert_eq!(rotation(r#"{"maxage": -1, "maxbackups": -1}"#), rotation("{}"));
+    let args = ["--peer-auto-tls", "--listen-peer-urls=https://127.0.0.1:1", "--self-signed-cert-validity=999"];
+    assert_eq!(parse(&args, &[]).unwrap().tls.peer.self_signed.unwrap().years, 100);
 }
 
 #[test]
@@ -430,7 +440,7 @@ fn errors_name_the_missing_tls_flag() {
 fn help_lists_every_flag_once() {
     let help = super::usage::text();
     let mut flags: Vec<_> = help.split_whitespace().filter_map(|word| word.strip_prefix("--")).collect();
-    for name in ["discovery", "memory-mlock"] {
+    for name in ["discovery-proxy", "memory-mlock"] {
         assert!(flags.contains(&name), "{name}");
         assert!(find(name).is_none() && unsupported::find(name).is_some(), "{name}");
     }

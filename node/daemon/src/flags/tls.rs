@@ -22,6 +22,8 @@ struct Names {
     auto: &'static str,
 }
 
+/// The longest life of a self-signed certificate. A greater `--self-signed-cert-validity` means this.
+const YEARS_MAX: u64 = 100;
 const METRICS: &str = "listen-metrics-urls";
 const CLIENT: Names = Names {
     kind: "client",
@@ -169,7 +171,8 @@ impl Values {
             flag: self.shown(names.auto),
             dir: config.data_dir.join("fixtures").join(names.kind),
             hosts: urls.iter().filter_map(|(_, url)| host_of(url)).map(str::to_owned).collect(),
-            years: self.number("self-signed-cert-validity", u64::from(!self.is_file), 100)?.max(1) as u32,
+            years: self.number("self-signed-cert-validity", u64::from(!self.is_file), u64::MAX)?.clamp(1, YEARS_MAX)
+                as u32,
         })
     }
 
@@ -216,7 +219,7 @@ impl Values {
 
 fn host_of(url: &str) -> Option<&str> {
     let (address, _) = parse_url(url)?;
-    Some(address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']))
+    Some(detcd_node::config::host_of(address))
 }
 
 fn is_loopback(url: &str) -> bool {

@@ -1,26 +1,19 @@
 //! The flags of etcd 3.6 that detcd does not implement, in one table for the parser and for `--help`.
 //!
-//! Some of them cannot change what is served: they tune etcd's own parts, or help to debug them. These are accepted, and ignored with a
-//! warning. The others are accepted only with etcd's default. Any other value is an error, because detcd would serve other data, or
-//! other clients, than the operator asked for.
+//! None of them can change what is served: they tune etcd's own parts, or help to debug them. So they are accepted, and
+//! ignored with a warning.
 
 struct Subject {
     name: &'static str,
-    is_ignored: bool,
     /// Each flag with etcd's default.
     flags: &'static [(&'static str, &'static str)],
 }
 
 const fn ignored(name: &'static str, flags: &'static [(&'static str, &'static str)]) -> Subject {
-    Subject { name, is_ignored: true, flags }
-}
-
-const fn refused(name: &'static str, flags: &'static [(&'static str, &'static str)]) -> Subject {
-    Subject { name, is_ignored: false, flags }
+    Subject { name, flags }
 }
 
 const SUBJECTS: &[Subject] = &[
-    refused("discovery by the v2 API", &[("discovery", "")]),
     ignored("the gateway's connection to its own member", &[("client-cert-file", ""), ("client-key-file", "")]),
     ignored(
         "etcd's backend and compaction",
@@ -92,13 +85,12 @@ const SUBJECTS: &[Subject] = &[
 pub struct Unsupported {
     /// Its default in etcd.
     default: &'static str,
-    is_ignored: bool,
 }
 
 pub fn find(name: &str) -> Option<Unsupported> {
     let in_subject = |subject: &Subject| {
         let (_, default) = subject.flags.iter().find(|(flag, _)| *flag == name)?;
-        Some(Unsupported { default, is_ignored: subject.is_ignored })
+        Some(Unsupported { default })
     };
     SUBJECTS.iter().find_map(in_subject)
 }
@@ -109,32 +101,16 @@ impl Unsupported {
         ["true", "false"].contains(&self.default)
     }
 
-    /// Returns a warning if the value is ignored. `shown`: the flag as the operator wrote it.
-    pub fn check(self, shown: &str, value: &str) -> Result<Option<String>, String> {
-        let default = self.default;
-        if value == default {
-            return Ok(None);
-        }
-        if self.is_ignored {
-            return Ok(Some(format!("{shown}={value} has no effect")));
-        }
-        let remedy =
-            if default.is_empty() { String::new() } else { format!(", or set it to etcd's default {default:?}") };
-        Err(format!("{shown}={value:?}: this flag of etcd is not implemented; leave it out{remedy}"))
+    /// The warning for any value but the default. `shown`: the flag as the operator wrote it.
+    pub fn warning(self, shown: &str, value: &str) -> Option<String> {
+        (value != self.default).then(|| format!("{shown}={value} has no effect"))
     }
 }
 
-/// The lists for `--help`, by subject.
+/// The list for `--help`, by subject.
 pub fn help() -> String {
-    let titles = [
-        (false, "Not implemented. These flags of etcd are accepted with etcd's default only:"),
-        (true, "Without effect. These flags of etcd are accepted and ignored, with a warning:"),
-    ];
-    let list = |(is_ignored, title): (bool, &str)| {
-        let subjects = SUBJECTS.iter().filter(|subject| subject.is_ignored == is_ignored);
-        format!("{title}\n{}", subjects.map(Subject::help).collect::<String>())
-    };
-    titles.map(list).join("\n")
+    let subjects: String = SUBJECTS.iter().map(Subject::help).collect();
+    format!("Without effect. These flags of etcd are accepted and ignored, with a warning:\n{subjects}")
 }
 
 impl Subject {

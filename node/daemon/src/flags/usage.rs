@@ -37,10 +37,14 @@ const fn switch(name: &'static str, default: &'static str, help: &'static str) -
 }
 
 pub const FLAGS: &[Flag] = &[
-    value("config-file", "", "YAML file with these flags as keys; it replaces all flags and variables"),
+    value(
+        "config-file",
+        "",
+        "YAML file with these flags as keys; if it is given, all other flags and variables are ignored",
+    ),
     value("name", "default", "name of this member, as in --initial-cluster"),
-    value("data-dir", "", "directory of all data; the default is the name followed by .etcd"),
-    value("wal-dir", "", "directory of the write-ahead log, if it is not in the data directory"),
+    value("data-dir", "", "data directory; the default is the member's name followed by .etcd"),
+    value("wal-dir", "", "directory of the write-ahead log (WAL), if it is not in the data directory"),
     switch(
         "accept-old-copy",
         "false",
@@ -67,46 +71,59 @@ pub const FLAGS: &[Flag] = &[
     value("initial-cluster", "", "initial members, as name=url,name=url; the default is this member alone"),
     value("initial-cluster-state", "new", "new to bootstrap a cluster, existing to join one"),
     value("initial-cluster-token", "etcd-cluster", "distinguishes clusters whose members have the same URLs"),
+    value("discovery", "", "discovery by the v2 API, which is not implemented; a member with data ignores it"),
     value("discovery-srv", "", "domain whose SRV records name the initial members, in place of --initial-cluster"),
-    value("discovery-srv-name", "", "suffix of the service in these records"),
+    value("discovery-srv-name", "", "suffix of the service name in the SRV records of --discovery-srv"),
     value(
         "discovery-endpoints",
         "",
-        "client URLs of a cluster at which the initial members meet, in place of --initial-cluster",
+        "client URLs of a discovery cluster in which the initial members register, in place of --initial-cluster",
     ),
     value(
         "discovery-token",
         "",
-        "name of their registry there; /_etcd/registry/NAME/_config/size must have their number",
+        "token for --discovery-endpoints; first put the number of members into /_etcd/registry/TOKEN/_config/size",
     ),
-    value("discovery-cacert", "", "PEM file with the CAs of that cluster"),
-    value("discovery-cert", "", "PEM file with the certificate for it"),
+    value("discovery-cacert", "", "PEM file with the CAs of the discovery cluster"),
+    value("discovery-cert", "", "PEM file with the client certificate for the discovery cluster"),
     value("discovery-key", "", "PEM file with the key of --discovery-cert"),
-    switch("discovery-insecure-transport", "true", "false: use TLS also without https:// and certificates"),
-    switch("discovery-insecure-skip-tls-verify", "false", "accept any certificate of that cluster; only for tests"),
-    value("discovery-user", "", "user in that cluster"),
-    value("discovery-password", "", "password of that user"),
-    duration("discovery-dial-timeout", "2s", "time for an attempt to connect to it"),
-    duration("discovery-request-timeout", "5s", "time for a call to it"),
-    duration("discovery-keepalive-time", "2s", "time of silence after which it is pinged"),
-    duration("discovery-keepalive-timeout", "6s", "time for the answer to a ping"),
+    switch(
+        "discovery-insecure-transport",
+        "true",
+        "set to false to use TLS even without https:// URLs or certificates",
+    ),
+    switch(
+        "discovery-insecure-skip-tls-verify",
+        "false",
+        "do not verify the certificate of the discovery cluster; only for tests",
+    ),
+    value("discovery-user", "", "user name for the discovery cluster"),
+    value("discovery-password", "", "password of --discovery-user"),
+    duration("discovery-dial-timeout", "2s", "timeout for connecting to the discovery cluster"),
+    duration("discovery-request-timeout", "5s", "timeout for a request to the discovery cluster"),
+    duration("discovery-keepalive-time", "2s", "idle time after which the discovery cluster is pinged"),
+    duration("discovery-keepalive-timeout", "6s", "timeout for the response to a keepalive ping"),
     number(
         "max-learners",
         "1",
-        "largest number of learners; in a cluster with members of etcd, all must have the same",
+        "maximum number of learners; while any member runs etcd, all members need the same value",
     ),
     switch(
         "force-new-cluster",
         "false",
-        "remove all other members from the cluster; only if a quorum is lost for good, and for one start",
+        "remove all other members from the cluster; use it for a single start, and only if the quorum is lost for good",
     ),
-    value("cert-file", "", "PEM file with the certificate chain for clients; https:// URLs need it"),
+    value(
+        "cert-file",
+        "",
+        "PEM file with the TLS certificate chain that clients see; required for https:// client URLs",
+    ),
     value("key-file", "", "PEM file with the key of --cert-file"),
-    value("trusted-ca-file", "", "PEM file of CAs; clients must have a certificate of one of them"),
-    switch("client-cert-auth", "false", "require client certificates, and take their common names as users"),
-    value("auth-token", "simple", "kind of tokens: simple, or jwt,sign-method=ES256,priv-key=FILE,ttl=10m"),
+    value("trusted-ca-file", "", "PEM file of CAs; every client must present a certificate from one of them"),
+    switch("client-cert-auth", "false", "require client certificates, and use their common names as user names"),
+    value("auth-token", "simple", "type of auth tokens: simple, or jwt,sign-method=ES256,priv-key=FILE,ttl=10m"),
     number("auth-token-ttl", "300", "seconds after which an unused simple token expires"),
-    number("bcrypt-cost", "10", "cost of the hashes of new passwords, from 4 to 31; each step doubles the time"),
+    number("bcrypt-cost", "10", "bcrypt cost for new passwords, from 4 to 31; each step doubles the time of a login"),
     value("client-crl-file", "", "revocation list of client certificates, in DER or PEM format"),
     value(
         "client-cert-allowed-hostname",
@@ -120,7 +137,7 @@ pub const FLAGS: &[Flag] = &[
     ),
     value("peer-cert-file", "", "PEM file with the certificate chain for peers, both as server and as client"),
     value("peer-key-file", "", "PEM file with the key of --peer-cert-file"),
-    value("peer-trusted-ca-file", "", "PEM file of CAs; peers must have a certificate of one of them"),
+    value("peer-trusted-ca-file", "", "PEM file of CAs; every peer must present a certificate from one of them"),
     value(
         "peer-client-cert-file",
         "",
@@ -138,29 +155,41 @@ pub const FLAGS: &[Flag] = &[
         "",
         "accept only peer certificates with one of these common names, separated by commas",
     ),
-    switch("peer-client-cert-auth", "false", "require certificates of peers; --peer-trusted-ca-file implies it"),
+    switch(
+        "peer-client-cert-auth",
+        "false",
+        "require peers to present a certificate; --peer-trusted-ca-file implies it",
+    ),
     switch(
         "peer-skip-client-san-verification",
         "false",
         "do not match the address of a connecting peer against its certificate",
     ),
-    switch("auto-tls", "false", "serve clients with a certificate that the member signs itself"),
-    switch("peer-auto-tls", "false", "the same between peers; nobody then verifies who a peer is"),
-    number("self-signed-cert-validity", "1", "years until such a certificate expires"),
+    switch("auto-tls", "false", "serve clients with a self-signed certificate"),
+    switch(
+        "peer-auto-tls",
+        "false",
+        "use self-signed certificates between peers; this encrypts, but does not authenticate them",
+    ),
+    number("self-signed-cert-validity", "1", "years until a certificate of --auto-tls or --peer-auto-tls expires"),
     value("tls-min-version", "TLS1.2", "TLS1.2 or TLS1.3"),
     value("tls-max-version", "", "TLS1.2 or TLS1.3; the default is the latest"),
-    value("cipher-suites", "", "suites to use with TLS 1.2, by the names of Go and separated by commas"),
-    number("snapshot-count", "", "number of entries between two checkpoints; by default their size in bytes decides"),
+    value("cipher-suites", "", "cipher suites for TLS 1.2, named as in Go and separated by commas"),
+    number(
+        "snapshot-count",
+        "",
+        "number of log entries between two snapshots to disk; by default their total size decides",
+    ),
     number("max-snapshots", "5", "number of snapshot files to keep; 0 keeps all"),
-    number("max-wals", "5", "number of log segments to keep; 0 keeps all"),
+    number("max-wals", "5", "number of WAL files to keep; 0 keeps all"),
     number("heartbeat-interval", "100", "time between two heartbeats of the leader, in milliseconds"),
     number("election-timeout", "1000", "time without a leader before an election, in milliseconds"),
-    number("max-request-bytes", "1572864", "largest request, in bytes"),
+    number("max-request-bytes", "1572864", "largest request, in bytes; one above 64 MiB is always refused"),
     number("max-txn-ops", "128", "largest number of operations in one branch of a transaction"),
     number(
         "quota-backend-bytes",
         "0",
-        "size of the data at which writes fail; 0 means 2 GiB, and a negative number no limit",
+        "data size in bytes at which the NOSPACE alarm stops writes; 0 means 2 GiB, a negative number no limit",
     ),
     value(
         "auto-compaction-mode",
@@ -170,7 +199,7 @@ pub const FLAGS: &[Flag] = &[
     value(
         "auto-compaction-retention",
         "0",
-        "history to keep: hours, a duration such as 30m, or a number of revisions; 0 means all",
+        "history to keep: hours, a duration such as 30m, or a number of revisions; 0 turns auto-compaction off",
     ),
     value(
         "feature-gates",
@@ -180,37 +209,61 @@ pub const FLAGS: &[Flag] = &[
     duration(
         "corrupt-check-time",
         "0s",
-        "time between two comparisons of the members' data by the leader; 0 means never",
+        "how often the leader compares the members' data to detect corruption; 0 means never",
     ),
-    duration("compact-hash-check-time", "1m", "the same for the hashes of the last compactions, with CompactHashCheck"),
-    switch("auto-repair", "false", "take the other members' data if this one's is damaged, or differs at a comparison"),
+    duration(
+        "compact-hash-check-time",
+        "1m",
+        "how often the leader compares the hashes of recent compactions, if CompactHashCheck is on",
+    ),
+    switch(
+        "auto-repair",
+        "false",
+        "fetch the data from the other members if this member's is damaged, or a corruption check finds it different",
+    ),
     switch("experimental-initial-corrupt-check", "false", "older name of the feature InitialCorruptCheck"),
     switch("experimental-compact-hash-check-enabled", "false", "older name of the feature CompactHashCheck"),
     switch("experimental-enable-lease-checkpoint", "false", "older name of the feature LeaseCheckpoint"),
     switch(
         "experimental-enable-lease-checkpoint-persist",
         "false",
-        "accepted, because checkpoints are always persistent",
+        "has no effect, because lease checkpoints are always persistent",
     ),
     duration("watch-progress-notify-interval", "10m", "time between two progress notifications of an idle watch"),
     number(
         "connection-threads",
         "",
-        "threads that serve clients' connections, or 0 for none; by default half of the cores if there are at least four",
+        "threads for client connections, or 0 to use the main thread; the default is half the cores, or 0 below four",
     ),
-    duration("grpc-keepalive-interval", "2h0m0s", "time after which an idle client is sent a ping"),
-    duration("grpc-keepalive-timeout", "20s", "time for the answer to a ping before the connection is closed"),
+    duration("grpc-keepalive-interval", "2h0m0s", "idle time after which a client is sent a keepalive ping"),
+    duration(
+        "grpc-keepalive-timeout",
+        "20s",
+        "timeout for the response to a keepalive ping, after which the connection is closed",
+    ),
     switch("enable-grpc-gateway", "true", "serve the API also as JSON over HTTP, at paths such as /v3/kv/range"),
     value("host-whitelist", "*", "host names by which HTTP clients without TLS may call this member; * is any"),
     value("cors", "*", "web sites whose scripts may read HTTP answers; * is any"),
-    switch("strict-reconfig-check", "true", "reject conf changes that could cost the quorum"),
-    switch("pre-vote", "true", "ask for votes before an election disturbs the leader"),
-    value("metrics", "basic", "basic, or extensive to measure also how long calls take"),
+    switch("strict-reconfig-check", "true", "reject membership changes that could cause a loss of quorum"),
+    switch("pre-vote", "true", "use Raft's pre-vote, so that a member that rejoins does not disrupt the leader"),
+    value(
+        "metrics",
+        "basic",
+        "detail of the Prometheus metrics: basic, or extensive to add histograms of call durations",
+    ),
     switch("enable-pprof", "false", "serve profiles for go tool pprof at /debug/pprof/profile and /debug/pprof/heap"),
-    switch("flight-recorder", "false", "keep the last minutes of inputs, and write them at a fault and on SIGUSR1"),
-    value("flight-recorder-dir", "", "directory for recordings; by default recordings in the data directory"),
-    number("flight-recorder-bytes", "134217728", "memory for the recorded inputs"),
-    switch("flight-recorder-values", "true", "false leaves values and hashes of passwords out of recordings"),
+    switch(
+        "flight-recorder",
+        "false",
+        "record the last minutes for a replay, and write them to a file on a crash or on SIGUSR1",
+    ),
+    value(
+        "flight-recorder-dir",
+        "",
+        "directory for recordings; the default is the folder recordings in the data directory",
+    ),
+    number("flight-recorder-bytes", "134217728", "memory for the flight recorder's inputs, in bytes"),
+    switch("flight-recorder-values", "true", "set to false to leave values and password hashes out of recordings"),
     value("logger", "zap", "accepted for compatibility with etcd"),
     value("log-level", "info", "debug, info, warn, error, panic or fatal"),
     value("log-outputs", "default", "stderr, stdout or files, separated by commas; the default is stderr"),
@@ -225,12 +278,13 @@ pub const FLAGS: &[Flag] = &[
 
 pub fn text() -> String {
     let mut text = String::from(
-        "Usage: detcd [flags]          run a member\n       detcd ctl COMMAND      the client, as etcdctl\n       \
-         detcd util COMMAND     work on files, as etcdutl\n       \
-         detcd gateway start    forward connections to the members\n       \
-         detcd check-move [flags]  say what would go wrong in place of the etcd with these flags\n\n\
-         A replicated key-value store that is compatible with etcd's v3 API.\nAn environment \
-         variable can replace each flag: ETCD_DATA_DIR is --data-dir.\n\n",
+        "Usage: detcd [flags]             run a member\n       \
+         detcd ctl COMMAND         run the client, like etcdctl\n       \
+         detcd util COMMAND        work on snapshots and data files, like etcdutl\n       \
+         detcd gateway start       forward connections to the members\n       \
+         detcd check-move [flags]  check whether detcd can replace the running etcd that has these flags\n\n\
+         A replicated key-value store that is compatible with etcd's v3 API.\n\
+         Each flag also has an environment variable, such as ETCD_DATA_DIR for --data-dir.\n\n",
     );
     for flag in FLAGS {
         let default = if flag.default.is_empty() { String::new() } else { format!(" ({})", flag.default) };

@@ -106,11 +106,11 @@ fn url_error(url: &str) -> String {
 
 impl Values {
     /// As in etcd, the last value of a flag counts. Repeated `--feature-gates` are combined.
-    pub fn set(&mut self, setting: Setting) -> Result<()> {
+    pub fn set(&mut self, setting: Setting) {
         let Some(flag) = find(canonical(&setting.name)) else {
             let flag = unsupported::find(canonical(&setting.name)).expect("callers know that etcd has this flag");
-            self.warnings.extend(flag.check(&setting.shown, &setting.value)?);
-            return Ok(());
+            self.warnings.extend(flag.warning(&setting.shown, &setting.value));
+            return;
         };
         match self.given.get_mut(flag.name) {
             Some(features) if flag.name == "feature-gates" => features.value += &format!(",{}", setting.value),
@@ -118,7 +118,6 @@ impl Values {
             Some(_) if flag.name.ends_with("-urls") && setting.value.is_empty() => {}
             _ => drop(self.given.insert(flag.name, setting)),
         }
-        Ok(())
     }
 
     pub fn is_given(&self, name: &str) -> bool {

@@ -20,12 +20,17 @@ pub struct Rotation {
     #[serde(rename = "maxsize")]
     megabytes: u64,
     /// Days after which an old file is removed; 0 means never.
-    #[serde(rename = "maxage")]
+    #[serde(rename = "maxage", deserialize_with = "limit")]
     days: u64,
     /// Old files to keep; 0 means all.
-    #[serde(rename = "maxbackups")]
+    #[serde(rename = "maxbackups", deserialize_with = "limit")]
     files: usize,
     compress: bool,
+}
+
+/// As in etcd's library lumberjack, a negative limit means the same as 0.
+fn limit<'de, D: serde::Deserializer<'de>, T: TryFrom<i128> + Default>(number: D) -> Result<T, D::Error> {
+    Ok(T::try_from(i128::deserialize(number)?).unwrap_or_default())
 }
 
 impl Default for Rotation {

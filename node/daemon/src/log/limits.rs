@@ -21,7 +21,8 @@ const LIMITS: [(Rare, &str); 8] = [
     ),
     (
         Rare::PeerMessageRefused,
-        "dropped raft messages that are too large or of an unknown kind; no member may have --max-request-bytes above 64 MiB",
+        "dropped raft messages that are too large or of an unknown kind; a member that runs etcd may have \
+         accepted a write above 64 MiB",
     ),
     (Rare::PeerQueueFull, "dropped raft messages, because too many wait for a peer; check that peer and the network"),
     (Rare::PeerStreamStuck, "closed the stream to a peer that takes nothing; check that peer and the network"),

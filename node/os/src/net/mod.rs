@@ -1,22 +1,17 @@
 //! The daemon's network: TCP and Unix sockets, with TLS where a URL has the scheme https or unixs.
 //!
-//! May use `socket`, `tcp` and `tls`.
-mod connection_limit;
-
+//! May use `connection_limit`, `socket`, `tcp` and `tls`.
 use std::{io, net::SocketAddr, time::Duration};
 
 use detcd_core::limits::TLS_HANDSHAKE_TIMEOUT_MS;
 use detcd_node::{
-    config::{parse_url, socket_path},
+    config::{parse_url, socket_path, unescape_zone},
     runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Net, Origin},
 };
-use tokio::{
-    net::{UnixStream, lookup_host},
-    time::timeout,
-};
+use tokio::{net::UnixStream, time::timeout};
 
-use self::connection_limit::ConnectionLimit;
 use crate::{
+    connection_limit::{ConnectionLimit, LimitedAcceptor},
     socket::Acceptor,
     tcp,
     tls::{Bounds, Handshakes, Tls},
@@ -41,7 +36,7 @@ impl Sockets {
     async fn dial(&self, url: &str, address: &str) -> io::Result<Io> {
         Ok(match socket_path(url) {
             Some(path) => Box::new(in_time(self.connect_timeout, UnixStream::connect(path)).await?),
-            None => Box::new(in_time(self.connect_timeout, tcp::connect(address)).await?),
+            None => Box::new(in_time(self.connect_timeout, tcp::connect(&unescape_zone(address))).await?),
         })
     }
 }
@@ -54,8 +49,9 @@ impl Net for Sockets {
             let (address, is_https) = split(also_plain.unwrap_or(url))?;
             let listener = match socket_path(url) {
                 Some(path) => Acceptor::unix(path)?,
-                None => Acceptor::Tcp(tcp::listen(preferred(lookup_host(address).await?)?)?),
+                None => Acceptor::Tcp(tcp::listen(resolve(address).await?)?),
             };
+            let listener = self.limit.apply(role, listener);
             let moves = self.moves_clients && role == ConnectionKind::Client;
             let listener: Box<dyn Listener> = if is_https {
                 let mut handshakes = Handshakes::new(listener, &self.tls, role, moves, Bounds::DEFAULT)?;
@@ -64,7 +60,7 @@ impl Net for Sockets {
             } else {
                 Box::new(PlainListener { listener, moves })
             };
-            Ok(self.limit.apply(role, listener))
+            Ok(listener)
         })
     }
 
@@ -81,7 +77,7 @@ impl Net for Sockets {
     }
 
     fn resolve<'a>(&'a self, url: &'a str) -> BoxFuture<'a, io::Result<SocketAddr>> {
-        Box::pin(async move { preferred(lookup_host(split(url)?.0).await?) })
+        Box::pin(async move { resolve(split(url)?.0).await })
     }
 }
 
@@ -107,6 +103,11 @@ fn split(url: &str) -> io::Result<(&str, bool)> {
     parse_url(url).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{url:?} is not a URL")))
 }
 
+/// `address` is the `host:port` of a URL.
+async fn resolve(address: &str) -> io::Result<SocketAddr> {
+    preferred(tcp::resolve(&unescape_zone(address)).await?.into_iter())
+}
+
 /// The address to take if a name has several. As in etcd, IPv4 comes first, because clients expect `localhost` at
 /// 127.0.0.1.
 fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAddr> {
@@ -115,7 +116,7 @@ fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAd
 }
 
 struct PlainListener {
-    listener: Acceptor,
+    listener: LimitedAcceptor,
     /// Whether its connections are served by another thread.
     moves: bool,
 }
@@ -127,8 +128,8 @@ impl Listener for PlainListener {
 
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async move {
-            let (stream, from) = self.listener.accept().await?;
-            Ok((stream.into_io(self.moves)?, Origin { address: from, ..Origin::default() }))
+            let (stream, from, permit) = self.listener.accept().await?;
+            Ok(permit.attach(stream.into_io(self.moves)?, Origin { address: from, ..Origin::default() }))
         })
     }
 }

@@ -1,8 +1,9 @@
 //! A TLS listener. It returns a connection once its handshake has succeeded.
 //!
 //! Each handshake is a task of its own with a time limit, so that a slow or silent client delays no other. Only a
-//! limited number of handshakes run at a time. At the limit new connections wait until a handshake ends. If the oldest
-//! one has run longer than its share of time, it is canceled, so that silent clients cannot keep others out.
+//! limited number of handshakes run at a time, and they count among the member's connections. At either limit new
+//! connections wait. If the oldest handshake has then run longer than its share of time, it is canceled, so that silent
+//! clients cannot keep others out.
 //!
 //! The signatures of a handshake take up to some milliseconds of processor time. So another thread does the calculations,
 //! and the node's own thread only passes the messages on.
@@ -23,10 +24,13 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 
 use super::{Tls, failure::describe, names, restrictions};
-use crate::socket::{Acceptor, Socket};
+use crate::{
+    connection_limit::{LimitedAcceptor, Permit},
+    socket::Socket,
+};
 
 pub struct Handshakes {
-    listener: Acceptor,
+    listener: LimitedAcceptor,
     handshake: Handshake,
     role: ConnectionKind,
     bounds: Bounds,
@@ -67,7 +71,7 @@ struct Outcome {
 
 impl Handshakes {
     pub fn new(
-        listener: Acceptor,
+        listener: LimitedAcceptor,
         tls: &Tls,
         role: ConnectionKind,
         moves: bool,
@@ -95,13 +99,14 @@ impl Handshakes {
         self.handshake.accepts_plain = accepts_plain;
     }
 
-    fn start(&mut self, stream: Socket, from: Option<SocketAddr>) {
+    fn start(&mut self, stream: Socket, from: Option<SocketAddr>, permit: Permit) {
         let (number, since) = (self.started, Instant::now());
         self.started += 1;
         let work = timeout(self.bounds.time, self.handshake.clone().run(stream, from));
         let task = self.tasks.spawn(async move {
             let timed_out = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the handshake took too long"));
-            Outcome { number, from, result: work.await.unwrap_or_else(timed_out) }
+            let result = work.await.unwrap_or_else(timed_out).map(|(io, origin)| permit.attach(io, origin));
+            Outcome { number, from, result }
         });
         self.in_progress.insert(number, InProgress { since, from, task });
         assert!(self.in_progress.len() <= self.bounds.in_progress);
@@ -116,7 +121,7 @@ impl Handshakes {
     }
 
     fn cancel_oldest(&mut self) {
-        let (_, oldest) = self.in_progress.pop_first().expect("the limit is reached, and it is not 0");
+        let (_, oldest) = self.in_progress.pop_first().expect("a handshake is in progress");
         oldest.task.abort();
         self.log_rejection(
             oldest.from,
@@ -156,6 +161,10 @@ impl Listener for Handshakes {
         Box::pin(async move {
             loop {
                 let full = self.in_progress.len() >= self.bounds.in_progress;
+                // A canceled handshake gives its permit back only when its task has ended.
+                let makes_room = (full || self.listener.is_full())
+                    && !self.in_progress.is_empty()
+                    && self.tasks.len() == self.in_progress.len();
                 let share_ends = self.in_progress.values().next().map_or_else(Instant::now, |oldest| oldest.since)
                     + self.bounds.share;
                 tokio::select! {
@@ -166,11 +175,12 @@ impl Listener for Handshakes {
                         }
                     }
                     accepted = self.listener.accept(), if !full => {
-                        let (stream, from) = accepted?;
+                        let (stream, from, permit) = accepted?;
                         // A listener for both families sees IPv4 addresses as IPv6 ones.
-                        self.start(stream, from.map(|from| SocketAddr::new(from.ip().to_canonical(), from.port())));
+                        let from = from.map(|from| SocketAddr::new(from.ip().to_canonical(), from.port()));
+                        self.start(stream, from, permit);
                     }
-                    () = sleep_until(share_ends), if full => self.cancel_oldest(),
+                    () = sleep_until(share_ends), if makes_room => self.cancel_oldest(),
                 }
             }
         })

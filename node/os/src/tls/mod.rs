@@ -10,7 +10,7 @@
 //!
 //! TLS 1.2 and 1.3 are supported. Sessions are not resumed, so that the certificate of every connection is verified.
 //!
-//! May use `socket` and `tcp`.
+//! May use `connection_limit`, `resolver`, `socket` and `tcp`.
 pub mod client;
 mod failure;
 mod handshakes;
@@ -136,8 +136,7 @@ impl Tls {
 
 /// The host name or address that the certificate of the server at `host:port` must have.
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let host = detcd_node::config::host_of(address);
     ServerName::try_from(host.to_owned()).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 

@@ -18,7 +18,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::tcp;
+use crate::{connection_limit::ConnectionLimit, socket::Acceptor, tcp};
 
 mod certificates;
 mod policies;
@@ -84,7 +84,9 @@ const NO_LIMITS: Bounds = Bounds { in_progress: 100, share: TEST_TIMEOUT, time: 
 async fn listen(tls: &Tls, role: ConnectionKind, bounds: Bounds) -> (Handshakes, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    (Handshakes::new(crate::socket::Acceptor::Tcp(listener), tls, role, true, bounds).unwrap(), address)
+    // This leaves room for 32 peers.
+    let listener = ConnectionLimit::for_files(256).apply(role, Acceptor::Tcp(listener));
+    (Handshakes::new(listener, tls, role, true, bounds).unwrap(), address)
 }
 
 /// Runs a server that echoes what each accepted connection sends.
@@ -327,6 +329,12 @@ async fn idle_handshakes_do_not_keep_others_out() {
     let mut idle = idle_connections(20, address).await;
     connect(load(), address).await.unwrap();
     closed(idle.swap_remove(0)).await;
+
+    // The same holds if they have taken all permits for connections.
+    let bounds = Bounds { in_progress: 100, share: Duration::from_millis(20), time: 2 * TEST_TIMEOUT };
+    let address = echo(&load(), ConnectionKind::Peer, bounds).await;
+    let _idle = idle_connections(50, address).await;
+    connect(load(), address).await.unwrap();
 
     // A handshake also ends at its time limit.
     let bounds = Bounds { in_progress: 4, share: TEST_TIMEOUT, time: Duration::from_millis(50) };
