@@ -7,6 +7,7 @@ mod check_move;
 mod discovery;
 mod flags;
 pub mod flight;
+mod former_workdir;
 mod host;
 mod jwt_key;
 mod log;
@@ -35,6 +36,10 @@ use self::{
 
 /// The limit on open files to assume if it cannot be read. Every system allows this many.
 const FILES_MAX_FALLBACK: u64 = 1_024;
+/// The files that the runtime of a thread for connections keeps open.
+const FILES_OF_THREAD: u64 = 4;
+/// There is at most one such thread for this many files, so that the threads take few of them.
+const FILES_SERVED_BY_THREAD_MIN: u64 = 128;
 const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
 fn main() -> ExitCode {
@@ -55,7 +60,8 @@ fn main() -> ExitCode {
         );
     }
     let only_checks = command == "check-move";
-    let flags = match Flags::parse(line.into_iter().skip(1 + usize::from(only_checks)), std::env::vars_os()) {
+    let parse = || Flags::parse(line.iter().skip(1 + usize::from(only_checks)).cloned(), std::env::vars_os());
+    let mut flags = match former_workdir::choose(parse) {
         Ok(Request::Run(flags)) => flags,
         Ok(Request::Help) => return print(&usage::text()),
         Ok(Request::Version) => return print(&version()),
@@ -75,8 +81,10 @@ fn main() -> ExitCode {
         Ok(tls) => tls,
         Err(error) => return fail_and_log(&error),
     };
+    let files_max = share_files(&mut flags.connection_threads);
     let start = || {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_all().on_thread_start(memory::share_main_arena).build()?;
         Ok::<_, io::Error>((runtime, SystemThreads::start(flags.connection_threads)?))
     };
     let (runtime, threads) = match start() {
@@ -86,7 +94,7 @@ fn main() -> ExitCode {
             return fail_and_log(&error);
         }
     };
-    let (reason, signal) = match runtime.block_on(run(*flags, tls, threads)) {
+    let (reason, signal) = match runtime.block_on(run(*flags, tls, threads, files_max)) {
         Ok(ended) => ended,
         Err(error) => return fail_and_log(&error),
     };
@@ -102,12 +110,23 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(ExitReason, i32), String> {
-    flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+/// Raises the limit on open files, and returns what the threads for connections leave of it. Under a low limit there
+/// are fewer of these threads.
+fn share_files(connection_threads: &mut usize) -> u64 {
     let files_max = process_stats::raise_files_max().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot raise the limit on open files");
         FILES_MAX_FALLBACK
     });
+    let threads = (*connection_threads as u64).min(files_max / FILES_SERVED_BY_THREAD_MIN);
+    if threads < *connection_threads as u64 {
+        tracing::info!(threads, files_max, "fewer threads serve clients, because the limit on open files is low");
+        *connection_threads = threads as usize;
+    }
+    files_max - threads * FILES_OF_THREAD
+}
+
+async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64) -> Result<(ExitReason, i32), String> {
+    flags.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     tokio::spawn(limits::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
     // From here on no signal is lost, also not for the first process of a container.

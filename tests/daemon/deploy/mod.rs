@@ -1,4 +1,5 @@
 //! The files in `deploy/` start a member as they are. Only addresses and paths are replaced by those of the test.
+mod containers;
 mod images;
 
 use detcd_tests::support::{

@@ -6,24 +6,49 @@
 //!   t*: 2: 4096 [0: 0]
 //! ```
 use std::{
-    ffi::{CStr, CString, c_void},
+    ffi::{CStr, CString, c_uint, c_void},
     fs, io,
     os::unix::ffi::OsStrExt,
     ptr::null_mut,
+    sync::OnceLock,
     time::Duration,
 };
 
-use super::format::{Frame, Writer};
+use super::{
+    format::{Frame, Writer},
+    signal::unsampled,
+};
+
+/// jemalloc's `prof_backtrace_hook_t`: it stores the addresses of a stack, and their number, up to a limit.
+type Walk = unsafe extern "C" fn(*mut *mut c_void, *mut c_uint, c_uint);
+
+const WALK_OPTION: &CStr = c"experimental.hooks.prof_backtrace";
+static WALK_OF_JEMALLOC: OnceLock<Walk> = OnceLock::new();
 
 /// A profile has only what is allocated after this call.
 pub fn sample_allocations() -> io::Result<()> {
-    // SAFETY: jemalloc's manual gives this option this type.
-    unsafe { control(c"prof.active", true) }
+    let mut walk: Option<Walk> = None;
+    let mut size = size_of_val(&walk);
+    // SAFETY: the option is a pointer to such a function, and `size` is that of the variable.
+    unsafe { tikv_jemalloc_sys::mallctl(WALK_OPTION.as_ptr(), (&raw mut walk).cast(), &mut size, null_mut(), 0) };
+    let walk = walk.ok_or_else(|| io::Error::other("jemalloc cannot walk stacks"))?;
+    WALK_OF_JEMALLOC.get_or_init(|| walk);
+    // SAFETY: jemalloc's source gives the options these types.
+    unsafe {
+        control(WALK_OPTION, walk_unsampled as Walk)?;
+        control(c"prof.active", true)
+    }
+}
+
+unsafe extern "C" fn walk_unsampled(addresses: *mut *mut c_void, count: *mut c_uint, count_max: c_uint) {
+    if let Some(walk) = WALK_OF_JEMALLOC.get() {
+        // SAFETY: jemalloc's function gets the arguments that jemalloc has passed.
+        unsampled(|| unsafe { walk(addresses, count, count_max) });
+    }
 }
 
 pub fn profile() -> io::Result<Vec<u8>> {
-    let file = tempfile::NamedTempFile::new()
-        .map_err(|error| io::Error::other(format!("{error}; TMPDIR must name a directory")))?;
+    let file = tempfile::NamedTempFile::new()?;
     let path = CString::new(file.path().as_os_str().as_bytes())?;
     // SAFETY: this option takes a string, which outlives the call.
     unsafe { control(c"prof.dump", path.as_ptr()) }?;

@@ -3,36 +3,58 @@
 //! Uses no other part of this crate.
 mod format;
 mod heap;
+mod signal;
 
-use std::{io, time::Duration};
+use std::{io, path::Path, time::Duration};
 
 use detcd_node::runtime::host::Profile;
 use tokio::task::spawn_blocking;
 
-use self::format::{Frame, Writer};
 pub use self::heap::sample_allocations;
+use self::{
+    format::{Frame, Writer},
+    signal::unsampled,
+};
 
 /// Samples in a second of processor time, as in Go.
 const FREQUENCY: i32 = 100;
-/// A signal may come while these hold a lock that the walk of a stack needs.
-const UNSAMPLED: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
+/// A signal may come while these shared libraries hold a lock that the walk of a stack needs, as when a module is
+/// loaded. A static binary has only the vDSO. In both kinds, [`unsampled`] protects the code that walks stacks.
+const UNSAMPLED_LIBRARIES: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
+/// A container can write here even if its file system is read-only.
+const SPARE_TEMP_DIR: &str = "/dev/shm";
 
 pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
+    spawn_blocking(find_temp_dir).await??;
     let profile = match kind {
         Profile::Cpu(time) => of_cpu(time).await,
-        Profile::Heap => spawn_blocking(heap::profile).await?,
+        Profile::Heap => spawn_blocking(|| unsampled(heap::profile)).await?,
     };
     // The symbols may take more memory than the data.
     spawn_blocking(backtrace::clear_symbol_cache).await?;
     profile
 }
 
+/// Both profiles need a temporary file. The crate `pprof` does not try again once it has failed to make one.
+fn find_temp_dir() -> io::Result<()> {
+    let Err(error) = tempfile::NamedTempFile::new() else { return Ok(()) };
+    let spare = Path::new(SPARE_TEMP_DIR);
+    if tempfile::NamedTempFile::new_in(spare).is_err() {
+        let advice = "set TMPDIR to a directory that this member can write to";
+        return Err(io::Error::other(format!("cannot make a temporary file: {error}; {advice}")));
+    }
+    // This fails only if another request has just done the same.
+    let _ = tempfile::env::override_temp_dir(spare);
+    Ok(())
+}
+
 /// Only one can be taken at a time.
 async fn of_cpu(time: Duration) -> io::Result<Vec<u8>> {
-    let start = || pprof::ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNSAMPLED).build();
-    let profiler = spawn_blocking(start)
-        .await?
-        .map_err(|error| io::Error::other(format!("{error}; another one may be under way")))?;
+    let start = || pprof::ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNSAMPLED_LIBRARIES).build();
+    let profiler = spawn_blocking(move || unsampled(start)).await?.map_err(|error| match error {
+        pprof::Error::Running => io::Error::other("another one is under way; wait until it has ended"),
+        error => io::Error::other(error),
+    })?;
     tokio::time::sleep(time).await;
     let finish = move || {
         let report = profiler.report().build().map_err(io::Error::other)?;
@@ -48,5 +70,5 @@ async fn of_cpu(time: Duration) -> io::Result<Vec<u8>> {
         }
         Ok(writer.finish())
     };
-    spawn_blocking(finish).await?
+    spawn_blocking(|| unsampled(finish)).await?
 }

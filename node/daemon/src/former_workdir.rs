@@ -1,0 +1,84 @@
+//! Finds the data of a container that ran the image of detcd 0.2.
+//!
+//! That image ran in `/`, and this one runs in the working directory of etcd's image. A member whose relative paths
+//! lead to data below `/` goes on there, because it would otherwise serve an empty store.
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+};
+
+use detcd_node::config::Config;
+
+use crate::flags::{Flags, Request};
+
+/// The image sets this variable to its working directory.
+const VARIABLE: &str = "DETCD_IMAGE_WORKDIR";
+const FORMER: &str = "/";
+
+/// Reads the flags with `parse`, and leaves the process in the directory to which their relative paths refer.
+pub fn choose(parse: impl Fn() -> Result<Request, String>) -> Result<Request, String> {
+    let workdir = env::current_dir().unwrap_or_default();
+    // A container with a working directory of its own had the same one with the former image.
+    if env::var_os(VARIABLE).is_none_or(|of_image| Path::new(&of_image) != workdir) {
+        return parse();
+    }
+    let (mut request, has_files_there) = match parse() {
+        Ok(request) => (request, false),
+        // The flags may name a configuration file or a key by a relative path.
+        Err(error) => {
+            enter(Path::new(FORMER))?;
+            (parse().map_err(|_| error)?, true)
+        }
+    };
+    if let Request::Run(flags) = &mut request {
+        settle(flags, &workdir, has_files_there)?;
+    }
+    Ok(request)
+}
+
+/// `has_files_there`: whether the flags could be read only in the former directory.
+fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<(), String> {
+    let mut is_former = has_files_there;
+    if let Some(data) = relative_data(&flags.config) {
+        let [here, there] = [workdir, Path::new(FORMER)].map(|base| base.join(&data));
+        is_former |= exists(&there);
+        if is_former && exists(&here) {
+            return Err(format!(
+                "there is data in {}, but the image of detcd 0.2 ran with {}; choose one with absolute paths",
+                here.display(),
+                there.display()
+            ));
+        }
+    }
+    let dir = &flags.config.data_dir;
+    let former_dir = Path::new(FORMER).join(dir);
+    if is_former {
+        enter(Path::new(FORMER))?;
+        flags.warnings.push(format!(
+            "this member runs in {FORMER} and not in {}, because its files are where the image of detcd 0.2 had them; \
+             give it absolute paths",
+            workdir.display()
+        ));
+    } else if dir.is_relative() && fs::read_dir(&former_dir).is_ok_and(|mut entries| entries.next().is_none()) {
+        flags.warnings.push(format!(
+            "the data is in {}, and not in the empty {}; if that is its volume, give --data-dir an absolute path",
+            workdir.join(dir).display(),
+            former_dir.display()
+        ));
+    }
+    Ok(())
+}
+
+/// A directory that a member with data has, if the working directory decides where it is.
+fn relative_data(config: &Config) -> Option<PathBuf> {
+    [config.data_dir.join("member"), config.wal_dir()].into_iter().find(|path| path.is_relative())
+}
+
+/// A path that may not be looked at counts as existing. The start then fails on it, and says why.
+fn exists(path: &Path) -> bool {
+    path.try_exists().unwrap_or_else(|error| error.kind() == io::ErrorKind::PermissionDenied)
+}
+
+fn enter(dir: &Path) -> Result<(), String> {
+    env::set_current_dir(dir).map_err(|error| format!("cannot work in {}: {error}", dir.display()))
+}

@@ -1,0 +1,22 @@
+//! Keeps the signal of the processor's profile away from code that walks a stack.
+//!
+//! The handler of that signal walks the stack of the thread that it has interrupted. libgcc and the dynamic linker may
+//! take a lock for a walk, so a thread that is interrupted in a walk of its own would wait for itself.
+use std::{mem::zeroed, ptr::null_mut};
+
+/// Does the work while `SIGPROF` is blocked for this thread. It does not allocate.
+pub fn unsampled<T>(work: impl FnOnce() -> T) -> T {
+    // SAFETY: zeros are a valid set of signals, and all pointers are to these two sets.
+    let before = unsafe {
+        let mut blocked = zeroed();
+        let mut before = zeroed();
+        libc::sigemptyset(&mut blocked);
+        libc::sigaddset(&mut blocked, libc::SIGPROF);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &blocked, &mut before);
+        before
+    };
+    let result = work();
+    // SAFETY: the call only reads the set.
+    unsafe { libc::pthread_sigmask(libc::SIG_SETMASK, &before, null_mut()) };
+    result
+}
