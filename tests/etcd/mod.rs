@@ -1,6 +1,7 @@
 //! Comparisons with real etcds, which `tests/reference-etcd/build.sh` installs. They may use `support`, and nothing of `daemon`.
 //!
 //! - `random`, `api`, `etcdctl`, `operator` and `monitoring` ask both servers the same.
+//! - `wire` does so too, and compares the answers without decoding them.
 //! - `settings` and `installations` start both in the same way.
 //! - `files`, `takeover` and `mixed` give one server the files or the messages of the other.
 //! - `needs` checks that a test counts as ignored if etcd is missing.
@@ -15,3 +16,4 @@ mod operator;
 mod random;
 mod settings;
 mod takeover;
+mod wire;

@@ -1,7 +1,8 @@
 //! TCP connections with the socket options that every connection of a member has.
 use std::{
+    ffi::CString,
     io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6},
     os::fd::{AsFd, AsRawFd},
     pin::Pin,
     task::{Context, Poll},
@@ -11,7 +12,7 @@ use detcd_core::limits::TCP_PROBE_SECONDS;
 use detcd_node::{net::happy_eyeballs::first_answer, runtime::host::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host},
+    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
     time::sleep,
 };
 
@@ -21,9 +22,40 @@ const PROBE_SECONDS: libc::c_int = TCP_PROBE_SECONDS as libc::c_int;
 /// come at once after a restart.
 const WAITING_MAX: u32 = 65_535;
 
-/// Connects to the first address of a name that answers.
-pub async fn connect(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    let attempts = lookup_host(name).await?.map(|address| Box::pin(TcpStream::connect(address)) as BoxFuture<'_, _>);
+/// The addresses of `host:port`. The host may have a zone of IPv6, as in `[fe80::1%eth0]:2380`.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    match with_zone(address) {
+        Some((ip, zone, port)) => Ok(vec![SocketAddrV6::new(ip, port, 0, interface(zone)?).into()]),
+        None => Ok(lookup_host(address).await?.collect()),
+    }
+}
+
+fn with_zone(address: &str) -> Option<(Ipv6Addr, &str, u16)> {
+    let (host, port) = address.strip_prefix('[')?.rsplit_once("]:")?;
+    let (ip, zone) = host.split_once('%')?;
+    Some((ip.parse().ok()?, zone, port.parse().ok()?))
+}
+
+/// As in Go's `ipv6ZoneCache.index`, a zone is the name of an interface, or else its number.
+fn interface(zone: &str) -> io::Result<u32> {
+    let name = CString::new(zone)?;
+    // SAFETY: the name ends with a zero byte, and the function only reads it.
+    match unsafe { libc::if_nametoindex(name.as_ptr()) } {
+        0 => zone.parse().map_err(|_| {
+            let text = format!("this machine has no interface {zone:?}, which the zone of the address names");
+            io::Error::new(io::ErrorKind::NotFound, text)
+        }),
+        index => Ok(index),
+    }
+}
+
+/// Connects to the first address of `host:port` that answers.
+pub async fn connect(address: &str) -> io::Result<TcpStream> {
+    connect_to_any(&resolve(address).await?).await
+}
+
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    let attempts = addresses.iter().map(|address| Box::pin(TcpStream::connect(*address)) as BoxFuture<'_, _>);
     let connected = first_answer(attempts.collect(), |time| Box::pin(sleep(time))).await;
     let stream = connected.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address"))??;
     configure(&stream)?;
@@ -149,6 +181,16 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn a_zone_is_the_name_or_the_number_of_an_interface() {
+        for zone in ["lo", "1"] {
+            let addresses = resolve(&format!("[fe80::1%{zone}]:2380")).await.unwrap();
+            assert_eq!(addresses, ["[fe80::1%1]:2380".parse().unwrap()]);
+        }
+        let error = resolve("[fe80::1%missing0]:2380").await.unwrap_err().to_string();
+        assert!(error.contains("no interface \"missing0\""), "{error}");
+    }
+
     /// An address that does not answer, because its listener has no room for another connection.
     async fn silent_address() -> (SocketAddr, TcpListener, Vec<TcpStream>) {
         let socket = TcpSocket::new_v4().unwrap();
@@ -169,10 +211,10 @@ mod tests {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         for addresses in [[silent, answering], [refusing, answering], [answering, silent]] {
             let stream =
-                timeout(Duration::from_secs(10), connect(&addresses[..])).await.expect("no address is waited for");
+                timeout(Duration::from_secs(10), connect_to_any(&addresses)).await.expect("no address is waited for");
             assert_eq!(stream.unwrap().peer_addr().unwrap(), answering);
         }
-        assert_eq!(connect(&[refusing; 2][..]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
+        assert_eq!(connect_to_any(&[refusing; 2]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test]

@@ -5,13 +5,18 @@ use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::limits::{CONNECTION_WINDOW_BYTES, REQUEST_HEAD_TIMEOUT_MS};
 use futures::future::{Either, select};
-use http::{Request, Response, Version, header::CONTENT_TYPE};
+use http::{HeaderValue, Request, Response, Version, header::CONTENT_TYPE};
 use hyper::{body::Incoming, service::service_fn};
 use hyper_util::{rt::TokioIo, server::conn::auto};
 use tokio::io::join;
 use tonic::{Status, body::Body};
 
-use super::{Api, grpc::call, web, web::Served};
+use super::{
+    Api,
+    grpc::{call, grpc_go},
+    web,
+    web::Served,
+};
 use crate::{
     config::KeepAlive,
     long_work::fair_queue::FairQueue,
@@ -50,7 +55,7 @@ pub async fn serve(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_pending_accept_reset_streams(FRAMES_AT_ONCE)
         .max_header_list_size(64 << 10);
-    builder.http1().header_read_timeout(first_request_timeout);
+    builder.http1().header_read_timeout(first_request_timeout).title_case_headers(true);
     let beginnings = FairQueue::new(clock.clone());
     let accepting = accept(&mut *listener, &*clock, "a client", |io, origin| {
         let (mut builder, beginnings, clock) = (builder.clone(), beginnings.clone(), clock.clone());
@@ -60,7 +65,7 @@ pub async fn serve(
             // This may be another thread, with timers of its own.
             let io = NotSilent::new(io, clock.sleep(first_request_timeout));
             builder.http1().timer(io.head_timer(clock.clone()));
-            let io = Connection::new(io, api.fair_queue.clone(), api.metrics.clone());
+            let io = Connection::new(io, api.fair_queue.clone(), api.metrics.clone(), api.unsent.clone());
             BatchedWrites::new(io).run(|io| serve_connection(api, served, &builder, io, beginnings, shutdown)).await;
         }));
     });
@@ -100,18 +105,25 @@ async fn serve_connection(
 /// Answers a request of a client.
 async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let request = late_data::Request::wrap(request, api.late_data.clone());
-    if !is_grpc(&request) {
+    let Some(with_subtype) = grpc_type(&request).map(grpc_go::with_subtype) else {
         // Boxed, because it is rare and every request has room for this future.
         return Ok(Box::pin(web::respond(api, served, request)).await);
-    }
+    };
     if !served.grpc {
-        return Ok(Status::unimplemented("this URL of --listen-client-http-urls does not serve gRPC").into_http());
+        return Ok(grpc_go::only(Status::unimplemented("this URL of --listen-client-http-urls does not serve gRPC")));
     }
-    Ok(call::answer(api, request.map(Body::new)).await)
+    let mut response = call::answer(api, request.map(Body::new)).await;
+    if let Some(kind) = with_subtype {
+        response.headers_mut().insert(CONTENT_TYPE, kind);
+    }
+    Ok(response)
 }
 
+/// The content type of a gRPC call, and `None` for plain HTTP.
+///
 /// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web`.
-fn is_grpc<B>(request: &Request<B>) -> bool {
-    let kind = request.headers().get(CONTENT_TYPE);
-    request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+fn grpc_type<B>(request: &Request<B>) -> Option<&HeaderValue> {
+    let kind = request.headers().get(CONTENT_TYPE)?;
+    let is_grpc = kind.as_bytes().starts_with(grpc_go::CONTENT_TYPE.as_bytes());
+    (is_grpc && request.version() == Version::HTTP_2).then_some(kind)
 }

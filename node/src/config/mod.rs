@@ -11,7 +11,8 @@ use detcd_core::{
 };
 
 pub use self::parse::{
-    normal_url, parse_duration, parse_initial_cluster, parse_integer, parse_switch, parse_url, socket_path,
+    host_of, normal_url, parse_duration, parse_initial_cluster, parse_integer, parse_switch, parse_url, socket_path,
+    unescape_zone, without_zone,
 };
 
 /// The version of etcd whose behaviour this node has. Clients and peers are told, and adapt to it.
@@ -58,6 +59,7 @@ pub struct Config {
     /// If set, a checkpoint is also due after this many applied entries.
     pub checkpoint_entries: Option<u64>,
     pub limits: Limits,
+    /// As the operator has set it. [`Config::request_bytes_accepted`] is what counts.
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
     pub watch_progress_ms: u64,
@@ -249,6 +251,11 @@ impl Config {
     /// A peer that is asked for its list of members has this time for the whole answer.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
+    }
+
+    /// The largest request that this member takes from its clients. No flag changes what it takes from its peers.
+    pub fn request_bytes_accepted(&self) -> usize {
+        self.request_bytes_max.min(limits::CHOSEN_REQUEST_BYTES_MAX)
     }
 
     pub fn wal_dir(&self) -> PathBuf {

@@ -1,5 +1,5 @@
 //! Reads the values that the daemon and its tools both take, as etcd writes them.
-use std::{collections::BTreeSet, path::Path};
+use std::{borrow::Cow, collections::BTreeSet, path::Path};
 
 use super::InitialMember;
 
@@ -22,6 +22,32 @@ fn is_address(text: &str) -> bool {
         && !host.contains(|char: char| char == '/' || char.is_ascii_control())
         && (!host.contains(':') || host.starts_with('[') && host.ends_with(']'));
     is_host && port.parse::<u16>().is_ok()
+}
+
+/// The `host:port` of a URL as sockets take it. A URL has `%25` in place of the `%` before a zone of IPv6 (RFC 6874).
+pub fn unescape_zone(address: &str) -> Cow<'_, str> {
+    match address.split_once('%').filter(|_| address.starts_with('[')) {
+        Some((ip, rest)) if let Some(zone) = rest.strip_prefix("25").filter(|zone| !zone.starts_with(']')) => {
+            format!("{ip}%{zone}").into()
+        }
+        _ => address.into(),
+    }
+}
+
+/// The name or IP address in `host:port`, without brackets and without a zone, which has no meaning to other machines.
+pub fn host_of(address: &str) -> &str {
+    match address.strip_prefix('[') {
+        Some(rest) => rest.split(['%', ']']).next().unwrap_or(rest),
+        None => address.rsplit_once(':').map_or(address, |(host, _)| host),
+    }
+}
+
+/// `host:port` for a header. As in Go's `removeZone`, the zone is left out.
+pub fn without_zone(address: &str) -> Cow<'_, str> {
+    match (address.find('%'), address.rfind(']')) {
+        (Some(zone), Some(end)) if zone < end => [&address[..zone], &address[end..]].concat().into(),
+        _ => address.into(),
+    }
 }
 
 /// The file of a URL such as `unix:///run/etcd.sock`.
@@ -132,6 +158,23 @@ mod tests {
         }
         for text in ["", "08", "0x", "_1", "1_", "1__0", "--1", "0x-1", "1.0", "1e3", " 1", "é"] {
             assert_eq!(parse_integer(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_zone_is_for_the_socket_alone() {
+        for (written, for_socket, host, header) in [
+            ("[fe80::1%25eth0]:1", "[fe80::1%eth0]:1", "fe80::1", "[fe80::1]:1"),
+            ("[fe80::1%2525]:1", "[fe80::1%25]:1", "fe80::1", "[fe80::1]:1"),
+            ("[fe80::1%25]:1", "[fe80::1%25]:1", "fe80::1", "[fe80::1]:1"),
+            ("[fe80::1%7]:1", "[fe80::1%7]:1", "fe80::1", "[fe80::1]:1"),
+            ("[::1]:1", "[::1]:1", "::1", "[::1]:1"),
+            ("a%25b:1", "a%25b:1", "a%25b", "a%25b:1"),
+            ("a.test", "a.test", "a.test", "a.test"),
+        ] {
+            assert_eq!(unescape_zone(written), for_socket);
+            assert_eq!(host_of(written), host);
+            assert_eq!(without_zone(written), header);
         }
     }
 

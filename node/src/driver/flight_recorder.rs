@@ -86,4 +86,8 @@ impl Step for Recorded {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }

@@ -112,6 +112,11 @@ impl Unsent {
         Bytes::from_owner(Counted { bytes, _part: Part::new(&self.connection) })
     }
 
+    /// The client has taken some bytes of a part that is very long.
+    pub fn note_progress(&self) {
+        drop(Part::new(&self.connection));
+    }
+
     /// Counts each message of a stream as taken when the next one is asked for.
     pub fn count<S: Stream>(&self, messages: S) -> impl Stream<Item = S::Item> + use<S> {
         let (mut messages, connection, mut last) = (Box::pin(messages), self.connection.clone(), None);

@@ -4,7 +4,7 @@ use std::{
     fmt::Write,
     pin::Pin,
     sync::{
-        Arc,
+        Arc, LazyLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     task::{Context, Poll},
@@ -108,11 +108,30 @@ impl Method {
         METHODS.binary_search_by_key(&path, |(path, _)| path).ok().map(Method)
     }
 
+    /// `service` is a name such as `etcdserverpb.KV`.
+    pub fn has_service(service: &str) -> bool {
+        METHODS.iter().any(|(path, _)| names(path).0 == service)
+    }
+
     /// Whether the response is a single message, so that the call ends with it.
     pub fn is_unary(self) -> bool {
         METHODS[self.0].1 == "unary"
     }
 }
+
+/// The service and the method in a path of [`METHODS`].
+fn names(path: &str) -> (&str, &str) {
+    path.trim_start_matches('/').split_once('/').unwrap_or_default()
+}
+
+/// The labels of each method. A scrape has them in a thousand lines.
+static LABELS: LazyLock<[String; METHODS.len()]> = LazyLock::new(|| {
+    from_fn(|index| {
+        let (path, kind) = METHODS[index];
+        let (service, method) = names(path);
+        format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
+    })
+});
 
 /// The durations of calls. The bounds are those of Prometheus' libraries.
 struct Handling;
@@ -269,16 +288,12 @@ impl Calls {
     }
 
     pub fn render(&self, is_extensive: bool, out: &mut String) {
-        let labels = |(path, kind): &(&str, &str)| {
-            let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-            format!("grpc_method=\"{method}\",grpc_service=\"{service}\",grpc_type=\"{kind}\"")
-        };
         let _ = writeln!(
             out,
             "# HELP grpc_server_started_total Number of calls started.\n# TYPE grpc_server_started_total counter"
         );
-        for (method, started) in METHODS.iter().zip(&self.started) {
-            let _ = writeln!(out, "grpc_server_started_total{{{}}} {}", labels(method), started.load(Relaxed));
+        for (labels, started) in LABELS.iter().zip(&self.started) {
+            let _ = writeln!(out, "grpc_server_started_total{{{labels}}} {}", started.load(Relaxed));
         }
         let count = |values: &[AtomicU64], index: usize| values[index].load(Relaxed);
         let received = |index: usize| match METHODS[index].1 {
@@ -291,8 +306,8 @@ impl Calls {
         };
         let mut messages = |name: &str, help: &str, value: &dyn Fn(usize) -> u64| {
             let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} counter\n");
-            for (index, method) in METHODS.iter().enumerate() {
-                let _ = writeln!(out, "{name}{{{}}} {}", labels(method), value(index));
+            for (index, labels) in LABELS.iter().enumerate() {
+                let _ = writeln!(out, "{name}{{{labels}}} {}", value(index));
             }
         };
         messages("grpc_server_msg_received_total", "Messages received from clients.", &received);
@@ -300,22 +315,21 @@ impl Calls {
         if is_extensive {
             let name = "grpc_server_handling_seconds";
             Histogram::<Handling>::render_head(name, "Duration of calls in seconds.", out);
-            for (method, handling) in METHODS.iter().zip(&self.handling) {
-                handling.render_series(name, &labels(method), out);
+            for (labels, handling) in LABELS.iter().zip(&self.handling) {
+                handling.render_series(name, labels, out);
             }
         }
         let _ = writeln!(
             out,
             "# HELP grpc_server_handled_total Number of calls completed.\n# TYPE grpc_server_handled_total counter"
         );
-        for (method, handled) in METHODS.iter().zip(&self.handled) {
+        // As in etcd, every code has its series from the start. Otherwise `rate()` would miss the first error.
+        for (labels, handled) in LABELS.iter().zip(&self.handled) {
             for (code, count) in GRPC_CODES.iter().zip(handled) {
-                // Successes are exported from the start, so that their rate is defined. Errors are exported once they
-                // occur.
-                let count = count.load(Relaxed);
-                if count > 0 || *code == "OK" {
-                    let _ =
-                        writeln!(out, "grpc_server_handled_total{{grpc_code=\"{code}\",{}}} {count}", labels(method));
+                out.extend(["grpc_server_handled_total{grpc_code=\"", code, "\",", labels, "} "]);
+                match count.load(Relaxed) {
+                    0 => out.push_str("0\n"),
+                    count => out.push_str(&format!("{count}\n")),
                 }
             }
         }

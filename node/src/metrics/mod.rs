@@ -2,6 +2,7 @@
 //!
 //! May use `config` and `runtime`.
 mod calls;
+mod cluster;
 mod histogram;
 mod messages;
 mod operations;
@@ -23,7 +24,7 @@ use detcd_core::{
     error::RequestError,
     event::{NodeEvent, Role},
     replica::Status,
-    state_machine::{StateMachine, alarms::Alarms},
+    state_machine::StateMachine,
     types::{MemberId, Term},
     watch::Payload,
 };
@@ -36,6 +37,7 @@ pub use self::{
     traffic::Traffic,
 };
 use self::{
+    cluster::Cluster,
     histogram::{Bounds, Histogram},
     requests::{Counters, Requests},
 };
@@ -120,10 +122,12 @@ pub struct Metrics {
     put_bytes: AtomicU64,
     watch_streams: AtomicU64,
     watch_events: AtomicU64,
+    slow_watches: AtomicU64,
+    pending_events: AtomicU64,
     granted_leases: AtomicU64,
     revoked_leases: AtomicU64,
     renewed_leases: AtomicU64,
-    alarms: Mutex<Alarms>,
+    cluster: Mutex<Cluster>,
     features: Vec<Feature>,
     checks: Mutex<BTreeMap<[&'static str; 2], Checked>>,
     /// Answers of `/metrics` that are being made, and all of them.
@@ -228,6 +232,12 @@ impl Metrics {
         }
     }
 
+    /// So many watches lag behind the store, and so many events wait for their streams.
+    pub fn watches_counted(&self, slow_watches: usize, pending_events: usize) {
+        self.slow_watches.store(slow_watches as u64, Relaxed);
+        self.pending_events.store(pending_events as u64, Relaxed);
+    }
+
     /// A linearizable read was answered.
     pub fn read_answered(&self, error: Option<RequestError>) {
         match error {
@@ -250,6 +260,13 @@ impl Metrics {
         match error {
             None => drop(self.promoted_learners.fetch_add(1, Relaxed)),
             Some(RequestError::NotLeader) => {}
+            // etcd counts these before it gives them the words of its API.
+            Some(RequestError::MemberNotFound) => {
+                self.failed_promotions.count("Reason=\"membership: ID not found\"".into())
+            }
+            Some(RequestError::NotLearner) => {
+                self.failed_promotions.count("Reason=\"membership: can only promote a learner member\"".into());
+            }
             Some(error) => self.failed_promotions.count(format!("Reason=\"etcdserver: {error}\"")),
         }
     }
@@ -270,7 +287,7 @@ impl Metrics {
     }
 
     pub fn status(&self, status: &Status, state_machine: &StateMachine, pending: usize, watch_streams: usize) {
-        *self.alarms.lock() = state_machine.alarms.clone();
+        self.cluster.lock().follow(state_machine);
         self.watch_streams.store(watch_streams as u64, Relaxed);
         self.txns.store(status.written.txns + self.read_txns.load(Relaxed), Relaxed);
         self.put_bytes.store(status.written.put_bytes, Relaxed);
@@ -348,7 +365,7 @@ impl Metrics {
         ]
     }
 
-    fn numbers_of_the_store(&self) -> [Number<'_>; 21] {
+    fn numbers_of_the_store(&self) -> [Number<'_>; 23] {
         [
             ("etcd_debugging_auth_revision", GAUGE, "The revision of the users and roles.", &self.auth_revision),
             ("etcd_debugging_mvcc_current_revision", GAUGE, "The current revision of the store.", &self.revision),
@@ -375,6 +392,18 @@ impl Metrics {
             ("etcd_debugging_mvcc_watcher_total", GAUGE, "Watches.", &self.watchers),
             ("etcd_debugging_mvcc_watch_stream_total", GAUGE, "Streams with watches.", &self.watch_streams),
             ("etcd_debugging_mvcc_events_total", COUNTER, "Events for watches.", &self.watch_events),
+            (
+                "etcd_debugging_mvcc_slow_watcher_total",
+                GAUGE,
+                "Watches that lag behind the store: they read its history, or their client reads too slowly.",
+                &self.slow_watches,
+            ),
+            (
+                "etcd_debugging_mvcc_pending_events_total",
+                GAUGE,
+                "Events that were made for watches, and wait until their client has room for them.",
+                &self.pending_events,
+            ),
             ("etcd_debugging_lease_granted_total", COUNTER, "Leases granted.", &self.granted_leases),
             ("etcd_debugging_lease_revoked_total", COUNTER, "Leases revoked or expired.", &self.revoked_leases),
             ("etcd_debugging_lease_renewed_total", COUNTER, "Leases renewed by this leader.", &self.renewed_leases),
@@ -392,7 +421,7 @@ impl Metrics {
         process_stats: Option<ProcessStats>,
     ) -> String {
         self.scrapes_in_progress.fetch_add(1, Relaxed);
-        let mut out = String::with_capacity(32 << 10);
+        let mut out = String::with_capacity(192 << 10);
         for (name, kind, help, value) in self.numbers_of_the_cluster().into_iter().chain(self.numbers_of_the_store()) {
             // The revision of the last compaction is -1 if there was none.
             let value = value.load(Relaxed) as i64;
@@ -403,6 +432,7 @@ impl Metrics {
         let commits =
             "The same, because the log is the only file that clients wait for. etcd also waits for its backend.";
         self.fsync.render("etcd_disk_backend_commit_duration_seconds", commits, &mut out);
+        self.cluster.lock().render(member, &mut out);
         traffic::render(member, &self.peers.lock(), &mut out);
         let steps = "Duration of the main thread's steps in seconds. With --metrics=extensive, their processor time.";
         self.driver_steps.render("detcd_driver_step_seconds", steps, &mut out);
@@ -452,11 +482,6 @@ impl Metrics {
             (format!("name=\"{name}\",stage=\"{stage}\""), u64::from(*is_enabled))
         });
         metric("etcd_server_feature_enabled", GAUGE, "1 for each feature that is on.", features.collect());
-        let alarms = self.alarms.lock().clone();
-        let alarms = alarms
-            .iter()
-            .map(|alarm| (format!("alarm_type=\"{}\",server_id=\"{}\"", alarm.kind.name(), alarm.member), 1));
-        metric("etcd_debugging_server_alarms", GAUGE, "1 for each alarm.", alarms.collect());
         let checks = self.checks.lock();
         let labels = |[kind, name]: &[&str; 2]| format!("name=\"{name}\",type=\"{kind}\"");
         let last = checks.iter().map(|(check, checked)| (labels(check), u64::from(checked.is_good)));
@@ -464,10 +489,13 @@ impl Metrics {
         let counts = checks.iter().flat_map(|(check, checked)| {
             let counts =
                 [("success", checked.good), ("error", checked.bad)].into_iter().filter(|(_, count)| *count > 0);
-            counts.map(move |(status, count)| (format!("{},status=\"{status}\"", labels(check)), count))
+            let [kind, name] = check;
+            counts.map(move |(status, count)| (format!("name=\"{name}\",status=\"{status}\",type=\"{kind}\""), count))
         });
         metric("etcd_server_healthchecks_total", COUNTER, "Results of checks.", counts.collect());
-        let scrapes = vec![("code=\"200\"".to_owned(), self.scrapes.load(Relaxed))];
+        // No scrape fails, but etcd has these series from its start.
+        let scrapes = [(200, self.scrapes.load(Relaxed)), (500, 0), (503, 0)];
+        let scrapes = scrapes.map(|(code, count)| (format!("code=\"{code}\""), count)).into();
         metric("promhttp_metric_handler_requests_total", COUNTER, "Scrapes served before this one.", scrapes);
     }
 }

@@ -84,15 +84,12 @@ impl Drop for Transfer<'_> {
 }
 
 pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut String) {
-    for (name, help) in [
-        ("etcd_network_known_peers", "1 for each other member."),
-        ("etcd_network_active_peers", "1 for each member from which this one receives messages."),
-    ] {
-        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n");
-        for (id, traffic) in peers {
-            let value = u64::from(name == "etcd_network_known_peers" || traffic.is_active.load(Relaxed));
-            let _ = writeln!(out, "{name}{{Local=\"{own}\",Remote=\"{id}\"}} {value}");
-        }
+    let name = "etcd_network_active_peers";
+    let _ =
+        write!(out, "# HELP {name} 1 for each member from which this one receives messages.\n# TYPE {name} gauge\n");
+    for (id, traffic) in peers {
+        let value = u8::from(traffic.is_active.load(Relaxed));
+        let _ = writeln!(out, "{name}{{Local=\"{own}\",Remote=\"{id}\"}} {value}");
     }
     let name = "etcd_network_disconnected_peers_total";
     let _ = write!(out, "# HELP {name} Streams from a peer that have ended.\n# TYPE {name} counter\n");

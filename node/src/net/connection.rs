@@ -11,12 +11,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::idle_timeout::NotSilent;
 use crate::{
-    long_work::fair_queue::{FairQueue, Place},
+    long_work::{
+        fair_queue::{FairQueue, Place},
+        unsent::Unsent,
+    },
     metrics::Metrics,
 };
 
 /// Writes of up to so many bytes do not wait for their turn.
 pub const SHORT_BYTES_MAX: usize = 8 << 10;
+/// Only a message that must stay in one chunk is written in a longer piece. All other answers are counted in parts.
+const PART_BYTES_MAX: usize = 128 << 10;
 /// The end of a connection counts as this many bytes, because it takes some 50 us to close a socket.
 const END_BYTES: usize = 32 << 10;
 /// A new connection takes about this many polls until its first request is answered.
@@ -49,11 +54,12 @@ pub struct Connection {
     /// Whether the next write has had its turn already. The socket had no room then.
     has_turn: bool,
     metrics: Arc<Metrics>,
+    unsent: Unsent,
 }
 
 impl Connection {
-    pub fn new(io: NotSilent, fair_queue: FairQueue, metrics: Arc<Metrics>) -> Connection {
-        Connection { io, fair_queue, place: Place::default(), end: Place::default(), has_turn: false, metrics }
+    pub fn new(io: NotSilent, fair_queue: FairQueue, metrics: Arc<Metrics>, unsent: Unsent) -> Connection {
+        Connection { io, fair_queue, place: Place::default(), end: Place::default(), has_turn: false, metrics, unsent }
     }
 
     /// Writes so many bytes with `write`, once it is their turn.
@@ -69,6 +75,9 @@ impl Connection {
         }
         let written = ready!(write(Pin::new(&mut self.io), cx));
         self.has_turn = false;
+        if bytes > PART_BYTES_MAX {
+            self.unsent.note_progress();
+        }
         if let Ok(bytes) = written {
             self.metrics.client_sent_bytes.fetch_add(bytes as u64, Relaxed);
         }
@@ -124,7 +133,12 @@ mod tests {
     use super::*;
 
     fn connection(io: tokio::io::DuplexStream, fair_queue: FairQueue) -> Connection {
-        Connection::new(NotSilent::new(Box::new(io), Box::pin(std::future::pending())), fair_queue, Arc::default())
+        Connection::new(
+            NotSilent::new(Box::new(io), Box::pin(std::future::pending())),
+            fair_queue,
+            Arc::default(),
+            Unsent::default(),
+        )
     }
 
     /// Two such writes begin in the first round. Without a yield no further round begins, so the second write succeeds only if it
@@ -142,6 +156,26 @@ mod tests {
         }
         client.read_exact(&mut [0]).await.unwrap();
         assert!(matches!(write(), Poll::Ready(Ok(1))));
+    }
+
+    #[tokio::test]
+    async fn a_client_that_takes_a_long_message_slowly_has_not_abandoned_it() {
+        let (mut client, server) = duplex(1);
+        let mut server = connection(server, FairQueue::default());
+        let unsent = server.unsent.clone();
+        let clock = crate::shared::testing::Ticks(Arc::default());
+        let mut abandoned = pin!(unsent.abandoned(&clock));
+        let mut is_abandoned = || {
+            clock.0.notify_one();
+            abandoned.as_mut().poll(&mut Context::from_waker(std::task::Waker::noop())).is_ready()
+        };
+        let message = unsent.part(vec![0; PART_BYTES_MAX + 1].into());
+        for _ in 0..3 {
+            assert_eq!(tokio::io::AsyncWriteExt::write(&mut server, &message).await.unwrap(), 1);
+            client.read_exact(&mut [0]).await.unwrap();
+            assert!(!is_abandoned());
+        }
+        assert!(is_abandoned());
     }
 
     #[tokio::test]

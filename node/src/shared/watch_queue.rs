@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll},
 };
 
-use detcd_core::watch::WatchUpdate;
+use detcd_core::watch::{Payload, WatchUpdate};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
@@ -25,6 +25,7 @@ struct Waiting {
     updates: VecDeque<WatchUpdate>,
     /// The approximate size of all their responses.
     bytes: usize,
+    events: usize,
 }
 
 impl WatchQueue {
@@ -32,6 +33,7 @@ impl WatchQueue {
         {
             let mut waiting = self.waiting.lock();
             waiting.bytes += RESPONSE_BYTES + update.event_bytes();
+            waiting.events += events_of(&update);
             waiting.updates.push_back(update);
         }
         self.waker.wake();
@@ -40,6 +42,11 @@ impl WatchQueue {
     /// The number of waiting updates.
     pub fn waiting(&self) -> usize {
         self.waiting.lock().updates.len()
+    }
+
+    /// The number of events in the waiting updates.
+    pub fn events(&self) -> usize {
+        self.waiting.lock().events
     }
 
     /// Waits for an update. Returns the approximate size of the responses for all that wait.
@@ -53,6 +60,11 @@ impl WatchQueue {
         let mut waiting = self.waiting.lock();
         let update = waiting.updates.pop_front()?;
         waiting.bytes -= RESPONSE_BYTES + update.event_bytes();
+        waiting.events -= events_of(&update);
         Some(update)
     }
+}
+
+fn events_of(update: &WatchUpdate) -> usize {
+    if let Payload::Events(events) = &update.payload { events.len() } else { 0 }
 }

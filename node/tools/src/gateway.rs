@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use sd_notify::NotifyState;
 use tokio::{
     io::copy_bidirectional,
-    net::{TcpStream, lookup_host},
+    net::TcpStream,
     time::{Instant, sleep, timeout},
 };
 
@@ -33,20 +33,15 @@ pub static GATEWAY: Command = group(
     &[command("start", "", "run until a signal comes", |args| block_on(start(args))).with(&[
         text("listen-addr", "127.0.0.1:23790", "host and port at which clients connect"),
         flag("endpoints", Kind::List, "127.0.0.1:2379", "client URLs of the members"),
-        flag(
-            "retry-delay",
-            Kind::Duration,
-            "1m",
-            "time for which a member that has refused a connection is tried last",
-        ),
+        flag("retry-delay", Kind::Duration, "1m", "how long a member is tried last after it has refused a connection"),
         text(
             "discovery-srv",
             "",
             "domain whose SRV records name the endpoints; their priorities count, their weights do not",
         ),
-        text("discovery-srv-name", "", "suffix of the service in these records"),
+        text("discovery-srv-name", "", "suffix of the service name in the SRV records of --discovery-srv"),
         switch("insecure-discovery", "also use endpoints that have no certificate for the domain"),
-        text("trusted-ca-file", "", "file with the CAs of these certificates"),
+        text("trusted-ca-file", "", "file with the CAs for verifying discovered endpoints"),
     ])],
 );
 
@@ -102,7 +97,11 @@ async fn start(args: &Args) -> Result<()> {
 
 /// As for a member, IPv4 comes first.
 async fn resolve(address: &str) -> io::Result<SocketAddr> {
-    lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| io::ErrorKind::NotFound.into())
+    tcp::resolve(address)
+        .await?
+        .into_iter()
+        .min_by_key(SocketAddr::is_ipv6)
+        .ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 async fn endpoints(args: &Args, own: SocketAddr) -> Result<Vec<Endpoint>> {
@@ -114,7 +113,7 @@ async fn endpoints(args: &Args, own: SocketAddr) -> Result<Vec<Endpoint>> {
     };
     let mut endpoints = Vec::new();
     for Service { priority, url } in services {
-        let address = address_of(&url).to_owned();
+        let address = address_of(&url);
         if address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err()) {
             return Err(Error::failed(format!("error parsing endpoint {url:?}"))
                 .advise("an endpoint looks like 127.0.0.1:2379"));
@@ -135,8 +134,11 @@ async fn endpoints(args: &Args, own: SocketAddr) -> Result<Vec<Endpoint>> {
     Ok(endpoints)
 }
 
-fn address_of(url: &str) -> &str {
-    url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/')
+fn address_of(url: &str) -> String {
+    match url.trim_end_matches('/').split_once("://") {
+        Some((_, address)) => detcd_node::config::unescape_zone(address).into_owned(),
+        None => url.trim_end_matches('/').to_owned(),
+    }
 }
 
 async fn discover(args: &Args, domain: &str) -> Result<Vec<Service>> {
@@ -151,7 +153,7 @@ async fn discover(args: &Args, domain: &str) -> Result<Vec<Service>> {
     let mut valid = Vec::new();
     for service in services {
         let handshake =
-            async { connector.connect(domain, b"h2", Box::new(tcp::connect(address_of(&service.url)).await?)).await };
+            async { connector.connect(domain, b"h2", Box::new(tcp::connect(&address_of(&service.url)).await?)).await };
         match in_time(handshake).await {
             Ok(_) => valid.push(service),
             Err(error) => tracing::warn!(endpoint = service.url, %error, "failed to validate discovered endpoints"),

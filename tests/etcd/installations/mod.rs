@@ -51,3 +51,15 @@ fn peers_talk_over_unix_sockets() {
 fn a_member_on_all_addresses_advertises_that_of_the_default_route() {
     install("all-addresses");
 }
+
+#[test]
+#[cfg_attr(any(no_etcd, no_network, no_veth, no_openssl), ignore = "needs etcd, user namespaces, veth and OpenSSL 3")]
+fn members_and_tools_call_link_local_addresses_through_their_zone() {
+    install("link-local");
+}
+
+#[test]
+#[cfg_attr(any(no_etcd, no_network), ignore = "needs etcd, user namespaces and ip")]
+fn etcdctl_chooses_and_calls_a_proxy_as_go_does() {
+    install("proxies");
+}

@@ -7,13 +7,17 @@ use detcd_node::proto::etcdserverpb::{
 };
 use detcd_tests::support::{
     Addresses, Cluster, Kind, ReferenceEtcd,
-    clients::calls::{kv, maintenance_of, make_leader, put_keys, runtime},
+    clients::{
+        auth::call,
+        calls::{kv, maintenance_of, make_leader, member_id, put_keys, runtime},
+    },
     net::{
         grpc::{Channel, origin},
         http,
     },
     wait,
 };
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::codegen::tokio_stream;
 
@@ -32,8 +36,6 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("etcd_debugging_snap_save_*", "a snapshot is written in pieces, between other work"),
     ("etcd_debugging_mvcc_db_compaction_*", "a compaction is spread over many steps"),
     ("etcd_debugging_mvcc_index_compaction_*", "a compaction is spread over many steps"),
-    ("etcd_debugging_mvcc_pending_events_total", "events are made when the client has room for them"),
-    ("etcd_debugging_mvcc_slow_watcher_total", "watches that lag behind are counted in groups"),
     ("etcd_debugging_lease_ttl_total", "a lease keeps its time to live, and nothing counts them"),
 ];
 
@@ -66,6 +68,113 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
     for (pattern, reason) in EXCEPTIONS {
         assert!(etcd.keys().any(|name| matches(pattern, name)), "etcd has no {pattern} either");
         assert!(!detcd.keys().any(|name| matches(pattern, name)), "detcd has {pattern}, although {reason}");
+    }
+}
+
+/// Queries select series by the values of labels, and `rate()` misses the first event of a new series.
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn every_series_of_etcd_is_there_from_the_same_moment_on() {
+    let reference = ReferenceEtcd::find();
+    let addresses = Addresses::reserve(3);
+    let mut expected = Vec::new();
+    for kind in [Kind::Etcd36, Kind::Detcd] {
+        let mut cluster = Cluster::prepare(&reference.server(kind), &addresses);
+        cluster.members.iter_mut().for_each(|member| member.set("metrics", "extensive"));
+        let steps: [&dyn Fn(&mut Cluster); 3] =
+            [&Cluster::start_all, &|cluster| call_and_probe(cluster), &remove_things];
+        for (number, step) in steps.into_iter().enumerate() {
+            step(&mut cluster);
+            if kind == Kind::Etcd36 {
+                expected.push(series(&cluster));
+                continue;
+            }
+            wait::until_ok(|| {
+                let missing = Vec::from_iter(expected[number].difference(&series(&cluster)).cloned());
+                let first = &missing[..missing.len().min(30)];
+                if missing.is_empty() {
+                    Ok(())
+                } else {
+                    Err(format!("step {number} lacks {}: {first:#?}", missing.len()))
+                }
+            });
+        }
+    }
+}
+
+/// The series of the first member as they are written. Those that tell a state have their value.
+fn series(cluster: &Cluster) -> BTreeSet<String> {
+    const STATES: [&str; 3] =
+        ["etcd_network_known_peers", "etcd_debugging_server_alarms", "etcd_server_feature_enabled"];
+    let text = http::get(cluster.members[0].site(), "/metrics").expect("metrics").body;
+    // etcd keeps the traffic of removed members, and counts the heartbeats of its streams for a member 0.
+    let known = text.lines().filter_map(|line| line.strip_prefix("etcd_network_known_peers")?.split_once("Remote="));
+    let no_members = Vec::from_iter(known.filter_map(|(_, rest)| rest.strip_suffix("} 0")).chain(["\"0\""]));
+    let series = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
+        let name = line.split(['{', ' ']).next()?;
+        let metric = ["_bucket", "_sum", "_count"].iter().find_map(|end| name.strip_suffix(end)).unwrap_or(name);
+        let is_of_no_member = name.starts_with("etcd_network_")
+            && !STATES.contains(&name)
+            && no_members.iter().any(|id| line.contains(id));
+        if is_of_no_member || EXCEPTIONS.iter().any(|(pattern, _)| matches(pattern, metric)) {
+            return None;
+        }
+        Some(if STATES.contains(&name) { line } else { line.rsplit_once(' ')?.0 }.to_owned())
+    });
+    series.collect()
+}
+
+fn call_and_probe(cluster: &Cluster) {
+    runtime().block_on(call_everything(cluster));
+    for path in ["/livez", "/readyz", "/health"] {
+        assert_eq!(http::get(cluster.members[0].site(), path).expect("an answer").status, 200);
+    }
+}
+
+/// Raises and disarms an alarm, and removes a member.
+fn remove_things(cluster: &mut Cluster) {
+    let site = cluster.members[0].site();
+    let change = |path, request: Value| wait::until_ok(|| call(&site, "", path, request.clone()).map(drop));
+    for action in ["ACTIVATE", "DEACTIVATE"] {
+        change("maintenance/alarm", json!({ "action": action, "memberID": 1, "alarm": "NOSPACE" }));
+    }
+    let id = runtime().block_on(member_id(&cluster.members[2]));
+    change("cluster/member/remove", json!({ "ID": id.to_string() }));
+}
+
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn a_client_that_reads_nothing_has_a_slow_watch_and_pending_events() {
+    let reference = ReferenceEtcd::find();
+    for kind in [Kind::Etcd36, Kind::Detcd] {
+        let cluster = Cluster::start_kind(kind, &reference, &Addresses::reserve(1));
+        let site = cluster.members[0].site();
+        let gauge = |name| http::metric(&site, &format!("etcd_debugging_mvcc_{name}_total")).expect(name);
+        let runtime = runtime();
+        let channel = runtime.block_on(Channel::connect(&site)).expect("a connection");
+        // The watches of the other key and of a future revision have all their events.
+        let creates = [("k", 0), ("other", 0), ("k", 1_000_000)].map(|(key, start_revision)| {
+            let create = WatchCreateRequest { key: key.into(), start_revision, ..Default::default() };
+            WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+        });
+        let mut client = WatchClient::with_origin(channel, origin(&site)).max_decoding_message_size(usize::MAX);
+        let mut watch = runtime.block_on(client.watch(tokio_stream::iter(creates))).expect("a watch").into_inner();
+        let mut next = || runtime.block_on(watch.message()).expect("a response").expect("the stream lasts");
+        assert!((0..3).all(|_| next().created));
+        let mut kv = runtime.block_on(kv(site.clone()));
+        let put = PutRequest { key: "k".into(), value: vec![0; 64 << 10].into(), ..Default::default() };
+        let mut events = 0;
+        wait::until("the watch is slow", || {
+            (0..10).for_each(|_| drop(runtime.block_on(kv.put(put.clone())).expect("a put")));
+            events += 10;
+            gauge("slow_watcher") > 0.0
+        });
+        assert_eq!(gauge("slow_watcher"), 1.0, "{kind:?}");
+        assert!((1.0..=events as f64).contains(&gauge("pending_events")), "{kind:?}");
+        while events > 0 {
+            events -= next().events.len();
+        }
+        wait::until("both are 0 again", || gauge("slow_watcher") == 0.0 && gauge("pending_events") == 0.0);
     }
 }
 
@@ -104,10 +213,7 @@ fn metrics(cluster: &Cluster) -> BTreeMap<String, Shape> {
 
 /// Makes events of every kind, because some metrics appear with the first one.
 fn use_everything(cluster: &mut Cluster) {
-    runtime().block_on(call_everything(cluster));
-    for path in ["/livez", "/readyz", "/health"] {
-        assert_eq!(http::get(cluster.members[0].site(), path).expect("an answer").status, 200);
-    }
+    call_and_probe(cluster);
     // This member then needs a snapshot.
     cluster.member(2).kill9();
     put_keys(cluster.members[0].address.client, 30);
@@ -158,4 +264,6 @@ async fn call_everything(cluster: &Cluster) {
 
     let mut members = ClusterClient::with_origin(channel, origin(client));
     members.member_promote(MemberPromoteRequest { id: 1 }).await.expect_err("there is no such member");
+    let id = member_id(&cluster.members[1]).await;
+    members.member_promote(MemberPromoteRequest { id }).await.expect_err("it is no learner");
 }

@@ -47,6 +47,11 @@ pub fn request(site: impl Into<Site>, method: &str, path: &str) -> io::Result<Re
 
 /// `line`: the method and the path. The headers `Host`, `Content-Length` and `Connection` are added.
 pub fn send(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &str) -> io::Result<Response> {
+    parse(&send_for_bytes(site, line, headers, body)?).ok_or_else(|| io::Error::other("not an HTTP response"))
+}
+
+/// The same, but the response is returned as it has arrived.
+pub fn send_for_bytes(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &str) -> io::Result<Vec<u8>> {
     let Site { address, tls } = site.into();
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -60,14 +65,13 @@ pub fn send(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &
         request += &format!("{name}: {value}\r\n");
     }
     request += &format!("\r\n{body}");
-    let bytes = match tls {
-        None => exchange(stream, &request)?,
+    match tls {
+        None => exchange(stream, &request),
         Some(config) => {
             let connection = ClientConnection::new(config, address.ip().into()).map_err(io::Error::other)?;
-            exchange(StreamOwned::new(connection, stream), &request)?
+            exchange(StreamOwned::new(connection, stream), &request)
         }
-    };
-    parse(&bytes).ok_or_else(|| io::Error::other("not an HTTP response"))
+    }
 }
 
 fn exchange(mut stream: impl Read + Write, request: &str) -> io::Result<Vec<u8>> {
@@ -87,19 +91,20 @@ fn parse(bytes: &[u8]) -> Option<Response> {
         .map(|(name, value)| (name.to_lowercase(), value.to_owned()))
         .collect();
     let chunked = headers.get("transfer-encoding").is_some_and(|coding| coding == "chunked");
-    let body = if chunked { join_chunks(body)? } else { body.to_owned() };
+    let body = if chunked { chunks(body)?.concat() } else { body.to_owned() };
     Some(Response { status, headers, body })
 }
 
-fn join_chunks(mut rest: &str) -> Option<String> {
-    let mut body = String::new();
+/// The chunks of a body with `Transfer-Encoding: chunked`.
+pub fn chunks(mut rest: &str) -> Option<Vec<&str>> {
+    let mut chunks = Vec::new();
     loop {
         let (size, after) = rest.split_once("\r\n")?;
         let size = usize::from_str_radix(size, 16).ok()?;
         if size == 0 {
-            return Some(body);
+            return Some(chunks);
         }
-        body.push_str(after.get(..size)?);
+        chunks.push(after.get(..size)?);
         rest = after.get(size + 2..)?;
     }
 }

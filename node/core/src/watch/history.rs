@@ -56,7 +56,6 @@ pub(super) enum Delivery {
 image!(enum Delivery { 0 => Events { group, from, events, next }, 1 => Cancel { group } });
 
 impl Delivery {
-    #[cfg(test)]
     pub fn group(&self) -> GroupId {
         match self {
             Delivery::Events { group, .. } | Delivery::Cancel { group } => *group,

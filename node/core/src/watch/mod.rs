@@ -424,6 +424,15 @@ impl WatchHub {
         self.watches.len()
     }
 
+    /// The number of watches that lag behind the store. This looks at every stream, and at every group that is behind.
+    pub fn count_slow(&self, store: &Store) -> usize {
+        let after = Position::start_of(Revision(store.revision().0 + 1));
+        let behind = self.behind.range(..(after, 0)).filter_map(|need| self.behind.get(need));
+        let groups = behind.chain(self.delivery.as_ref().map(Delivery::group));
+        let waiting: usize = self.streams.iter().map(|(_, stream)| stream.waiting.len()).sum();
+        waiting + groups.map(|group| self.groups[group].watches.len()).sum::<usize>()
+    }
+
     /// Removes a watch from everything that refers to it.
     fn remove(&mut self, slot: WatchSlot) {
         self.leave_group(slot);

@@ -36,7 +36,6 @@ impl<T> Slots<T> {
         self.values[slot].take().expect("the slot has a value")
     }
 
-    #[cfg(test)]
     pub fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         self.values.iter().enumerate().filter_map(|(slot, value)| Some((slot, value.as_ref()?)))
     }

@@ -58,7 +58,10 @@ impl Values {
             }
             Ok(config::Feature { name: feature.name, stage: feature.stage, is_enabled })
         };
-        FEATURES.iter().map(state).collect()
+        // etcd's metrics list the switches of whole stages as features, too.
+        let stages =
+            STAGES.map(|(name, stage)| Ok(config::Feature { name, stage, is_enabled: gates.get(name) == Some(&true) }));
+        stages.into_iter().chain(FEATURES.iter().map(state)).collect()
     }
 
     pub fn feature(&self, name: &str) -> Result<bool> {

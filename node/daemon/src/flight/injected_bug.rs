@@ -40,4 +40,8 @@ impl Step for ReportsTwice {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }

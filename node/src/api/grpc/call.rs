@@ -1,7 +1,7 @@
 //! A gRPC call, from the path of its request to the status of its response.
 //!
-//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do: deadlines, limits and
-//! etcd's wording of errors about the size.
+//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do: deadlines
+//! and limits.
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use detcd_core::{error::RequestError, limits::KEYLESS_MESSAGE_BYTES_MAX};
@@ -10,10 +10,11 @@ use futures::{
     future::{Either, select},
 };
 use http::{HeaderMap, Request, Response};
-use tonic::{Code, Status, body::Body, codec::CompressionEncoding};
+use http_body_util::BodyExt;
+use tonic::{Status, body::Body, codec::CompressionEncoding};
 use tower::Service;
 
-use super::{decompression::shortened, status::status};
+use super::{decompression::shortened, grpc_go, status::status};
 use crate::{
     api::{Api, FIRST_LEADER_CHECK},
     metrics::{Call, Method, count_messages},
@@ -37,6 +38,9 @@ const FOR_LEARNERS: [&str; 4] = [
 /// Calls the method that the path of a request names.
 pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     let method = Method::of(request.uri().path());
+    if let Some(status) = grpc_go::refusal(&request, method) {
+        return grpc_go::only(status);
+    }
     let call = method.map(|method| Call::begin(api.metrics.clone(), &api.host.clock, method));
     let timeout = deadline(request.headers()).map(|deadline| api.host.clock.sleep(deadline));
     let request = match method {
@@ -57,7 +61,7 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
             Either::Right(..) => Status::deadline_exceeded("context deadline exceeded").into_http(),
         },
     };
-    let response = reword_too_large(response);
+    let response = as_grpc_go(response, method.is_none_or(Method::is_unary));
     match call {
         Some(call) => call.respond(response),
         None => response,
@@ -89,6 +93,7 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
     if api.overview.status().is_learner && !FOR_LEARNERS.contains(&path) {
         return respond_with(status(RequestError::NotForLearners));
     }
+    let bytes_max = api.message_bytes_max;
     match service_of(path) {
         "etcdserverpb.KV" => Box::pin(async move { api.kv(request).await }),
         "etcdserverpb.Watch" => Box::pin(api.watch(request)),
@@ -117,10 +122,18 @@ fn call_service(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Res
         "etcdserverpb.Auth" => Box::pin(async move { api.auth(request).await }),
         "detcdpb.Repair" => Box::pin(async move { api.repair(request).await }),
         "v3lockpb.Lock" => Box::pin(
-            LockServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+            LockServer::from_arc(api)
+                .max_decoding_message_size(bytes_max)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
         ),
         "v3electionpb.Election" => Box::pin(
-            ElectionServer::from_arc(api).accept_compressed(CompressionEncoding::Gzip).call(request).map(infallible),
+            ElectionServer::from_arc(api)
+                .max_decoding_message_size(bytes_max)
+                .accept_compressed(CompressionEncoding::Gzip)
+                .call(request)
+                .map(infallible),
         ),
         service => respond_with(Status::unimplemented(format!("unknown service {service}"))),
     }
@@ -158,20 +171,20 @@ pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// For a request that is too large, tonic returns OutOfRange. Clients expect ResourceExhausted with the text of Go's
-/// gRPC.
-fn reword_too_large(mut response: Response<Body>) -> Response<Body> {
-    let Some(status) = Status::from_header_map(response.headers()) else { return response };
-    let Some(sizes) = status.message().strip_prefix("Error, decoded message length too large: found ") else {
+/// Every error of a service leaves through here: in the headers, or at the end of a stream in the trailers.
+fn as_grpc_go(mut response: Response<Body>, is_unary: bool) -> Response<Body> {
+    grpc_go::rewrite_status(response.headers_mut(), is_unary);
+    if is_unary {
         return response;
-    };
-    if status.code() == Code::OutOfRange {
-        let mut numbers = sizes.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
-        let (found, limit) = (numbers.next().unwrap_or("?"), numbers.next().unwrap_or("?"));
-        let text = format!("grpc: received message larger than max ({found} vs. {limit})");
-        response = Status::resource_exhausted(text).into_http();
     }
-    response
+    response.map(|body| {
+        Body::new(body.map_frame(|mut frame| {
+            if let Some(trailers) = frame.trailers_mut() {
+                grpc_go::rewrite_status(trailers, false);
+            }
+            frame
+        }))
+    })
 }
 
 #[cfg(test)]

@@ -24,19 +24,13 @@ use crate::{
 
 /// A message up to this length stays as it is, if that also holds after inflating it. A stream may bring a hundred of them at once.
 const SHORT_BYTES: usize = 1 << 10;
-/// tonic's default for the largest message.
-const TONIC_BYTES_MAX: usize = 4 << 20;
 
 type Shorten = fn(Bytes) -> Result<Vec<u8>, Status>;
 
-/// Shortens the messages of a call, if tonic reads them and they may be long. `watch_bytes_max` is the limit of those of watches.
-pub fn shortened(request: Request<Body>, watch_bytes_max: usize, decoders: &Budget) -> Request<Body> {
-    let mut bytes_max = TONIC_BYTES_MAX;
+/// Shortens the messages of a call, if tonic reads them and they may be long.
+pub fn shortened(request: Request<Body>, bytes_max: usize, decoders: &Budget) -> Request<Body> {
     let shorten: Shorten = match request.uri().path() {
-        "/etcdserverpb.Watch/Watch" => {
-            bytes_max = watch_bytes_max;
-            shorten_watch
-        }
+        "/etcdserverpb.Watch/Watch" => shorten_watch,
         "/etcdserverpb.Lease/LeaseKeepAlive" => shorten::<LeaseKeepAliveRequest>,
         "/v3lockpb.Lock/Lock" => shorten::<LockRequest>,
         "/v3lockpb.Lock/Unlock" => shorten::<UnlockRequest>,

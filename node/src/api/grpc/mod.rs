@@ -5,5 +5,6 @@ pub(crate) mod answer;
 pub(crate) mod call;
 mod decode_txn;
 mod decompression;
+pub(crate) mod grpc_go;
 pub mod status;
 pub(crate) mod unary;

@@ -6,15 +6,15 @@ pub mod profiles;
 use std::sync::Arc;
 
 use http::{
-    HeaderValue, Method, Request, Response, StatusCode,
+    HeaderValue, Method, Request, Response, StatusCode, Uri,
     header::{
         ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderName,
-        ORIGIN,
+        LOCATION, ORIGIN,
     },
 };
 use tonic::body::Body;
 
-use self::{gateway::websocket, pages as plain};
+use self::{gateway::websocket, pages::plain};
 use super::Api;
 use crate::net::http2::late_data;
 
@@ -30,7 +30,7 @@ pub struct Served {
 pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::Request>) -> Response<Body> {
     if !served.http {
         let text = "This URL serves only gRPC. Use one of --listen-client-http-urls.\n";
-        return plain::text(StatusCode::NOT_FOUND, plain::PLAIN, text.to_owned());
+        return plain(StatusCode::NOT_FOUND, text.to_owned());
     }
     let host = host(&request);
     if !served.has_tls && !is_listed(&api.web.hosts, host) {
@@ -39,27 +39,29 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
             "The Host header {host:?} is not allowed, because a web site could use it to reach this member through a browser \
              (CVE-2018-5702). Add the name to --host-whitelist.\n"
         );
-        return plain::text(StatusCode::MISDIRECTED_REQUEST, plain::PLAIN, text);
+        return plain(StatusCode::MISDIRECTED_REQUEST, text);
     }
     let is_for_gateway = api.web.has_gateway && gateway::has(request.uri().path());
     if is_for_gateway && api.certificate_name.is_some() && api.overview.auth().is_enabled() {
         // As in etcd. A browser would show its certificate for any web site that sends a request.
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
-        return plain::text(StatusCode::BAD_REQUEST, plain::PLAIN, text.to_owned());
+        return plain(StatusCode::BAD_REQUEST, text.to_owned());
     }
     let origin = match request.headers().get(ORIGIN) {
         // With TLS a browser speaks HTTP/2. It would call gRPC for a web site if it were allowed any other path.
-        _ if !is_for_gateway && !plain::has(request.uri().path()) => None,
+        _ if !is_for_gateway && !pages::has(request.uri().path()) => None,
         _ if is_listed(&api.web.origins, "*") => Some(HeaderValue::from_static("*")),
         Some(origin) if origin.to_str().is_ok_and(|origin| is_listed(&api.web.origins, origin)) => Some(origin.clone()),
         _ => None,
     };
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
+    } else if let Some(redirect) = redirect(request.uri()) {
+        redirect
     } else if is_for_gateway && websocket::is_asked_for(&request) {
         // A browser lets every web site open one, and read the answers.
         if request.headers().contains_key(ORIGIN) && origin.is_none() {
-            return plain::text(StatusCode::FORBIDDEN, plain::PLAIN, "This web site is not in --cors.\n".into());
+            return plain(StatusCode::FORBIDDEN, "This web site is not in --cors.\n".into());
         }
         websocket::accept(&api, request)
     } else if profiles::PATHS.contains(&request.uri().path()) {
@@ -67,15 +69,30 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     } else if is_for_gateway {
         gateway::respond(api, request).await
     } else {
-        plain::respond(&api.pages, &request).await
+        pages::respond(&api.pages, &request).await
     };
-    if let Some(origin) = origin {
+    // etcd takes the connection of a WebSocket over, and writes the handshake without these headers.
+    if let Some(origin) = origin.filter(|_| response.status() != StatusCode::SWITCHING_PROTOCOLS) {
         let mut allow = |name: HeaderName, value| response.headers_mut().insert(name, value);
         allow(ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"));
         allow(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("accept, content-type, authorization"));
         allow(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     }
     response
+}
+
+/// As Go's `ServeMux`, leads from `//health` to `/health`. Clients ask for that if their endpoint ends with a slash.
+fn redirect(uri: &Uri) -> Option<Response<Body>> {
+    let mut path = uri.path().contains("//").then(|| uri.path().to_owned())?;
+    while path.contains("//") {
+        path = path.replace("//", "/");
+    }
+    // A browser could take any other path for the name of another site.
+    if !gateway::has(&path) && !pages::has(&path) {
+        return None;
+    }
+    let location = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
+    Response::builder().status(StatusCode::TEMPORARY_REDIRECT).header(LOCATION, location).body(Body::empty()).ok()
 }
 
 /// The name or address by which the client knows this member, without the port.

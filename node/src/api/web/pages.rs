@@ -14,7 +14,7 @@ use detcd_core::{
 };
 use http::{
     HeaderValue, Method, Request, Response, StatusCode,
-    header::{ALLOW, CONTENT_TYPE},
+    header::{ALLOW, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS},
 };
 use http_body_util::Full;
 use hyper::{body::Incoming, service::service_fn};
@@ -55,7 +55,7 @@ pub async fn serve(pages: Pages, mut listener: Box<dyn Listener>) {
     let clock = pages.host.clock.clone();
     let timeout = Duration::from_millis(REQUEST_HEAD_TIMEOUT_MS);
     let mut builder = auto::Builder::new(Spawner);
-    builder.http1().header_read_timeout(timeout);
+    builder.http1().header_read_timeout(timeout).title_case_headers(true);
     builder.http2().timer(NodeTimer(clock.clone())).keep_alive_interval(timeout);
     accept(&mut *listener, &*clock, "a client", |io, _| {
         let (pages, mut builder, io) = (pages.clone(), builder.clone(), NotSilent::new(io, clock.sleep(timeout)));
@@ -114,9 +114,9 @@ pub async fn respond<B>(pages: &Pages, request: &Request<B>) -> Response<Body> {
     let path = request.uri().path();
     let query = request.uri().query().unwrap_or_default();
     match find(path) {
-        None => text(StatusCode::NOT_FOUND, PLAIN, "404 page not found\n".into()),
-        Some(Page::Health | Page::Checks(_) | Page::Version) if request.method() != Method::GET => {
-            let mut response = text(StatusCode::METHOD_NOT_ALLOWED, PLAIN, "Method Not Allowed\n".into());
+        None => plain(StatusCode::NOT_FOUND, "404 page not found\n".into()),
+        Some(Page::Health | Page::Checks(_) | Page::Version | Page::Variables) if request.method() != Method::GET => {
+            let mut response = plain(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".into());
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
             response
         }
@@ -133,7 +133,7 @@ pub async fn respond<B>(pages: &Pages, request: &Request<B>) -> Response<Body> {
         Some(Page::Metrics) => {
             let metrics =
                 metrics.render(handle.member, handle.cluster_version().as_deref(), host.probe.process_stats());
-            text(StatusCode::OK, "text/plain; version=0.0.4", metrics)
+            text(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8; escaping=underscores", metrics)
         }
     }
 }
@@ -205,9 +205,8 @@ async fn run_checks(
         }
     }
     let is_verbose = query.split('&').any(|pair| pair == "verbose" || pair.starts_with("verbose="));
-    text(
+    plain(
         status,
-        PLAIN,
         match status {
             StatusCode::OK if is_verbose => list + "ok\n",
             StatusCode::OK => "ok\n".to_owned(),
@@ -235,14 +234,13 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
     } else {
         handle.read_for(Action::Inspect).await.err().map(read_error)
     };
-    let (status, health) = match reason {
-        None => (StatusCode::OK, "true"),
-        Some(_) => (StatusCode::SERVICE_UNAVAILABLE, "false"),
-    };
-    // etcd ends its errors with a line feed.
-    let end = if reason.is_some() { "\n" } else { "" };
-    let body = serde_json::json!({ "health": health, "reason": reason.unwrap_or_default() });
-    text(status, PLAIN, format!("{body}{end}")) // JSON, but etcd declares it as plain text
+    let health = if reason.is_some() { "false" } else { "true" };
+    let body = serde_json::json!({ "health": health, "reason": reason.as_deref().unwrap_or_default() });
+    // It is JSON, but etcd declares it as plain text.
+    match reason {
+        None => text(StatusCode::OK, PLAIN, body.to_string()),
+        Some(_) => plain(StatusCode::SERVICE_UNAVAILABLE, format!("{body}\n")),
+    }
 }
 
 /// The state of this member, as etcd's variables show it. Those of Go's runtime are left out.
@@ -257,6 +255,13 @@ fn variables(Pages { handle, host, .. }: &Pages) -> String {
         },
     })
     .to_string()
+}
+
+/// A text with the headers of Go's `http.Error`.
+pub fn plain(status: StatusCode, body: String) -> Response<Body> {
+    let mut response = text(status, PLAIN, body);
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
 }
 
 pub fn text(status: StatusCode, kind: &'static str, body: String) -> Response<Body> {

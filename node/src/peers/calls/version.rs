@@ -99,5 +99,7 @@ async fn ask(host: &Host, urls: &[String], path: &str, within: Duration) -> Answ
 pub fn version_json(handle: &Handle) -> String {
     let cluster = handle.cluster_version();
     let cluster = cluster.as_deref().unwrap_or("not_decided");
-    serde_json::json!({ "etcdserver": ETCD_VERSION, "etcdcluster": cluster, "storage": cluster }).to_string()
+    // In etcd's order, because scripts cut the version out by its position.
+    let cluster = serde_json::Value::from(cluster);
+    format!(r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":{cluster},"storage":{cluster}}}"#)
 }

@@ -175,6 +175,10 @@ impl<R: Step> Step for Broken<R> {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }
 
 /// Sorts messages by their addresses, as an iteration over a map with pointers as keys would.

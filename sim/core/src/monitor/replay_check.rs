@@ -106,4 +106,8 @@ impl Step for ProvenRecorder {
     fn unfinished(&self) -> Option<Work> {
         self.recorded.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.recorded.slow_watches()
+    }
 }

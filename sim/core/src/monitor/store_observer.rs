@@ -169,4 +169,8 @@ impl Step for StoreObserver {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }

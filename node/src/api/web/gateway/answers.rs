@@ -10,10 +10,9 @@ use futures::{
 use http::{HeaderMap, HeaderName, Method, header::AUTHORIZATION};
 use http_body_util::BodyExt;
 use prost_reflect::{MessageDescriptor, MethodDescriptor};
-use serde_json::json;
 use tonic::{Code, Status, body::Body};
 
-use super::{LONG_BYTES, UNSENT_JSON_BYTES_MAX, compute, error, requests::Requests};
+use super::{LONG_BYTES, UNSENT_JSON_BYTES_MAX, compute, error_line, requests::Requests};
 use crate::{
     api::{
         Api,
@@ -131,7 +130,7 @@ impl Answers {
             let mut answers = answers?;
             match answers.next().await {
                 Ok(line) => line.map(|line| (line, Some(answers))),
-                Err(status) => Some((format!("{}\n", json!({ "error": error(&status) })).into(), None)),
+                Err(status) => Some((error_line(&status).into(), None)),
             }
         })
     }

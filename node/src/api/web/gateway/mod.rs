@@ -11,8 +11,8 @@ use std::{iter::from_fn, sync::Arc};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{
-    HeaderValue, Method, Response, StatusCode,
-    header::{CONTENT_LENGTH, CONTENT_TYPE},
+    HeaderValue, Method, Response, StatusCode, Version,
+    header::{CONTENT_LENGTH, CONTENT_TYPE, WWW_AUTHENTICATE},
 };
 use http_body::Frame;
 use http_body_util::{Full, StreamBody};
@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status, body::Body};
 
 use self::answers::Answers;
-use crate::api::{Api, json};
+use crate::api::{Api, grpc::grpc_go, json};
 
 /// The path of each method behind `/v3/`, and the method.
 pub const ROUTES: &[(&str, &str)] = &[
@@ -111,6 +111,8 @@ where
         return failed(&Status::unimplemented("Method Not Allowed"), false);
     }
     let is_stream = method.is_server_streaming();
+    // As in etcd, each message of a stream is one chunk. Clients such as etcd3gw parse each chunk by itself.
+    let part_bytes = if is_stream && request.version() == Version::HTTP_11 { usize::MAX } else { LONG_BYTES };
     let answers = async {
         let mut answers = Answers::begin(api.clone(), request, &method).await?;
         Ok::<_, Status>((answers.next().await?, answers))
@@ -119,11 +121,11 @@ where
         Err(status) => failed(&status, is_stream),
         Ok((first, answers)) if is_stream => {
             let lines = stream::iter(first).chain(answers.into_lines());
-            response(StatusCode::OK, body(&api, lines))
+            succeeded(&api, lines, part_bytes)
         }
         Ok((Some(answer), _)) => {
             let len = answer.len();
-            let mut response = response(StatusCode::OK, body(&api, stream::iter([answer])));
+            let mut response = succeeded(&api, stream::iter([answer]), part_bytes);
             response.headers_mut().insert(CONTENT_LENGTH, len.into());
             response
         }
@@ -132,21 +134,37 @@ where
 }
 
 /// Sends long texts in parts, so that a slow client can be told from one that reads nothing.
-fn body(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static) -> Body {
-    let chunks = texts.flat_map(|mut text| {
+fn succeeded(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static, part_bytes: usize) -> Response<Body> {
+    let chunks = texts.flat_map(move |mut text| {
         stream::iter(from_fn(move || {
-            let chunk = text.split_to(text.len().min(LONG_BYTES));
+            let chunk = text.split_to(text.len().min(part_bytes));
             (!chunk.is_empty()).then_some(chunk)
         }))
     });
     let unsent = api.unsent.clone();
-    Body::new(StreamBody::new(chunks.map(move |chunk| Ok::<_, Status>(Frame::data(unsent.part(chunk))))))
+    let frames = chunks.map(move |chunk| Ok::<_, Status>(Frame::data(unsent.part(chunk))));
+    let mut response = response(StatusCode::OK, Body::new(StreamBody::new(frames)));
+    // etcd's gateway passes on the headers of its gRPC call.
+    response.headers_mut().insert("grpc-metadata-content-type", HeaderValue::from_static(grpc_go::CONTENT_TYPE));
+    response
 }
 
+/// As grpc-gateway's `handleForwardResponseStreamError` for a stream, and else its `DefaultHTTPErrorHandler`.
 fn failed(status: &Status, is_stream: bool) -> Response<Body> {
-    let error = error(status);
-    let body = if is_stream { json!({ "error": error }) } else { error };
-    response(http_status(status.code()), Body::new(Full::new(Bytes::from(body.to_string()))))
+    let text = if is_stream { error_line(status) } else { error(status).to_string() };
+    let mut response = response(http_status(status.code()), Body::new(Full::new(Bytes::from(text))));
+    if status.code() == Code::Unauthenticated
+        && !is_stream
+        && let Ok(message) = status.message().parse()
+    {
+        response.headers_mut().insert(WWW_AUTHENTICATE, message);
+    }
+    response
+}
+
+/// The last line of a stream that has failed.
+fn error_line(status: &Status) -> String {
+    format!("{}\n", json!({ "error": error(status) }))
 }
 
 fn error(status: &Status) -> Value {

@@ -1,26 +1,32 @@
 //! The gateway over a WebSocket: each message of the client is a request, and each line of the answer is a message.
-use std::{convert::Infallible, pin::pin, sync::Arc};
+//!
+//! The library only reads. As in etcd, a message of any length is one frame, and the library would need a copy of it.
+use std::{convert::Infallible, io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
 use futures::{
-    FutureExt, Sink, SinkExt, Stream, StreamExt,
+    FutureExt, SinkExt, Stream, StreamExt,
     channel::mpsc,
     future::{Either, pending, select},
 };
 use http::{
-    HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Version,
+    HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version,
     header::{
-        AUTHORIZATION, CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
+        AUTHORIZATION, CONNECTION, COOKIE, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL,
         SEC_WEBSOCKET_VERSION, UPGRADE,
     },
 };
 use http_body::Frame;
 use http_body_util::StreamBody;
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use prost_reflect::MethodDescriptor;
 use serde_json::json;
+use tokio::{
+    io::{AsyncWriteExt, WriteHalf, join, sink, split},
+    sync::broadcast::{self, error::RecvError},
+};
 use tokio_tungstenite::{
     WebSocketStream,
     tungstenite::{
@@ -29,21 +35,24 @@ use tokio_tungstenite::{
         protocol::{
             Role, WebSocketConfig,
             frame::{
-                self,
-                coding::{Data, OpCode},
+                FrameHeader,
+                coding::{Control, Data, OpCode},
             },
         },
     },
 };
 use tonic::{Status, body::Body};
 
-use super::{LONG_BYTES, answers::Answers, error, failed, method_at};
-use crate::api::Api;
+use super::{LONG_BYTES, answers::Answers, error, method_at};
+use crate::{
+    api::{Api, web::pages},
+    long_work::unsent::Unsent,
+};
 
 /// Requests are short, and a member may have thousands of these connections.
 const READ_BUFFER_BYTES: usize = 4 << 10;
-/// Has room for a frame. It also limits the pongs for a client that pings and reads nothing.
-const WRITE_BUFFER_BYTES_MAX: usize = 2 * LONG_BYTES;
+/// If more pings wait for their pongs, the oldest get none (RFC 6455, 5.5.3).
+const PINGS_MAX: usize = 16;
 
 /// Keeps the WebSocket of a connection until hyper has sent the answer to its handshake.
 #[derive(Default)]
@@ -57,7 +66,8 @@ impl Accepted {
 
 pub struct WebSocket {
     upgrade: OnUpgrade,
-    method: MethodDescriptor,
+    /// `None` for an unknown path. As in etcd, the client gets that error as a message.
+    method: Option<MethodDescriptor>,
     headers: HeaderMap,
 }
 
@@ -69,31 +79,53 @@ pub fn is_asked_for<B>(request: &Request<B>) -> bool {
     request.version() == Version::HTTP_11 && has(UPGRADE, "websocket") && has(CONNECTION, "upgrade")
 }
 
-/// Answers the handshake.
+/// Answers the handshake as gorilla's `Upgrader.Upgrade` does.
 pub fn accept<B>(api: &Api, mut request: Request<B>) -> Response<Body> {
-    let Some(method) = method_at(request.uri().path()) else { return failed(&Status::not_found("Not Found"), false) };
+    if request.method() != Method::GET {
+        return refuse(StatusCode::METHOD_NOT_ALLOWED);
+    }
+    let method = method_at(request.uri().path());
     let upgrade = hyper::upgrade::on(&mut request);
     let mut headers = request.into_parts().0.headers;
     let is_known = headers.get(SEC_WEBSOCKET_VERSION).is_some_and(|version| version == "13");
-    let Some(key) = headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_known) else {
-        return failed(&Status::invalid_argument("a WebSocket needs Sec-WebSocket-Key and the version 13"), false);
-    };
+    let Some(key) = headers.get(SEC_WEBSOCKET_KEY).filter(|_| is_known) else { return refuse(StatusCode::BAD_REQUEST) };
     let mut response = Response::builder()
         .status(StatusCode::SWITCHING_PROTOCOLS)
-        .header(CONNECTION, "Upgrade")
         .header(UPGRADE, "websocket")
+        .header(CONNECTION, "Upgrade")
         .header(SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()));
-    if let Some(token) = bearer(&headers) {
+    if headers.get(SEC_WEBSOCKET_PROTOCOL).is_some_and(|protocols| protocols.as_bytes().starts_with(b"Bearer")) {
         response = response.header(SEC_WEBSOCKET_PROTOCOL, "Bearer");
+    }
+    if let Some(token) = cookie(&headers).or_else(|| bearer(&headers)) {
         headers.insert(AUTHORIZATION, token);
+    } else if headers.contains_key(SEC_WEBSOCKET_PROTOCOL) {
+        // As in wsproxy's `transformSubProtocolHeader`, other protocols stand for an empty token.
+        headers.entry(AUTHORIZATION).or_insert(HeaderValue::from_static(""));
     }
     *api.websocket.0.lock() = Some(WebSocket { upgrade, method, headers });
     response.body(Body::empty()).expect("our own headers are valid")
 }
 
-/// A script in a browser can set no header. So it names the two protocols `Bearer` and its token.
+fn refuse(status: StatusCode) -> Response<Body> {
+    let mut response = pages::plain(status, format!("{}\n", status.canonical_reason().unwrap_or_default()));
+    response.headers_mut().insert(SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
+    response
+}
+
+/// A script in a browser can set no header. So it names the two protocols `Bearer` and its token, or sets a cookie.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
-    headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?.strip_prefix("Bearer,")?.trim().parse().ok()
+    headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?.split_once("Bearer,")?.1.trim().parse().ok()
+}
+
+/// The first cookie `token`, as Go's `readCookies` reads it. Other cookies may have any bytes.
+fn cookie(headers: &HeaderMap) -> Option<HeaderValue> {
+    let mut cookies = headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    cookies.find_map(|cookie| {
+        let (name, value) = str::from_utf8(cookie).ok()?.trim().split_once('=')?;
+        let value = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value);
+        (name.trim() == "token").then(|| value.parse().ok())?
+    })
 }
 
 impl WebSocket {
@@ -101,65 +133,119 @@ impl WebSocket {
     pub async fn serve(self, api: Arc<Api>) {
         let WebSocket { upgrade, method, headers } = self;
         let Ok(io) = upgrade.await else { return };
+        let (reader, writer) = split(TokioIo::new(io));
+        let writer = Writer { io: writer.into(), unsent: api.unsent.clone() };
         // As for a body, JSON may be twice as long as the message.
         let bytes_max = Some(2 * api.message_bytes_max);
         let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
         let config = config.max_message_size(bytes_max).max_frame_size(bytes_max);
-        let config = config.write_buffer_size(0).max_write_buffer_size(WRITE_BUFFER_BYTES_MAX);
-        let (sink, source) =
-            WebSocketStream::from_raw_socket(TokioIo::new(io), Role::Server, Some(config)).await.split();
+        let source = WebSocketStream::from_raw_socket(join(reader, sink()), Role::Server, Some(config)).await;
         let (sender, requests) = mpsc::channel(0);
-        let requests = requests.take(if method.is_client_streaming() { usize::MAX } else { 1 });
-        let mut request = Request::new(StreamBody::new(requests.map(|text| Ok::<_, Infallible>(Frame::data(text)))));
-        *request.headers_mut() = headers;
-        let answering = async {
-            let mut sink = pin!(sink);
-            if let Err(status) =
-                send_answers(&api, Answers::begin(api.clone(), request, &method).await, &mut sink).await
-            {
-                let text =
-                    if method.is_server_streaming() { json!({ "error": error(&status) }) } else { error(&status) };
-                let _ = send(&api, text.to_string().into(), &mut sink).await; // the client may be gone
+        let (pings, unanswered) = broadcast::channel(PINGS_MAX);
+        let receiving = async {
+            if let Some(code) = receive(&api, source, sender, pings).await {
+                writer.close(code).await;
             }
-            let _ = sink.close().await;
         };
-        select(pin!(receive(&api, source, sender)), pin!(answering)).await;
+        let answering = async {
+            if let Err(status) = answer(&api, method.as_ref(), headers, requests, &writer).await {
+                let is_stream = method.as_ref().is_some_and(MethodDescriptor::is_server_streaming);
+                let text = if is_stream { json!({ "error": error(&status) }) } else { error(&status) };
+                // The client may be gone.
+                let _ = writer.send(OpCode::Data(Data::Text), text.to_string().into()).await;
+            }
+            writer.close(Bytes::new()).await;
+        };
+        select(pin!(receiving), select(pin!(answering), pin!(writer.answer_pings(unanswered)))).await;
     }
 }
 
-/// The library answers pings meanwhile. A member that stops does not wait for the first request.
-async fn receive(api: &Api, source: impl Stream<Item = Result<Message>>, mut requests: mpsc::Sender<Bytes>) {
+/// Returns the code with which the client closes the WebSocket, if it does so. A member that stops does not wait for
+/// the first request.
+async fn receive(
+    api: &Api,
+    source: impl Stream<Item = Result<Message>>,
+    mut requests: mpsc::Sender<Bytes>,
+    pings: broadcast::Sender<Bytes>,
+) -> Option<Bytes> {
     let mut source = pin!(source);
     let mut stops = api.shutdown.as_ref().map_or_else(|| pending().boxed(), |shutdown| shutdown.sent().boxed());
     while let Either::Left((Some(Ok(message)), _)) = select(source.next(), &mut stops).await {
-        if message.is_text() || message.is_binary() {
-            stops = pending().boxed();
-            let _ = requests.send(message.into_data()).await; // the call may take no more
+        match message {
+            Message::Text(_) | Message::Binary(_) => {
+                stops = pending().boxed();
+                let _ = requests.send(message.into_data()).await; // the call may take no more
+            }
+            Message::Ping(ping) => drop(pings.send(ping)),
+            Message::Close(None) => return Some(Bytes::new()),
+            Message::Close(Some(close)) => return Some(Bytes::copy_from_slice(&u16::from(close.code).to_be_bytes())),
+            Message::Pong(_) | Message::Frame(_) => {}
         }
     }
+    None
 }
 
-async fn send_answers(
-    api: &Api,
-    answers: Result<Answers, Status>,
-    sink: &mut (impl Sink<Message> + Unpin),
+/// Calls the method, and sends its answers.
+async fn answer(
+    api: &Arc<Api>,
+    method: Option<&MethodDescriptor>,
+    headers: HeaderMap,
+    requests: mpsc::Receiver<Bytes>,
+    writer: &Writer,
 ) -> Result<(), Status> {
-    let mut answers = answers?;
+    let method = method.ok_or_else(|| Status::not_found("Not Found"))?;
+    let requests = requests.take(if method.is_client_streaming() { usize::MAX } else { 1 });
+    let mut request = Request::new(StreamBody::new(requests.map(|text| Ok::<_, Infallible>(Frame::data(text)))));
+    *request.headers_mut() = headers;
+    let mut answers = Answers::begin(api.clone(), request, method).await?;
     while let Some(text) = answers.next().await? {
-        send(api, text.slice(..text.trim_ascii_end().len()), sink).await?;
+        let sent = writer.send(OpCode::Data(Data::Text), text.slice(..text.trim_ascii_end().len())).await;
+        sent.map_err(|_| Status::cancelled("the client left"))?;
     }
     Ok(())
 }
 
-/// Sends a long text in several frames, so that a slow client can be told from one that reads nothing.
-async fn send(api: &Api, mut text: Bytes, sink: &mut (impl Sink<Message> + Unpin)) -> Result<(), Status> {
-    let mut kind = Data::Text;
-    while !text.is_empty() {
-        // It counts as unsent until the socket has it.
-        let part = api.unsent.part(text.split_to(text.len().min(LONG_BYTES)));
-        let frame = frame::Frame::message(part.clone(), OpCode::Data(kind), text.is_empty());
-        sink.send(Message::Frame(frame)).await.map_err(|_| Status::cancelled("the client left"))?;
-        kind = Data::Continue;
+/// Writes whole frames, one after the other.
+struct Writer {
+    io: tokio::sync::Mutex<WriteHalf<TokioIo<Upgraded>>>,
+    unsent: Unsent,
+}
+
+impl Writer {
+    async fn send(&self, opcode: OpCode, payload: Bytes) -> io::Result<()> {
+        self.write(&mut *self.io.lock().await, opcode, payload).await
     }
-    Ok(())
+
+    /// Writes a long payload in parts, so that a slow client can be told from one that reads nothing.
+    async fn write(&self, io: &mut WriteHalf<TokioIo<Upgraded>>, opcode: OpCode, mut payload: Bytes) -> io::Result<()> {
+        let mut head = Vec::new();
+        let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
+        header.format(payload.len() as u64, &mut head).map_err(io::Error::other)?;
+        // A part counts as unsent until the socket has it.
+        io.write_all(&self.unsent.part(head.into())).await?;
+        while !payload.is_empty() {
+            io.write_all(&self.unsent.part(payload.split_to(payload.len().min(LONG_BYTES)))).await?;
+        }
+        Ok(())
+    }
+
+    /// Never returns, because the end of the connection also ends the reading.
+    async fn answer_pings(&self, mut pings: broadcast::Receiver<Bytes>) {
+        loop {
+            match pings.recv().await {
+                Ok(ping) => drop(self.send(OpCode::Control(Control::Pong), ping).await),
+                Err(RecvError::Lagged(_)) => {}
+                Err(RecvError::Closed) => return pending().await,
+            }
+        }
+    }
+
+    /// Sends the last frame, and waits until the socket has everything.
+    async fn close(&self, code: Bytes) {
+        let mut io = self.io.lock().await;
+        let _unsent = self.unsent.part(Bytes::new());
+        if self.write(&mut io, OpCode::Control(Control::Close), code).await.is_ok() {
+            let _ = io.shutdown().await; // the client may be gone
+        }
+    }
 }

@@ -267,7 +267,7 @@ async fn resident_bytes(options: &Options) -> Result<f64> {
     let mut page = Vec::new();
     let get = async {
         let mut stream = place.dial(options, b"http/1.1").await?;
-        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", place.address).as_bytes()).await?;
+        stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", place.authority()).as_bytes()).await?;
         stream.read_to_end(&mut page).await
     };
     let why = match timeout(options.command_timeout, get).await {

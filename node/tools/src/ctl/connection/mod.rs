@@ -2,6 +2,7 @@
 mod proxy;
 
 use std::{
+    borrow::Cow,
     io,
     path::Path,
     pin::Pin,
@@ -9,7 +10,10 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes};
-use detcd_node::runtime::host::Io;
+use detcd_node::{
+    config::{unescape_zone, without_zone},
+    runtime::host::Io,
+};
 use detcd_os::tcp;
 use futures::{FutureExt, channel::oneshot, stream::BoxStream};
 use http::{StatusCode, Uri, uri::PathAndQuery};
@@ -42,7 +46,7 @@ pub struct Connection {
 pub struct Place<'a> {
     socket: Option<&'a Path>,
     /// `host:port`; for a Unix socket the name of its file.
-    pub address: &'a str,
+    address: Cow<'a, str>,
     has_tls: bool,
 }
 
@@ -51,19 +55,26 @@ impl<'a> Place<'a> {
     pub fn new(endpoint: &'a str, has_tls: bool) -> Place<'a> {
         let unix = |path: &'a str, has_tls| {
             let path = path.strip_prefix("//").unwrap_or(path);
-            Place { socket: Some(Path::new(path)), address: path.rsplit('/').next().unwrap_or(path), has_tls }
+            let address = path.rsplit('/').next().unwrap_or(path).into();
+            Place { socket: Some(Path::new(path)), address, has_tls }
         };
-        let tcp = |rest: &'a str, has_tls| {
-            let address = rest.trim_start_matches('/').split('/').next().unwrap_or(rest);
-            Place { socket: None, address, has_tls }
-        };
+        let address = |rest: &'a str| rest.trim_start_matches('/').split('/').next().unwrap_or(rest);
+        let url = |rest, has_tls| Place { socket: None, address: unescape_zone(address(rest)), has_tls };
         match endpoint.split_once(':') {
             Some(("unix", path)) => unix(path, has_tls),
             Some(("unixs", path)) => unix(path, true),
-            Some(("http", rest)) => tcp(rest, false),
-            Some(("https", rest)) => tcp(rest, true),
-            _ => tcp(endpoint, has_tls),
+            Some(("http", rest)) => url(rest, false),
+            Some(("https", rest)) => url(rest, true),
+            _ => Place { socket: None, address: address(endpoint).into(), has_tls },
         }
+    }
+
+    /// What requests have as their `Host` or `:authority`.
+    pub fn authority(&self) -> Cow<'_, str> {
+        if self.socket.is_some() || self.address.starts_with(':') {
+            return "localhost".into();
+        }
+        without_zone(&self.address)
     }
 
     pub fn lacks_port(&self) -> bool {
@@ -74,7 +85,7 @@ impl<'a> Place<'a> {
     pub async fn dial(&self, options: &Options, protocol: &[u8]) -> io::Result<Io> {
         let stream: Io = match (self.socket, self.address.rsplit_once(':')) {
             (Some(path), _) => Box::new(UnixStream::connect(path).await?),
-            (None, Some(("", port))) => Box::new(tcp::connect(format!("localhost:{port}")).await?),
+            (None, Some(("", port))) => Box::new(tcp::connect(&format!("localhost:{port}")).await?),
             // Many guides also put an address of IPv4 in brackets.
             (None, Some((host, port))) if let Ok(port) = port.parse::<u16>() => {
                 Box::new(proxy::connect(host.trim_matches(['[', ']']), port).await?)
@@ -85,7 +96,7 @@ impl<'a> Place<'a> {
             return Ok(stream);
         }
         let connector = options.tls.connector().map_err(|text| io::Error::other(text.clone()))?;
-        connector.connect(options.server_name.as_deref().unwrap_or(self.address), protocol, stream).await
+        connector.connect(options.server_name.as_deref().unwrap_or(&self.address), protocol, stream).await
     }
 }
 
@@ -104,7 +115,7 @@ impl Connection {
         tokio::spawn(connection);
         greeted.await.unwrap_or_else(|_| judge(Ok(&[]))).map_err(io::Error::other)?;
         let scheme = if place.has_tls { "https" } else { "http" };
-        let host = if place.socket.is_some() || place.address.starts_with(':') { "localhost" } else { place.address };
+        let host = place.authority();
         Ok(Connection { sender, origin: format!("{scheme}://{host}").parse().map_err(io::Error::other)? })
     }
 
@@ -226,11 +237,11 @@ mod tests {
 
     #[test]
     fn the_scheme_decides_about_tls_if_there_is_one() {
-        let tcp = |has_tls| Place { socket: None, address: "[::1]:1", has_tls };
+        let tcp = |has_tls| Place { socket: None, address: "[::1]:1".into(), has_tls };
         assert_eq!(Place::new("http://[::1]:1/", true), tcp(false));
         assert_eq!(Place::new("https://[::1]:1", false), tcp(true));
         assert_eq!([false, true].map(|has_tls| Place::new("[::1]:1", has_tls)), [false, true].map(tcp));
-        let unix = |path, has_tls| Place { socket: Some(Path::new(path)), address: "s:1", has_tls };
+        let unix = |path, has_tls| Place { socket: Some(Path::new(path)), address: "s:1".into(), has_tls };
         assert_eq!(Place::new("unix:///run/s:1", false), unix("/run/s:1", false));
         assert_eq!(Place::new("unixs://s:1", false), unix("s:1", true));
         assert_eq!(Place::new("unix:run/s:1", true), unix("run/s:1", true));

@@ -1,6 +1,7 @@
 //! Connects through the proxy of `HTTPS_PROXY`. As with gRPC in Go, that also holds for endpoints without TLS.
 use std::{env, io, net::IpAddr};
 
+use detcd_node::config::without_zone;
 use detcd_os::tcp;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use tokio::{
@@ -9,46 +10,75 @@ use tokio::{
 };
 
 const HEAD_BYTES_MAX: usize = 16 << 10;
+/// grpc-go resolves the proxy as it does a target, so this is the port for every scheme (`proxyURIResolver`).
+const DEFAULT_PORT: u16 = 443;
 
 /// To `host:port`, through the proxy if there is one for it.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let variable = |names: [&str; 2]| names.into_iter().flat_map(env::var).find(|value| !value.is_empty());
     let proxy = variable(["HTTPS_PROXY", "https_proxy"]).unwrap_or_default();
     let exceptions = variable(["NO_PROXY", "no_proxy"]).unwrap_or_default();
-    let Some(proxy) = choose(&proxy, &exceptions, host, port) else { return tcp::connect((host, port)).await };
-    let name = proxy.uri().authority().map_or("", |authority| authority.as_str());
+    let target = address(host, port);
+    let Some(proxy) = choose(&proxy, &exceptions, host, port) else { return tcp::connect(&target).await };
+    let name = format!("{}:{}", proxy.uri().host().unwrap_or_default(), proxy.uri().port_u16().unwrap_or(DEFAULT_PORT));
     let failed = |error: io::Error| {
         io::Error::other(format!("the proxy {name} of HTTPS_PROXY: {error}; NO_PROXY names exceptions"))
     };
-    tunnel(&proxy, &address(host, port)).await.map_err(failed)
+    tunnel(&proxy, &name, &without_zone(&target)).await.map_err(failed)
 }
 
 fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
+/// Decides as `useProxy` in Go's package `httpproxy`.
 fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Intercept> {
-    if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
+    let ip = host.split('%').next().and_then(|ip| ip.parse().ok()).map(|ip: IpAddr| ip.to_canonical());
+    if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
         return None;
     }
-    // In Go an exception may have a port, and begin with `*.`.
-    let own_port = format!(":{port}");
-    let exceptions = exceptions.split(',').map(str::trim).map(|name| name.strip_suffix(&own_port).unwrap_or(name));
-    let exceptions = exceptions.map(|name| name.strip_prefix("*.").unwrap_or(name)).collect::<Vec<_>>();
-    if exceptions.contains(&"*") {
+    let exceptions = exceptions.to_lowercase();
+    let (networks, hosts): (Vec<_>, Vec<_>) =
+        exceptions.split(',').map(str::trim).partition(|exception| exception.contains('/'));
+    if hosts.iter().any(|exception| exempts(exception, &host.to_lowercase(), ip, port)) {
         return None;
     }
-    let target = format!("https://{}", address(host, port)).parse().ok()?;
-    Matcher::builder().https(proxy.to_owned()).no(exceptions.join(",")).build().intercept(&target)
+    // The library reads networks as Go does, but not names and ports.
+    let host = ip.map_or_else(|| host.to_owned(), |ip| ip.to_string());
+    let target = format!("https://{}", address(&host, port)).parse().ok()?;
+    Matcher::builder().https(proxy.to_owned()).no(networks.join(",")).build().intercept(&target)
 }
 
-async fn tunnel(proxy: &Intercept, target: &str) -> io::Result<TcpStream> {
-    let uri = proxy.uri();
-    if uri.scheme_str() != Some("http") {
-        return Err(io::Error::other("only a proxy with http:// is supported"));
+/// `a.test` stands for that name and the names below it. `.a.test` and `*.a.test` stand only for those below it.
+fn exempts(exception: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
+    if exception == "*" {
+        return true;
     }
-    let mut stream =
-        tcp::connect((uri.host().unwrap_or_default().trim_matches(['[', ']']), uri.port_u16().unwrap_or(80))).await?;
+    let name = match exception.rsplit_once(':') {
+        Some((name, own)) if name.starts_with('[') || !name.contains(':') => {
+            if !own.is_empty() && own != port.to_string() {
+                return false;
+            }
+            name.trim_matches(['[', ']'])
+        }
+        _ => exception,
+    };
+    match (name.parse::<IpAddr>(), ip) {
+        (Ok(own), Some(ip)) => own.to_canonical() == ip,
+        (Err(_), None) => match name.strip_prefix("*.").or_else(|| name.strip_prefix('.')) {
+            Some(domain) => host.ends_with(&format!(".{domain}")),
+            None => !name.is_empty() && (host == name || host.ends_with(&format!(".{name}"))),
+        },
+        _ => false,
+    }
+}
+
+/// As grpc-go's `proxyDial`, this speaks to the proxy without TLS, also if its URL has `https://`.
+async fn tunnel(proxy: &Intercept, name: &str, target: &str) -> io::Result<TcpStream> {
+    if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
+        return Err(io::Error::other("only a proxy with http:// or https:// is supported"));
+    }
+    let mut stream = tcp::connect(name).await?;
     let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
     let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
     stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n").as_bytes()).await?;
@@ -68,20 +98,43 @@ async fn tunnel(proxy: &Intercept, target: &str) -> io::Result<TcpStream> {
 mod tests {
     use super::*;
 
+    fn is_used(exceptions: &str, host: &str) -> bool {
+        choose("proxy.test:3128", exceptions, host, 2379).is_some()
+    }
+
     #[test]
     fn this_machine_and_the_exceptions_need_no_proxy() {
-        let is_used = |exceptions, host| choose("proxy.test:3128", exceptions, host, 2379).is_some();
-        assert!(is_used("", "a.test") && is_used("b.test,a.test:80", "a.test") && is_used("10.0.0.0/8", "fd00::1"));
         for (exceptions, host) in [
             ("", "localhost"),
             ("", "::1"),
+            ("", "::ffff:127.0.0.1"),
             ("*", "10.0.0.1"),
             ("10.0.0.0/8", "10.1.2.3"),
+            ("fe80::/10", "fe80::1%eth0"),
+            ("[fd00::1]:2379", "fd00::1"),
+            ("fd00::1:2379", "fd00::1:2379"),
             ("x, *.test", "a.test"),
+            ("TEST", "A.test"),
             ("a.test:2379", "a.test"),
         ] {
             assert!(!is_used(exceptions, host), "{exceptions}: {host}");
         }
         assert!(choose("", "", "a.test", 2379).is_none());
+    }
+
+    #[test]
+    fn all_other_hosts_need_the_proxy() {
+        for (exceptions, host) in [
+            ("", "a.test."),
+            ("b.test,a.test:80", "a.test"),
+            ("10.0.0.0/8", "fd00::1"),
+            (".a.test", "a.test"),
+            ("*.a.test", "a.test"),
+            ("a.test", "aa.test"),
+            ("fd00::1:2379", "fd00::1"),
+            (".0.0.1", "10.0.0.1"),
+        ] {
+            assert!(is_used(exceptions, host), "{exceptions}: {host}");
+        }
     }
 }

@@ -100,4 +100,8 @@ impl Step for Busy {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }

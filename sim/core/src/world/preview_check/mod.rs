@@ -125,4 +125,8 @@ impl<R: Step + Borrow<Replica>> Step for PreviewCheck<R> {
     fn unfinished(&self) -> Option<Work> {
         self.replica.unfinished()
     }
+
+    fn slow_watches(&self) -> usize {
+        self.replica.slow_watches()
+    }
 }

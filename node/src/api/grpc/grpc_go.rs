@@ -1,0 +1,105 @@
+//! What etcd's gRPC library answers by itself, and how it writes a status. Some clients compare these bytes.
+use std::fmt::Write;
+
+use http::{HeaderMap, HeaderValue, Request, Response};
+use tonic::{Code, Status};
+
+use crate::metrics::Method;
+
+/// The only service that the metrics do not know, because etcd does not have it.
+const REPAIR: &str = "detcdpb.Repair";
+pub const CONTENT_TYPE: &str = "application/grpc";
+
+/// The error for a call that grpc-go passes to no handler. `method` is that of the request's path.
+pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status> {
+    if method.is_none() {
+        let path = request.uri().path();
+        // As in `Server.handleStream`.
+        let text = match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
+            Some((REPAIR, _)) => return None,
+            Some((service, name)) if Method::has_service(service) => {
+                format!("unknown method {name} for service {service}")
+            }
+            Some((service, _)) => format!("unknown service {service}"),
+            None => format!("malformed method name: {path:?}"),
+        };
+        return Some(Status::unimplemented(text));
+    }
+    let encoding = request.headers().get("grpc-encoding")?.as_bytes();
+    if matches!(encoding, b"" | b"identity" | b"gzip") {
+        return None;
+    }
+    let encoding = String::from_utf8_lossy(encoding);
+    Some(Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}")))
+}
+
+/// The content type of the answer, if the request's has a subtype such as `+proto` (`grpcutil.ContentSubtype`).
+pub fn with_subtype(asked: &HeaderValue) -> Option<HeaderValue> {
+    match asked.as_bytes().get(CONTENT_TYPE.len()..)? {
+        [b'+' | b';', subtype @ ..] if !subtype.is_empty() => {
+            HeaderValue::from_bytes(&[CONTENT_TYPE.as_bytes(), b"+", subtype].concat()).ok()
+        }
+        _ => None,
+    }
+}
+
+/// A response that has only this status.
+pub fn only<B: Default>(status: Status) -> Response<B> {
+    let mut response = status.into_http();
+    rewrite_status(response.headers_mut(), true);
+    response
+}
+
+/// Rewrites the error that tonic has put into these headers or trailers, if there is one.
+pub fn rewrite_status(headers: &mut HeaderMap, is_unary: bool) {
+    let Some(status) = Status::from_header_map(headers).filter(|status| status.code() != Code::Ok) else { return };
+    let status = reword(&status, is_unary).unwrap_or(status);
+    headers.insert(Status::GRPC_STATUS, i32::from(status.code()).into());
+    headers.insert(Status::GRPC_MESSAGE, encode(status.message()));
+}
+
+/// grpc-go's error in place of one of tonic or prost about a request's message.
+fn reword(status: &Status, is_unary: bool) -> Option<Status> {
+    let text = status.message();
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
+    if text.starts_with("Error, decoded message length too large: ") {
+        let text = format!("grpc: received message larger than max ({} vs. {})", numbers.next()?, numbers.next()?);
+        return Some(Status::resource_exhausted(text));
+    }
+    let reason = text.strip_prefix("failed to decode Protobuf message: ")?;
+    let what = if is_unary { "error unmarshalling request" } else { "failed to unmarshal the received message" };
+    Some(Status::internal(format!("grpc: {what}: {reason}")))
+}
+
+/// As `encodeGrpcMessage`. tonic also encodes spaces, quotes and other signs.
+fn encode(message: &str) -> HeaderValue {
+    let mut text = String::with_capacity(message.len());
+    for (at, byte) in message.bytes().enumerate() {
+        // A value must not begin or end with a space (RFC 9113, 8.2.1), and strict clients would reset the stream.
+        let is_inner_space = byte == b' ' && at > 0 && at + 1 < message.len();
+        if is_inner_space || byte.is_ascii_graphic() && byte != b'%' {
+            text.push(byte.into());
+        } else {
+            let _ = write!(text, "%{byte:02X}");
+        }
+    }
+    text.try_into().expect("it has only printable ASCII")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_percent_signs_and_what_is_not_printable_are_encoded() {
+        for (message, expected) in [
+            ("a \"b\" #<>`?{}~", "a \"b\" #<>`?{}~"),
+            ("100% \u{e9}\t\n\x7f", "100%25 %C3%A9%09%0A%7F"),
+            ("  a b  ", "%20 a b %20"),
+        ] {
+            let response = only::<()>(Status::not_found(message));
+            assert_eq!(response.headers()["grpc-message"], expected);
+            assert_eq!(Status::from_header_map(response.headers()).unwrap().message(), message);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Headers, trailers, chunks and frames as they arrive. Libraries hide their form, but some clients depend on it.
+mod grpc;
+mod http;
+mod websockets;
+
+use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http::Site};
+
+/// The name of each case, and a line for each thing that arrived.
+type Transcript = Vec<(String, Vec<String>)>;
+
+/// What differs on purpose. docs/reference/compatibility.md has the same list.
+struct Difference {
+    /// What the names of its cases begin with.
+    cases: &'static str,
+    /// What the lines that differ begin with.
+    lines: &'static [&'static str],
+    reason: &'static str,
+}
+
+impl Difference {
+    fn covers(&self, case: &str, line: &str) -> bool {
+        case.starts_with(self.cases) && self.lines.iter().any(|start| line.starts_with(start))
+    }
+}
+
+/// Talks to a new member of etcd and to one of detcd. They have the same ids.
+fn compare(reference: &ReferenceEtcd, talk: impl Fn(&Site) -> Transcript, differences: &[Difference]) {
+    let addresses = Addresses::reserve(1);
+    let transcripts = [Kind::Etcd36, Kind::Detcd].map(|kind| {
+        let mut cluster = Cluster::prepare(&reference.server(kind), &addresses);
+        cluster.member(0).set("bcrypt-cost", "4");
+        cluster.start_all();
+        talk(&cluster.members[0].site())
+    });
+    assert_same(transcripts, differences);
+}
+
+fn assert_same([etcd, detcd]: [Transcript; 2], differences: &[Difference]) {
+    let mut wrong = String::new();
+    let mut unseen = Vec::from_iter(differences.iter().map(|difference| difference.reason));
+    assert_eq!(etcd.len(), detcd.len());
+    for ((case, theirs), (_, ours)) in etcd.iter().zip(&detcd) {
+        let only = |is_kept: &dyn Fn(&str) -> bool| {
+            [theirs, ours].map(|lines| Vec::from_iter(lines.iter().filter(|line| is_kept(line))))
+        };
+        for difference in differences {
+            let [theirs, ours] = only(&|line| difference.covers(case, line));
+            unseen.retain(|reason| *reason != difference.reason || theirs == ours);
+        }
+        let [theirs, ours] = only(&|line| !differences.iter().any(|difference| difference.covers(case, line)));
+        if theirs != ours {
+            let shown = |lines: Vec<&String>| Vec::from_iter(lines.iter().map(|line| format!("{line:.400}")));
+            wrong += &format!("{case}\n  etcd:  {:?}\n  detcd: {:?}\n", shown(theirs), shown(ours));
+        }
+    }
+    assert!(wrong.is_empty() && unseen.is_empty(), "{wrong}\nlisted, but there is no such difference: {unseen:#?}");
+}
+
+/// The status line and the headers of an answer in HTTP/1. The order of different headers has no meaning.
+fn head_lines(head: &str) -> Vec<String> {
+    let line = |line: &str| match line.split_once(": ") {
+        Some((name, _)) if name.eq_ignore_ascii_case("date") => format!("{name}: now"),
+        _ => line.to_owned(),
+    };
+    let mut lines = Vec::from_iter(head.lines().map(line));
+    lines[1..].sort();
+    lines
+}
+
+/// Go's protojson puts a space behind each comma in half of all builds, so that no client depends on either form.
+fn without_random_spaces(json: &str) -> String {
+    json.replace(", \"", ",\"").replace(", {", ",{")
+}
