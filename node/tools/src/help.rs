@@ -7,10 +7,11 @@ use crate::{
     output::say,
 };
 
-pub const VERSION: Command = command("version", "", "print the version of etcd whose commands these are", |args| {
-    let (api, _) = ETCD_VERSION.rsplit_once('.').expect("a version has three numbers");
-    say(format_args!("{} version: {ETCD_VERSION}\nAPI version: {api}", args.path[0].name))
-});
+pub const VERSION: Command =
+    command("version", "", "print the version of etcd that this tool is compatible with", |args| {
+        let (api, _) = ETCD_VERSION.rsplit_once('.').expect("a version has three numbers");
+        say(format_args!("{} version: {ETCD_VERSION}\nAPI version: {api}", args.path[0].name))
+    });
 
 pub fn usage(args: &Args) -> String {
     format!("{} [flags] {}", args.name(), args.command().arguments).trim_end().to_owned()

@@ -24,7 +24,7 @@ use crate::{
 
 pub static ETCDCTL: Command = group(
     "etcdctl",
-    "The client for detcd and etcd.\n\nA variable can replace each flag of all commands: ETCDCTL_ENDPOINTS is --endpoints.",
+    "The client for detcd and etcd.\n\nEach global flag has a variable, such as ETCDCTL_ENDPOINTS for --endpoints.",
     &[
         kv::GET,
         kv::PUT,

@@ -36,13 +36,13 @@ pub const DEFRAG: Command =
 pub const MIGRATE: Command = command(
     "migrate",
     "--data-dir=DIR --target-version=X.Y",
-    "let another version of etcd accept the files of a stopped member",
+    "convert the files of a stopped member for another version of etcd",
     migrate,
 )
 .with(&[
     DATA_DIR,
     text("target-version", "", "3.5 or 3.6").choices(&["3.5", "3.6"]),
-    switch("force", "also set a version that this tool does not know"),
+    switch("force", "set the target version even if this tool does not know it"),
 ]);
 
 /// The `db` of a member that cannot start meanwhile.

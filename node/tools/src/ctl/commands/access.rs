@@ -15,7 +15,7 @@ use crate::{
 };
 
 const INTERACTIVE: Flag =
-    flag("interactive", Kind::Switch, "true", "false: read the password once from standard input");
+    flag("interactive", Kind::Switch, "true", "set to false to read the password once from standard input");
 const RANGES: &[Flag] = &[kv::PREFIX, kv::FROM_KEY];
 
 pub const AUTH: Command = group(
@@ -33,21 +33,21 @@ pub const USER: Command = group(
     "users",
     &[
         command("add", "NAME[:PASSWORD]", "add a user", |args| block_on(add_user(args))).with(&[
-            text("new-user-password", "", "the password; then NAME may have a colon"),
-            switch("no-password", "the user is known only by the name in a certificate"),
+            text("new-user-password", "", "password of the new user; with this flag, NAME may contain a colon"),
+            switch("no-password", "add a user who can log in only with a certificate"),
             INTERACTIVE,
         ]),
         command("get", "NAME", "print a user's roles", |args| block_on(get_user(args)))
-            .with(&[switch("detail", "also print their rights")]),
+            .with(&[switch("detail", "also print the permissions of these roles")]),
         command("list", "", "print all users", |args| block_on(list_users(args))),
         command("passwd", "NAME", "change a user's password", |args| block_on(change_password(args)))
             .with(&[INTERACTIVE]),
-        command("grant-role", "NAME ROLE", "give a role to a user", |args| {
+        command("grant-role", "NAME ROLE", "grant a role to a user", |args| {
             let [user, role] = args.texts("user grant command requires user name and role name as its argument")?;
             let done = format!("Role {role} is granted to user {user}");
             block_on(change(args, &pb::AuthUserGrantRoleRequest { user, role }, done.as_bytes()))
         }),
-        command("revoke-role", "NAME ROLE", "take a role from a user", |args| {
+        command("revoke-role", "NAME ROLE", "revoke a role from a user", |args| {
             let [name, role] = args.texts("user revoke-role requires user name and role name as its argument")?;
             let done = format!("Role {role} is revoked from user {name}");
             block_on(change(args, &pb::AuthUserRevokeRoleRequest { name, role }, done.as_bytes()))
@@ -62,21 +62,26 @@ pub const USER: Command = group(
 
 pub const ROLE: Command = group(
     "role",
-    "roles, which have rights to keys",
+    "manage roles, which hold permissions for keys",
     &[
         command("add", "ROLE", "add a role", |args| {
             let [name] = args.texts("role add command requires role name as its argument")?;
             let done = format!("Role {name} created");
             block_on(change(args, &pb::AuthRoleAddRequest { name }, done.as_bytes()))
         }),
-        command("get", "ROLE", "print a role's rights", |args| block_on(get_role(args))),
+        command("get", "ROLE", "print a role's permissions", |args| block_on(get_role(args))),
         command("list", "", "print all roles", |args| block_on(list_roles(args))),
-        command("grant-permission", "ROLE read|write|readwrite KEY [RANGE_END]", "give a role a right", |args| {
-            block_on(grant(args))
+        command(
+            "grant-permission",
+            "ROLE read|write|readwrite KEY [RANGE_END]",
+            "grant a permission to a role",
+            |args| block_on(grant(args)),
+        )
+        .with(RANGES),
+        command("revoke-permission", "ROLE KEY [RANGE_END]", "revoke a permission from a role", |args| {
+            block_on(revoke(args))
         })
         .with(RANGES),
-        command("revoke-permission", "ROLE KEY [RANGE_END]", "take a right from a role", |args| block_on(revoke(args)))
-            .with(RANGES),
         command("delete", "ROLE", "delete a role", |args| {
             let [role] = args.texts("role delete command requires role name as its argument")?;
             let done = format!("Role {role} deleted");

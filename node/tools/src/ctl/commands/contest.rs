@@ -34,17 +34,17 @@ pub const LOCK: Command = command(
     "NAME [-- COMMAND...]",
     "wait for a lock, and hold it\n\n\
      Without COMMAND, the lock's key is printed, and the lock is held until this command is stopped.\n\
-     COMMAND runs with ETCD_LOCK_KEY and ETCD_LOCK_REV, and gives the exit code.",
+     COMMAND runs with ETCD_LOCK_KEY and ETCD_LOCK_REV, and its exit code is passed on.",
     |args| block_on(lock(args)),
 )
-.with(&[number("ttl", "10", "seconds after which the lock is free if this process dies")]);
+.with(&[number("ttl", "10", "TTL of the lock's lease: seconds until the lock is released if this process dies")]);
 
 pub const ELECT: Command = command(
     "elect",
     "NAME [PROPOSAL [-- COMMAND...]]",
     "take part in an election, or print its leaders\n\n\
      Without COMMAND, the winner prints its key, and leads until it is stopped.\n\
-     COMMAND runs with ETCD_ELECT_KEY and ETCD_ELECT_REV, and gives the exit code.",
+     COMMAND runs with ETCD_ELECT_KEY and ETCD_ELECT_REV, and its exit code is passed on.",
     |args| block_on(elect(args)),
 )
 .with(&[switch("listen", "do not take part, but print each leader").letter(b'l')]);

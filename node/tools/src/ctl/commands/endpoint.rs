@@ -31,16 +31,19 @@ pub const ENDPOINT: Command = group(
         command("health", "", "check that each endpoint reaches a quorum, and that there is no alarm", |args| {
             block_on(health(args))
         }),
-        command("status", "", "print each endpoint's id, version, size, role and place in the log", |args| {
-            block_on(status(args))
-        }),
+        command(
+            "status",
+            "",
+            "print each endpoint's ID, version, database size, role, and Raft term and index",
+            |args| block_on(status(args)),
+        ),
         command("hashkv", "", "print a hash of each endpoint's keys and their history", |args| block_on(hash(args)))
-            .with(&[number("rev", "0", "up to this revision; 0 is the present")]),
+            .with(&[number("rev", "0", "hash up to this revision; 0 means the current one")]),
     ],
 )
 .with(&[CLUSTER]);
 
-pub const DEFRAG: Command = command("defrag", "", "let each endpoint give back unused space; detcd has none", |args| {
+pub const DEFRAG: Command = command("defrag", "", "defragment each endpoint; detcd never needs this", |args| {
     if args.file("data-dir").is_some() { utl::defragment(args) } else { block_on(defragment(args)) }
 })
 .with(&[CLUSTER, text("data-dir", "", "work on the directory of a stopped member, as etcdutl does")]);

@@ -40,8 +40,8 @@ pub const GET: Command = command("get", "KEY [RANGE_END]", "print keys and their
         switch("keys-only", "leave out the values"),
         switch("print-value-only", "leave out the keys, in the simple format"),
         switch("count-only", "only the number of keys; needs --write-out=fields"),
-        number("limit", "0", "at most so many keys; 0 is all"),
-        number("rev", "0", "as of this revision; 0 is the present"),
+        number("limit", "0", "maximum number of keys; 0 means no limit"),
+        number("rev", "0", "read as of this revision; 0 means the current one"),
         text("sort-by", "", "KEY, VALUE, CREATE, MODIFY or VERSION")
             .choices(&["KEY", "VALUE", "CREATE", "MODIFY", "VERSION"]),
         text("order", "", "ASCEND or DESCEND").choices(&["ASCEND", "DESCEND"]),
@@ -56,11 +56,12 @@ pub const GET: Command = command("get", "KEY [RANGE_END]", "print keys and their
 pub const PUT: Command = command(
     "put",
     "KEY [VALUE]",
-    "set a key\n\nWithout VALUE, it is all of standard input. Write -- before a key or a value that begins with a dash.",
+    "set a key\n\nWithout VALUE, the value is read from standard input.\n\
+     Write -- before a key or a value that begins with a dash.",
     |args| block_on(put(args)),
 )
 .with(&[
-    text("lease", "0", "id of the lease with which the key ends, in hexadecimal"),
+    text("lease", "0", "ID of the lease to attach the key to, in hexadecimal"),
     switch("prev-kv", "print the key as it was before"),
     switch("ignore-value", "keep the key's value"),
     switch("ignore-lease", "keep the key's lease"),
@@ -71,7 +72,7 @@ pub const DEL: Command =
         PREFIX,
         FROM_KEY,
         switch("prev-kv", "print the keys as they were before"),
-        switch("range", "with RANGE_END, do not wait two seconds for Ctrl-C"),
+        switch("range", "confirm that RANGE_END is intended, which skips a two-second pause for Ctrl-C"),
     ]);
 
 /// An answer that may also be a part of a transaction's.

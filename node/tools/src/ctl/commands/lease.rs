@@ -27,11 +27,11 @@ const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
 pub const LEASE: Command = group(
     "lease",
-    "leases, which delete their keys when they end",
+    "manage leases, which delete their keys when their TTL expires",
     &[
-        command("grant", "SECONDS", "create a lease", |args| block_on(grant(args))),
+        command("grant", "SECONDS", "create a lease with a TTL in seconds", |args| block_on(grant(args))),
         command("revoke", "ID", "end a lease, and delete its keys", |args| block_on(revoke(args))),
-        command("timetolive", "ID", "print how long a lease has left", |args| block_on(time_to_live(args)))
+        command("timetolive", "ID", "print the remaining TTL of a lease", |args| block_on(time_to_live(args)))
             .with(&[switch("keys", "also print its keys")]),
         command("list", "", "print the ids of all leases", |args| block_on(list(args))),
         command("keep-alive", "ID", "renew a lease until this command is stopped", |args| block_on(keep_alive(args)))

@@ -13,8 +13,8 @@ use crate::{
 };
 
 pub const COMPACTION: Command =
-    command("compaction", "REVISION", "forget the history before a revision", |args| block_on(compact(args)))
-        .with(&[switch("physical", "wait until the member has removed it")]);
+    command("compaction", "REVISION", "discard the history before a revision", |args| block_on(compact(args)))
+        .with(&[switch("physical", "wait until the member has removed the old revisions")]);
 
 pub const ALARM: Command = group(
     "alarm",
@@ -27,7 +27,7 @@ pub const ALARM: Command = group(
 
 pub const DOWNGRADE: Command = group(
     "downgrade",
-    "the way back to the version before",
+    "downgrade the cluster to the previous version of etcd",
     &[
         command("validate", "VERSION", "check that the cluster can go back to a version, such as 3.5", |args| {
             block_on(downgrade(args, DowngradeAction::Validate))

@@ -20,7 +20,7 @@ use crate::{
     output::{Printer, Text},
 };
 
-const PEER_URLS: Flag = text("peer-urls", "", "URLs at which the other members reach it, with commas between them");
+const PEER_URLS: Flag = text("peer-urls", "", "URLs at which the other members reach this member, separated by commas");
 
 pub const MEMBER: Command = group(
     "member",
@@ -33,8 +33,8 @@ pub const MEMBER: Command = group(
         command("add", "NAME --peer-urls=URL", "add a member, and print the variables to start it with", |args| {
             block_on(add(args))
         })
-        .with(&[PEER_URLS, switch("learner", "it does not vote until it is promoted")]),
-        command("promote", "ID", "let a learner vote", |args| block_on(promote(args))),
+        .with(&[PEER_URLS, switch("learner", "add the member as a learner, which does not vote until it is promoted")]),
+        command("promote", "ID", "promote a learner to a voting member", |args| block_on(promote(args))),
         command("update", "ID --peer-urls=URL", "change the peer URLs of a member", |args| block_on(update(args)))
             .with(&[PEER_URLS]),
         command("remove", "ID", "remove a member", |args| block_on(remove(args))),

@@ -28,7 +28,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 pub const MAKE_MIRROR: Command = command(
     "make-mirror",
     "DESTINATION",
-    "copy keys and all their later changes to another cluster\n\nEvery 30 seconds it prints the number of writes so far. Leases are not copied.",
+    "copy keys and all their later changes to another cluster\n\n\
+     Every 30 seconds it prints the number of writes so far. Leases are not copied.",
     |args| block_on(mirror(args)),
 )
 .with(&[
@@ -36,7 +37,7 @@ pub const MAKE_MIRROR: Command = command(
     text("dest-prefix", "", "what replaces the prefix at the destination"),
     switch("no-dest-prefix", "remove the prefix at the destination"),
     number("rev", "0", "copy only the changes from this revision on"),
-    number("max-txn-ops", "128", "most writes in one transaction at the destination"),
+    number("max-txn-ops", "128", "maximum number of writes in one transaction at the destination"),
     text("dest-cacert", "", "as --cacert, for the destination"),
     text("dest-cert", "", "as --cert, for the destination"),
     text("dest-key", "", "as --key, for the destination"),

@@ -24,14 +24,15 @@ use crate::{
 pub const DATA: Command = command(
     "data",
     "",
-    "compare the members' keys and their history; print id, name, and same, differs or unknown\n\nOnly detcd has this command.",
+    "compare the members' keys and their history; print id, name, and same, differs or unknown\n\n\
+     Only detcd has this command.",
     |args| block_on(check(args)),
 );
 
 pub const REPAIR: Command = command(
     "repair",
     "ID",
-    "let a member start again with the data of the others, and disarm its alarm CORRUPT\n\nOnly detcd has this command.",
+    "restart a member with the data of the others, and disarm its CORRUPT alarm\n\nOnly detcd has this command.",
     |args| block_on(repair(args)),
 )
 .with(&[flag("wait", Kind::Duration, "10m", "how long to wait for the end of the repair")]);

@@ -32,7 +32,7 @@ const FLAGS: &[Flag] = &[
     kv::PREFIX,
     number("rev", "0", "begin at this revision; 0 is the next one"),
     switch("prev-kv", "also print each key as it was before"),
-    switch("progress-notify", "let the member tell its revision from time to time"),
+    switch("progress-notify", "ask for periodic progress notifications with the member's revision"),
     switch("interactive", "read lines such as `watch KEY --prefix` and `progress` from standard input").letter(b'i'),
 ];
 
