@@ -3,14 +3,19 @@
 //! To return some hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it, and that is often the one
 //! that runs the node: then everybody waits. jemalloc has threads of its own for that.
 //!
+//! Memory that was freed and not returned yet counts towards a limit. So it must be used again before the process asks
+//! for more, whichever thread has freed it.
+//!
 //! A member that loads much data spends most of its start in page faults, so it has huge pages until it serves. At other times it has
 //! none: they would round up its memory, and a fault could wait until the kernel has made room for one.
 use std::{
-    ffi::{c_char, c_ulong},
+    ffi::{c_char, c_uint, c_ulong},
+    ptr::null_mut,
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
 use parking_lot::Mutex;
+use tikv_jemalloc_sys::mallctl;
 
 /// A file of this size is a snapshot whose data is worth huge pages.
 const LARGE_FILE_BYTES: u64 = 256 << 20;
@@ -27,11 +32,13 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 ///
 /// - `dirty_decay_ms`, `muzzy_decay_ms`: freed memory is returned over this time.
 /// - `oversize_threshold`: by default, blocks of 8 MB or more are returned at once, by the thread that frees them.
+/// - `lg_extent_max_active_fit`: by default, a free range is not used for a block of less than a 64th of its size.
 /// - `thp`: all memory asks for huge pages. [`allow_huge_pages`] decides whether it gets them.
 /// - `prof`: allocations can be sampled for a [profile](crate::profile), but they are not until that is turned on.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static CONFIG: Option<&'static c_char> = {
-    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,thp:always,prof:true,prof_active:false";
+    let text = c"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0,oversize_threshold:0,\
+        lg_extent_max_active_fit:64,thp:always,prof:true,prof_active:false";
     // SAFETY: the text is static and ends with a zero.
     Some(unsafe { &*text.as_ptr() })
 };
@@ -46,6 +53,15 @@ static AT_START: extern "C" fn() = {
     }
     at_start
 };
+
+/// Lets this thread allocate from the arena of the main thread, which is the first one. An arena uses only the memory
+/// that was freed in it, so all threads that make records need the same.
+pub fn share_main_arena() {
+    let mut arena: c_uint = 0;
+    let new = (&raw mut arena).cast();
+    // SAFETY: jemalloc's manual gives the option this type. If the call fails, the thread keeps an arena of its own.
+    unsafe { mallctl(c"thread.arena".as_ptr(), null_mut(), null_mut(), new, size_of::<c_uint>()) };
+}
 
 /// The member is about to read a file of this size.
 pub fn expect_file(bytes: u64) {
@@ -117,6 +133,7 @@ mod tests {
             assert!(read::<bool>(c"opt.background_thread"));
             assert_eq!(read::<isize>(c"opt.dirty_decay_ms"), 5000);
             assert_eq!(read::<usize>(c"opt.oversize_threshold"), 0);
+            assert_eq!(read::<usize>(c"opt.lg_extent_max_active_fit"), 64);
         }
     }
 }

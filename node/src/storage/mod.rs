@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `wal.rs` | appends batches to the log and starts new segments |
 //! | `wal/segment.rs` | creates the file of a segment, and rewrites the last one after a restart |
+//! | `wal/read.rs` | reads the segments in parts |
 //! | `wal/replay.rs` | turns the records of the segments back into a log |
+//! | `catch_up.rs` | applies the older part of a long log, before the member starts |
 //! | `snapshots.rs` | the directory of snapshots: writes checkpoints, and says which snapshot is in use |
 //! | `snapshots/encoder.rs` | a snapshot as the bytes of a file |
 //! | `snapshots/load.rs` | a file as a state machine |
@@ -35,6 +37,7 @@
 //! After a crash between steps 2 and 3, the restart completes step 3.
 //!
 //! May use `config`, `error`, `long_work`, `metrics` and `runtime`.
+mod catch_up;
 pub mod checkpoint;
 pub mod directory_id;
 mod disk;
@@ -48,12 +51,13 @@ use std::{io, path::PathBuf, sync::Arc};
 use detcd_core::{
     event::NodeEvent,
     format::wal::Metadata,
+    limits::RECOVERED_TAIL_BYTES,
     replica::{LogStart, MembersError, Persist, Recovered, Snapshot},
     types::{Index, Term},
 };
 use futures::future::join;
 
-pub use self::wal::Replay;
+pub use self::{catch_up::CatchUp, wal::Replay};
 use self::{
     snapshots::{Snapshots, Written},
     wal::{NewSegment, OpenedLog, Sizes, SyncTimer, Wal, segments},
@@ -110,23 +114,31 @@ impl Storage {
         Ok(Storage { wal, snapshots })
     }
 
-    /// Recovers the newest snapshot that the log confirms, and the log after it.
-    pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<(Storage, Metadata, Recovered), Failure> {
+    /// Recovers the newest snapshot that the log confirms, and the log after it. Of a long log only the end is
+    /// returned, and the snapshot then includes the entries before.
+    pub async fn open(
+        config: &Config,
+        disk: Arc<dyn Disk>,
+        catch_up: &mut CatchUp,
+    ) -> Result<(Storage, Metadata, Recovered), Failure> {
         let (mut snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
         let dir = config.wal_dir();
         // The log decides which snapshot counts, but there is hardly ever more than one. So the snapshot is loaded
         // while the log is read.
         let has_db = snapshots.has_snapshot().await?;
         let (opened, preloaded) = join(open_wal(config, disk, found, has_db), snapshots.preload()).await;
-        let OpenedLog { mut wal, metadata, mut recovered, start: log_start } = opened?;
-        let start = log_start.index;
+        let opened = opened?;
+        let start = opened.start.index;
         let mut loaded = snapshots.load_in_use(start, preloaded).await?;
-        let (applied, last) = (loaded.state_machine.applied(), recovered.last());
+        let applied = loaded.state_machine.applied();
+        let outline = opened.outline_until(applied);
+        let OpenedLog { mut wal, metadata, mut recovered, start: log_start, again, .. } = opened;
+        let last = recovered.last();
         if applied > last {
             let reason = format!("the snapshot includes entry {applied}, but the log ends at {last}");
             return Err(Failure::Log { path: dir, reason });
         }
-        let restored = log_start.restore_members(&mut loaded.state_machine, &recovered.entries);
+        let restored = log_start.restore_members(&mut loaded.state_machine, &outline);
         let failed = |error| match error {
             MembersError::V2Key(_) => {
                 Failure::Unsupported { path: snapshots.dir().to_owned(), reason: error.to_string() }
@@ -154,6 +166,9 @@ impl Storage {
         // A crash may have kept the snapshot, and lost the record that its entries are committed.
         wal.raise_commit(applied);
         recovered.snapshot = Snapshot(Box::new(loaded.state_machine));
+        if applied < recovered.before.0 {
+            catch_up.run(config, again, &mut recovered).await?;
+        }
         Ok((Storage { wal, snapshots }, metadata, recovered))
     }
 
@@ -284,5 +299,6 @@ async fn open_wal(
 }
 
 fn sizes(config: &Config) -> Sizes {
-    Sizes { segment: config.segment_bytes, segments_kept: config.segments_kept }
+    let tail = config.limits.log_tail_bytes.min(RECOVERED_TAIL_BYTES);
+    Sizes { segment: config.segment_bytes, segments_kept: config.segments_kept, tail }
 }

@@ -108,16 +108,16 @@ impl Patient {
 
     /// Of all members that the log knows, this one among them.
     pub fn peer_urls(&self) -> BTreeSet<String> {
-        self.log.start.peer_urls(&self.log.recovered.entries)
+        self.log.start.peer_urls(&self.log.outline_until(self.log.recovered.last()))
     }
 
     /// Puts a peer's snapshot into use. Returns the new path of the old one.
     pub async fn install(&mut self, download: &Download) -> Result<PathBuf, Failure> {
-        let OpenedLog { wal, recovered, .. } = &mut self.log;
-        let (record, old) = (record_of(&download.snapshot.0), recovered.hard_state);
+        let record = record_of(&download.snapshot.0);
         let (index, term) = (record.index, record.term);
-        let is_in_log = recovered.before == (index, term)
-            || recovered.entries.iter().any(|entry| (entry.index, entry.term) == (index.0, term.0));
+        let is_in_log = self.log.has(index, term);
+        let old = self.log.recovered.hard_state;
+        let wal = &mut self.log.wal;
         if !is_in_log && index <= old.commit {
             let reason =
                 format!("a peer's snapshot ends with entry {index} of term {term}, which is not committed here");

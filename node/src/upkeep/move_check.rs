@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// etcd's followers reject a question about a revision that they do not have yet.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Memory that a member needs beside one and a half times its data, in bytes.
+/// Memory that a member needs beside one and a half times each copy of its data, in bytes.
 const BASE_MEMORY_BYTES: u64 = 256_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,11 +49,13 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
         findings.push(Finding::Problem("--force-new-cluster would remove all other members; leave it out".to_owned()));
     }
     let survey = Survey::of(config, &*host.disk).await;
+    let members = find_members(config, host).await;
+    let has_peers = members.as_ref().is_ok_and(|(_, membership)| membership.members().len() > 1);
     match &survey {
-        Ok(survey) => findings.extend(judge_room(config, survey, memory_bytes)),
+        Ok(survey) => findings.extend(judge_room(config, survey, memory_bytes, has_peers)),
         Err(failure) => findings.push(Finding::Problem(failure.to_string())),
     }
-    match find_members(config, host).await {
+    match members {
         Ok((cluster, membership)) => {
             let own = membership.members().find(|member| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url)));
             findings.extend(survey.iter().map(|survey| judge_owner(config, survey, cluster, own)));
@@ -97,8 +99,10 @@ fn megabytes(bytes: u64) -> u64 {
     bytes.div_ceil(1_000_000)
 }
 
-fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>) -> Vec<Finding> {
-    let needed = |data: u64| data + data / 2 + BASE_MEMORY_BYTES;
+fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_peers: bool) -> Vec<Finding> {
+    // As in `space_alarm.rs`, a leader's snapshot is a second copy.
+    let copies = 1 + u64::from(has_peers);
+    let needed = |data: u64| copies * (data + data / 2) + BASE_MEMORY_BYTES;
     let mut findings = Vec::new();
     if let Some(key) = &survey.v2_key {
         let text = format!("there are keys of the old v2 API, such as {key:?}; move and delete them with etcd 3.5");
@@ -235,7 +239,7 @@ mod tests {
     fn the_data_must_fit_into_memory_and_twice_on_the_disk() {
         const GB: u64 = 1_000_000_000;
         let judged = |survey: Survey, memory| {
-            judge_room(&Config::new("n1", "/data"), &survey, Some(memory)).iter().map(kind).collect::<String>()
+            judge_room(&Config::new("n1", "/data"), &survey, Some(memory), false).iter().map(kind).collect::<String>()
         };
         let survey = Survey { data_bytes: GB, free_bytes: Some(2 * GB), ..Survey::default() };
         assert_eq!(judged(survey.clone(), 4 * GB), "");

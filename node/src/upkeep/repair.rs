@@ -20,7 +20,7 @@ use crate::{
     runtime::host::Host,
     shared::repair_order::RepairOrder,
     storage::{
-        Storage,
+        CatchUp, Storage,
         directory_id::{Beginning, DirectoryId},
         repair,
         repair::Patient,
@@ -37,9 +37,13 @@ const AUTOMATIC_PAUSE: Duration = Duration::from_secs(3_600);
 ///
 /// If it gets no such data in time, the member goes on as it would without a repair. Otherwise the cluster could lack a quorum
 /// for good.
-pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Recovered), Failure> {
+pub async fn open(
+    config: &Config,
+    host: &Host,
+    catch_up: &mut CatchUp,
+) -> Result<(Storage, Metadata, Recovered), Failure> {
     if !repair::is_ordered(config, &*host.disk).await? {
-        match Storage::open(config, host.disk.clone()).await {
+        match Storage::open(config, host.disk.clone(), catch_up).await {
             Err(failure) if config.auto_repair && repair::could_mend(&failure) => {
                 tracing::error!(target: "repair", %failure, "the data cannot be used; --auto-repair tries a repair first");
             }
@@ -51,7 +55,7 @@ pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Re
         replace_data(config, host, &mut patient).await?;
     }
     patient.finish(host.clock.wall()).await?;
-    Storage::open(config, host.disk.clone()).await
+    Storage::open(config, host.disk.clone(), catch_up).await
 }
 
 /// Says who may order the next repair of a member that starts.
@@ -81,7 +85,8 @@ async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Re
     let copied = directory.take_copy(index).await;
     copied.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     let kept = patient.install(&download).await?;
-    background::discard(download.snapshot);
+    // The start loads the file again, and must find this memory free.
+    background::run(move || drop(download)).await;
     tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
     Ok(())
 }

@@ -1,10 +1,11 @@
-//! Raises the alarm NOSPACE before this member's disk is full, or its memory reaches the limit of a control group. Otherwise the
-//! member would end, and again after each start.
+//! Raises the alarm NOSPACE before this member's disk is full, or it needs more memory than its control group allows.
+//! Otherwise the member would end, and again after each start.
 //!
 //! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the alarm.
 use std::{path::PathBuf, time::Duration};
 
 use detcd_core::{
+    mvcc::LOADER_BYTES,
     state_machine::{
         alarms::{Alarm, AlarmKind},
         command::Command,
@@ -19,14 +20,22 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes of memory that the trees of the store need for a record, beyond what the quota counts.
+const TREE_BYTES: u64 = 16;
 
 pub async fn watch(config: Config, host: Host, handle: Handle) {
     let dirs = Dirs { snap: config.snap_dir(), wal: config.wal_dir.clone(), segment_bytes: config.segment_bytes };
+    let mut needs = MemoryNeeds::default();
     loop {
         host.clock.sleep(INTERVAL).await;
-        let Some(reason) = dirs.shortage(&host, handle.status().bytes).await.or_else(|| memory_shortage(&host)) else {
-            continue;
-        };
+        let mut reason = dirs.shortage(&host, handle.status().bytes).await;
+        if let Some(memory) = host.probe.memory().filter(|_| reason.is_none())
+            && let Ok(view) = handle.view().await
+        {
+            let has_peers = view.membership.members().len() > 1;
+            reason = needs.shortage(&memory, view.store.bytes(), view.store.records() as u64, has_peers);
+        }
+        let Some(reason) = reason else { continue };
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: handle.member };
         let is_raised = handle.view().await.is_ok_and(|view| view.alarms.iter().any(|raised| raised == alarm));
         if !is_raised {
@@ -65,10 +74,65 @@ impl Dirs {
     }
 }
 
-/// An eighth of the memory is left for the operator's requests, and for a snapshot.
-fn memory_shortage(host: &Host) -> Option<String> {
-    let Memory { used, max, limit } = host.probe.memory()?;
-    (used > max - max / 8).then(|| {
-        format!("the process uses {used} of at most {max} bytes of memory ({limit}): delete keys and compact, or raise the limit")
-    })
+/// Predicts the memory of a start, and of a snapshot from a leader.
+#[derive(Default)]
+struct MemoryNeeds {
+    /// The least memory that the process has used beside its data. So a burst of requests does not count twice.
+    beside_data: Option<u64>,
+}
+
+impl MemoryNeeds {
+    /// An eighth of the memory is left for the operator's requests and for buffers.
+    fn shortage(&mut self, memory: &Memory, stored: u64, records: u64, has_peers: bool) -> Option<String> {
+        let Memory { used, max, ref limit } = *memory;
+        // jemalloc rounds a block up by less than a quarter. Versions that share a value do not once they are loaded.
+        let data = stored + stored / 4 + records * TREE_BYTES;
+        let beside_data = used.saturating_sub(data).min(self.beside_data.unwrap_or(u64::MAX));
+        self.beside_data = Some(beside_data);
+        let loading = data + records * LOADER_BYTES;
+        // A follower serves from its old data until it has loaded the leader's snapshot.
+        let (needed, purpose) = match has_peers {
+            true => (used.min(beside_data + data) + loading, "to load a leader's snapshot beside its own data"),
+            false => (beside_data + loading, "to load its data at a start"),
+        };
+        let allowed = max - max / 8;
+        let need = if used > allowed {
+            format!("uses {used} of at most {max} bytes of memory ({limit})")
+        } else if needed > allowed {
+            format!("would use {needed} of at most {max} bytes of memory ({limit}) {purpose}")
+        } else {
+            return None;
+        };
+        Some(format!("the process {need}: delete keys and compact, or raise the limit"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    /// Under a limit of 800 MB, for a process that has begun with `idle` and has values of 10 kB now. All are in MB.
+    fn shortage(idle: u64, used: u64, data: u64, has_peers: bool) -> Option<String> {
+        let memory = |used| Memory { used: used * MB, max: 800 * MB, limit: "memory.max".to_owned() };
+        let mut needs = MemoryNeeds::default();
+        assert_eq!(needs.shortage(&memory(idle), 0, 0, has_peers), None);
+        needs.shortage(&memory(used), data * MB, data * 100, has_peers)
+    }
+
+    #[test]
+    fn a_member_with_peers_keeps_room_for_a_second_copy_of_its_data() {
+        assert_eq!(shortage(10, 360, 340, false), None);
+        assert!(shortage(10, 360, 340, true).unwrap().contains("a leader's snapshot"));
+        assert_eq!(shortage(10, 260, 240, true), None);
+        assert!(shortage(200, 450, 240, true).is_some(), "what the process always uses counts");
+        assert_eq!(shortage(10, 690, 240, true), None, "it is loading a snapshot now");
+        assert!(shortage(10, 710, 1, true).unwrap().contains("uses 710000000 of"));
+    }
+
+    #[test]
+    fn values_that_versions_share_count_as_a_start_loads_them() {
+        assert!(shortage(10, 20, 600, false).unwrap().contains("at a start"));
+    }
 }

@@ -47,8 +47,9 @@ impl Process {
     pub async fn start(script: &Script, disk: Arc<dyn Disk>) -> Result<(Process, MemberState), String> {
         let (config, history) = (config(script), script.history.clone());
         let (storage, recovered) = if storage::exists(&config, &*disk).await.map_err(|error| error.to_string())? {
-            let (storage, metadata, recovered) =
-                Storage::open(&config, disk.clone()).await.map_err(|error| error.to_string())?;
+            let (storage, metadata, recovered) = Storage::open(&config, disk.clone(), &mut Default::default())
+                .await
+                .map_err(|error| error.to_string())?;
             assert_eq!(metadata, history.metadata());
             (storage, recovered)
         } else {

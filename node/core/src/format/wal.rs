@@ -38,6 +38,9 @@ use crate::{
 /// The unit that a disk writes atomically, in bytes. After a torn write each sector is either old or new.
 pub const SECTOR_BYTES: usize = 512;
 const LENGTH_BYTES: usize = 8;
+const LENGTH_MASK: u64 = (1 << 56) - 1;
+/// Bytes of a record's fields before its data, which are six varints, and of its padding, at most.
+const FRAME_REST_BYTES_MAX: usize = 6 * 10 + 7;
 
 /// The state of raft that must be durable, besides the entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -190,8 +193,8 @@ pub struct Damage {
     pub reason: String,
 }
 
-/// Reads the records of one segment. The data of an entry is a slice of the segment and keeps the whole segment in
-/// memory.
+/// Reads the records of one segment, or of a part of it. The data of an entry is a slice of those bytes and keeps all
+/// of them in memory.
 #[derive(Debug)]
 pub struct Reader<'a> {
     segment: &'a Bytes,
@@ -204,6 +207,21 @@ impl<'a> Reader<'a> {
     /// `crc` is the value of the chain at the end of the previous segment, or `None` if reading begins with this one.
     pub fn new(segment: &'a Bytes, crc: Option<u32>) -> Reader<'a> {
         Reader { segment, offset: 0, crc }
+    }
+
+    /// For a part of a segment that begins with a sector, and whose next frame is at `offset`. All offsets are then
+    /// those in the part.
+    pub fn at(part: &'a Bytes, offset: usize, crc: Option<u32>) -> Reader<'a> {
+        Reader { segment: part, offset, crc }
+    }
+
+    /// The offset up to which the next [`Reader::read`] may look. If a part ends before it and the segment does not,
+    /// neither an end nor damage counts.
+    pub fn extent(&self) -> usize {
+        let (field, record) = self.segment[self.offset..].split_first_chunk().unwrap_or((&[0; LENGTH_BYTES], &[]));
+        let lengths = [Some(u64::from_le_bytes(*field) & LENGTH_MASK), own_length(record)];
+        let longest = lengths.into_iter().flatten().filter(|length| *length <= RECORD_BYTES_MAX as u64).max();
+        self.offset + LENGTH_BYTES + longest.unwrap_or(0) as usize + FRAME_REST_BYTES_MAX
     }
 
     /// The offset of the next frame. At the end of the log or after an error, this is where the valid log ends.
@@ -234,7 +252,7 @@ impl<'a> Reader<'a> {
                 false => Ok(None),
             };
         }
-        let length = (field & ((1 << 56) - 1)) as usize;
+        let length = (field & LENGTH_MASK) as usize;
         let top = (field >> 56) as u8;
         let pad = if top & 0x80 != 0 { usize::from(top & 7) } else { 0 };
         if length == 0 || length > RECORD_BYTES_MAX || top & 0x78 != 0 || !(length + pad).is_multiple_of(8) {
@@ -317,6 +335,14 @@ fn split_record(bytes: &[u8]) -> Option<(i64, u32, &[u8])> {
     let data = if wire::begins_with(rest, walpb::Record::DATA) { wire::take_delimited(&mut rest)?.1 } else { &[] };
     let pad = (bytes.len() - rest.len()).wrapping_neg() % 8;
     (rest.len() >= pad).then_some((kind as i64, crc, data))
+}
+
+/// The length of the data, as the first fields of a record tell it.
+fn own_length(mut record: &[u8]) -> Option<u64> {
+    wire::take(&mut record)?;
+    wire::take(&mut record)?;
+    let mut length = record.get(1..).filter(|_| wire::begins_with(record, walpb::Record::DATA))?;
+    prost::encoding::decode_varint(&mut length).ok()
 }
 
 fn parse(kind: i64, data: Bytes) -> Result<Record, String> {

@@ -17,6 +17,8 @@ use crate::types::Revision;
 
 /// Up to this many rows are sorted by comparing whole keys.
 const SMALL_SORT_MAX: usize = 16;
+/// Bytes of memory that the loader needs for each record, beside the store that it builds.
+pub const LOADER_BYTES: u64 = (size_of::<Record>() + size_of::<SortEntry>()) as u64;
 /// The number of bytes of a key that are compared at once.
 const CHUNK_BYTES: usize = 16;
 /// The length of a common prefix, in bytes, from which rows are sorted by comparing whole keys. It limits the
@@ -28,10 +30,6 @@ const PREFIX_MAX: usize = 1 << 11;
 pub struct Loader {
     /// The records, in the order of history.
     records: Vec<Record>,
-    /// For each record a copy of the fields that linking needs. By the time of linking the records themselves are no
-    /// longer in the processor's cache.
-    versions: Vec<Version>,
-    entries: Vec<SortEntry>,
     /// The size of all records, as [`Record::stored_bytes`] counts it.
     bytes: u64,
 }
@@ -47,7 +45,7 @@ impl Loader {
     /// Adds a row. Rows must come in ascending order of their keys, which is the order of history.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> Result<(), String> {
         let (position, tombstone) = RowKey::parse(key)?;
-        if self.versions.last().is_some_and(|last| last.position >= position) {
+        if self.records.last().is_some_and(|last| *last.position() >= position) {
             return Err("the row is not above the one before it".into());
         }
         let row = RowValue::parse(value)?;
@@ -55,8 +53,6 @@ impl Loader {
         let RowValue { key, created, version, value, lease, .. } = row;
         let previous = Position::default();
         let record = Record::new(&Fields { key, value, position, created, version, lease, previous });
-        self.entries.push(SortEntry { chunk: chunk(key, 0), at: self.records.len() as u32, length: key.len() as u32 });
-        self.versions.push(Version { position, created, number: version });
         self.bytes += record.stored_bytes();
         self.records.push(record);
         Ok(())
@@ -64,14 +60,20 @@ impl Loader {
 
     /// Returns the store that had these rows after a compaction at `compacted`, or [`NEVER_COMPACTED`](super::NEVER_COMPACTED).
     pub fn finish(self, compacted: Revision) -> Result<Store, InvalidRow> {
-        let Loader { records, versions, mut entries, bytes } = self;
-        let last = versions.last().map_or(1, |version| version.position.main);
+        let Loader { records, bytes } = self;
+        let last = records.last().map_or(1, |record| record.position().main);
+        // These are made only now, because a list that grows needs twice its memory.
+        let entry = |(at, record): (usize, &Record)| SortEntry {
+            chunk: chunk(record.key(), 0),
+            at: at as u32,
+            length: record.key().len() as u32,
+        };
+        let mut entries: Vec<_> = records.iter().enumerate().map(entry).collect();
         let mut linker =
-            Linker { obsolete: vec![false; records.len()], records, versions, compacted, newest: Builder::default() };
+            Linker { obsolete: vec![false; records.len()], records, compacted, newest: Builder::default() };
         linker.sort_and_link(&mut entries, 0)?;
         drop(entries);
-        let Linker { records, versions, obsolete, newest, .. } = linker;
-        drop(versions);
+        let Linker { records, obsolete, newest, .. } = linker;
         let mut store = Store {
             compacted,
             cleaned: compacted,
@@ -94,9 +96,7 @@ impl Loader {
 /// Links the versions of each key and builds the tree of newest records.
 struct Linker {
     records: Vec<Record>,
-    /// This and the next field have an item for each record, in the same order.
-    versions: Vec<Version>,
-    /// Whether the compaction removed the record.
+    /// For each record, whether the compaction removed it.
     obsolete: Vec<bool>,
     compacted: Revision,
     newest: Builder<ByKey>,
@@ -150,7 +150,8 @@ impl Linker {
         let mut before: Option<(usize, Version)> = None;
         for &SortEntry { at, length, .. } in entries {
             let (at, is_bump) = (at as usize, length == 0);
-            let version = self.versions[at];
+            let Fields { position, created, version: number, .. } = self.records[at].fields();
+            let version = Version { position, created, number };
             if let Some((_, before)) = &before {
                 self.records[at].set_previous(before.position);
             }

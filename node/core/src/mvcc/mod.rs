@@ -41,7 +41,7 @@ pub use btree::Cursor;
 pub use compact::HistoryHash;
 pub(crate) use key_list::{KeyList, SortedKeys};
 pub(crate) use key_order::{HEAD_BYTES, head_of};
-pub use load::Loader;
+pub use load::{LOADER_BYTES, Loader};
 pub use range::{KeyRange, Order, RangeEnd, RangeOptions, RangeResult, SortTarget};
 pub use record::{Fields, Record};
 pub use row::{RowKey, RowValue};
@@ -116,6 +116,11 @@ impl Store {
     /// The size of all records, in bytes, as [`Record::stored_bytes`] counts it.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The number of records, which are the versions of all keys.
+    pub fn records(&self) -> usize {
+        self.log.len()
     }
 
     /// The number of keys in the store. It includes keys whose newest record is a tombstone.

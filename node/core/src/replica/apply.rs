@@ -9,11 +9,18 @@ use super::{
 };
 use crate::{
     event::NodeEvent,
+    limits::STEP_WORK_MAX,
     long_work::CommittedCommand,
     rare::{self, Rare},
-    state_machine::{AppliedEntry, Response, membership::Configuration},
-    types::{Index, LeaseId, Term},
+    state_machine::{
+        AppliedEntry, Response, StateMachine,
+        command::LoggedCommand,
+        membership::{ConfChange, ConfChangeError, Configuration},
+    },
+    types::{Index, LeaseId, RequestId, Term},
 };
+
+const JOINT: &str = "it is a joint conf change, which etcd never writes";
 
 impl Replica {
     /// Applies committed entries in order, until the step has done its share of work. Halts at an entry that cannot be
@@ -47,7 +54,7 @@ impl Replica {
         match entry.entry_type {
             EntryType::EntryNormal => self.apply_command(entry, out),
             EntryType::EntryConfChange => self.apply_conf_change(entry, out).map(|()| 1),
-            EntryType::EntryConfChangeV2 => Err("it is a joint conf change, which etcd never writes".to_owned()),
+            EntryType::EntryConfChangeV2 => Err(JOINT.to_owned()),
         }
     }
 
@@ -112,21 +119,14 @@ impl Replica {
     }
 
     fn apply_conf_change(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<(), String> {
-        let (index, term) = (Index(entry.index), Term(entry.term));
-        let (request, change) = conf_change_entry::decode(&entry.data)?;
-        let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(self.config.learners_max);
-        let result = self.state_machine.apply_conf_change(index, term, change.clone(), learners_max);
-        if self.state_machine.membership.voters().next().is_none() {
-            return Err("no voter was added before it".to_owned());
-        }
+        let index = Index(entry.index);
+        let note = |event| out.push(Output::Note(event));
+        let (request, change, result) =
+            change_members(&mut self.state_machine, &entry, self.config.learners_max, note)?;
         // A change that the state machine rejects has no effect on raft either, on every member alike.
-        let valid = result.is_ok();
-        self.consensus.apply_conf_change(index, valid.then_some(&change));
-        let (revision, digest) = (self.state_machine.store.revision(), self.state_machine.digest());
-        out.push(Output::Note(NodeEvent::Applied { index, term, request, revision, digest }));
+        self.consensus.apply_conf_change(index, result.is_ok().then_some(&change));
+        let revision = self.state_machine.store.revision();
         let membership = &self.state_machine.membership;
-        let Configuration { voters, learners } = membership.configuration();
-        out.push(Output::Note(NodeEvent::ConfChangeApplied { index, voters, learners, valid }));
         if membership.is_removed(self.config.id) {
             self.shutdown.removed(self.ticks);
         }
@@ -151,6 +151,53 @@ impl Replica {
         out.push(Output::Discard(Snapshot(Box::new(old))));
         self.proposals.expect_losses(term, self.ticks);
     }
+}
+
+/// Applies a committed entry before the replica exists, so no client, watch or peer waits for it. What a compaction
+/// makes obsolete is freed at once.
+pub fn apply_recovered(
+    state: &mut StateMachine,
+    entry: Entry,
+    learners_max: usize,
+    mut note: impl FnMut(NodeEvent),
+) -> Result<(), Halt> {
+    let index = Index(entry.index);
+    let term = Term(entry.term);
+    let invalid = |reason| Halt::InvalidEntry { index, reason };
+    match entry.entry_type {
+        EntryType::EntryNormal => {
+            let command = LoggedCommand::decode(entry.data).map_err(|error| invalid(error.to_string()))?;
+            let AppliedEntry { request, revision, digest, .. } = state.apply(index, term, command, false);
+            note(NodeEvent::Applied { index, term, request, revision, digest });
+            while state.store.has_obsolete() {
+                state.store.remove_obsolete(STEP_WORK_MAX);
+            }
+            Ok(())
+        }
+        EntryType::EntryConfChange => change_members(state, &entry, learners_max, note).map(drop).map_err(invalid),
+        EntryType::EntryConfChangeV2 => Err(invalid(JOINT.to_owned())),
+    }
+}
+
+/// Applies a conf change to the state machine. Returns its request, the change, and whether that was valid.
+fn change_members(
+    state: &mut StateMachine,
+    entry: &Entry,
+    learners_max: usize,
+    mut note: impl FnMut(NodeEvent),
+) -> Result<(RequestId, ConfChange, Result<(), ConfChangeError>), String> {
+    let index = Index(entry.index);
+    let term = Term(entry.term);
+    let (request, change) = conf_change_entry::decode(&entry.data)?;
+    let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(learners_max);
+    let result = state.apply_conf_change(index, term, change.clone(), learners_max);
+    if state.membership.voters().next().is_none() {
+        return Err("no voter was added before it".to_owned());
+    }
+    note(NodeEvent::Applied { index, term, request, revision: state.store.revision(), digest: state.digest() });
+    let Configuration { voters, learners } = state.membership.configuration();
+    note(NodeEvent::ConfChangeApplied { index, voters, learners, valid: result.is_ok() });
+    Ok((request, change, result))
 }
 
 pub(super) fn accept_token(applied: &AppliedEntry, out: &mut Vec<Output>) {

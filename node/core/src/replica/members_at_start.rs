@@ -13,6 +13,7 @@ use raft::eraftpb::{Entry, EntryType};
 use super::conf_change_entry;
 use crate::{
     format::{snap, wal::WalSnapshot},
+    proto::{etcdserverpb::InternalRaftRequest, wire},
     state_machine::{
         StateMachine,
         command::{Command, LoggedCommand},
@@ -83,6 +84,18 @@ impl LogStart {
         }
         let configuration = Configuration::from(record.conf_state.as_ref()?);
         Some(LogStart { index: record.index, term: record.term, configuration, ..LogStart::default() })
+    }
+
+    /// Whether [`LogStart::peer_urls`] or [`LogStart::restore_members`] needs the data of this entry.
+    pub fn needs(entry: &Entry) -> bool {
+        let mut rest = &entry.data[..];
+        let mut fields = std::iter::from_fn(|| wire::take(&mut rest));
+        // Few entries are decoded. The method of a request of the v2 API has the number of the field `V2`.
+        let may_publish = [InternalRaftRequest::V2, InternalRaftRequest::CLUSTER_MEMBER_ATTR_SET];
+        let publishes = |logged: LoggedCommand| matches!(logged.command, Ok(Command::MemberAttributes { .. }));
+        entry.entry_type != EntryType::EntryNormal
+            || fields.any(|(field, _)| may_publish.contains(&field))
+                && LoggedCommand::decode(entry.data.clone()).is_ok_and(publishes)
     }
 
     /// The peer URLs of the members at this start, and those that the conf changes in `entries` name.

@@ -69,6 +69,10 @@ impl Probe for EventLog {
         process_stats::read().ok()
     }
 
+    fn follows_entries(&self) -> bool {
+        false
+    }
+
     fn memory(&self) -> Option<Memory> {
         cgroups::memory()
     }

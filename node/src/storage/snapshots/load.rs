@@ -27,9 +27,14 @@ use crate::{
 
 /// Bytes of a chunk, which is the unit of reads.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// Chunks to keep in memory. More than one is needed, because the pages of etcd's files are in no order.
+/// Chunks to keep in memory for a file of etcd, whose pages are in no order.
 const CHUNKS_KEPT: usize = 64;
-/// Chunks that are read at the same time, while the parser goes through the file in order.
+/// The same for a file of detcd: its size divided by [`KEPT_DIVISOR`], within these bounds. They add to the memory
+/// that a start needs.
+const OWN_CHUNKS_KEPT: RangeInclusive<usize> = 6..=24;
+const KEPT_DIVISOR: u64 = 16;
+/// Chunks that are read at the same time, while the parser goes through the file in order. They are at most a third of
+/// those that are kept, because two batches are under way.
 const CHUNKS_AHEAD: usize = 8;
 
 #[derive(Default)]
@@ -66,6 +71,8 @@ enum ParserStatus {
 /// The chunks of the file that are in memory.
 struct Chunks {
     file_bytes: u64,
+    /// How many are kept.
+    limit: usize,
     /// By offset.
     kept: BTreeMap<u64, Bytes>,
     /// Their offsets, the oldest chunk first.
@@ -155,6 +162,10 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
         ((parser, status), read, ()) = join3(parsing, reading, summing).await;
         let ParserStatus::Read(offset) = status.map_err(failure)? else { break };
         let chunks = &mut parser.chunks;
+        if parser.reader.transaction() == bbolt::TRANSACTION {
+            let share = (file_bytes / KEPT_DIVISOR / CHUNK_BYTES) as usize;
+            chunks.limit = share.clamp(*OWN_CHUNKS_KEPT.start(), *OWN_CHUNKS_KEPT.end());
+        }
         let is_in_order = last.is_some_and(|last| chunks.missing_after(last).next() == Some(offset));
         for (offset, chunk) in read.into_iter().flatten() {
             chunks.keep(offset, chunk);
@@ -165,7 +176,7 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
         }
         last = Some(offset);
         if is_in_order {
-            next.extend(chunks.missing_after(offset).take(CHUNKS_AHEAD));
+            next.extend(chunks.missing_after(offset).take(CHUNKS_AHEAD.min(chunks.limit / 3)));
         }
         sum.add_chunks(&chunks.kept, parser.reader.used_bytes());
     }
@@ -248,7 +259,13 @@ impl Parser {
         Parser {
             reader: Reader::new(file_bytes),
             builder: Builder::default(),
-            chunks: Chunks { file_bytes, kept: BTreeMap::new(), order: VecDeque::new(), needed: 0..=0 },
+            chunks: Chunks {
+                file_bytes,
+                limit: CHUNKS_KEPT,
+                kept: BTreeMap::new(),
+                order: VecDeque::new(),
+                needed: 0..=0,
+            },
             transaction: 0,
         }
     }
@@ -303,7 +320,7 @@ impl Chunks {
 
     /// Adds a chunk. If there are too many, drops the oldest that the requested slice does not need.
     fn keep(&mut self, offset: u64, chunk: Bytes) {
-        while self.order.len() >= CHUNKS_KEPT
+        while self.order.len() >= self.limit
             && let Some(at) = self.order.iter().position(|kept| !self.needed.contains(kept))
         {
             self.kept.remove(&self.order.remove(at).expect("it was just found"));

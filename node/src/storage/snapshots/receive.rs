@@ -93,7 +93,8 @@ impl Download {
 
     pub async fn discard(self, snapshots: &Snapshots) {
         let _ = snapshots.remove(&self.names[0]).await; // the next start removes what is left
-        background::discard(self.snapshot);
+        // The next download must find this memory free.
+        background::run(move || drop(self.snapshot)).await;
     }
 }
 

@@ -261,7 +261,7 @@ async fn a_member_that_refuses_its_log_leaves_temporary_files() {
     for path in [&segment, &temporary] {
         disk.open(path, Open::Create).await.unwrap().write_at(0, vec![1; 4096]).await.unwrap();
     }
-    let refusal = Storage::open(&config, disk.clone()).await.err().unwrap().to_string();
+    let refusal = Storage::open(&config, disk.clone(), &mut Default::default()).await.err().unwrap().to_string();
     assert!(refusal.contains("nothing was changed"), "{refusal}");
     assert!(disk.files.lock().contains_key(&temporary));
 }

@@ -18,6 +18,7 @@
 //!   than the number to keep.
 //!
 //! [`detcd_core::format::wal`] defines how records look. Snapshots are the business of `snapshots.rs`.
+mod read;
 mod replay;
 mod segment;
 
@@ -28,23 +29,22 @@ use std::{
     sync::Arc,
 };
 
-use bytes::Bytes;
 use detcd_core::{
     consensus::Entry,
-    format::wal::{self as format, Damage, HardState, Metadata},
+    format::wal::{self as format, HardState, Metadata},
     proto::raftpb,
     replica::{LogStart, Persist, Recovered, SnapshotRecord},
-    types::{Index, MemberId},
+    types::{Index, MemberId, Term},
 };
 
-pub use self::replay::Replay;
-use self::segment::Segment;
+use self::segment::{Segment, Tail};
+pub use self::{read::LogReader, replay::Replay};
 use crate::{
     error::Failure,
     long_work::background,
     metrics::Metrics,
     runtime::host::{Clock, Disk, File, Open},
-    storage::disk::{create_dir, failed, open_failed, read_whole},
+    storage::disk::{create_dir, failed},
 };
 
 /// Bytes of records without a requested fsync. When there are more, they are written anyway.
@@ -76,9 +76,8 @@ pub struct Wal {
     snapshot_index: Index,
     /// Bytes written since the last snapshot record.
     bytes_since_snapshot: u64,
-    /// After recovery: the last segment as it was read, and the offset at which its records end. `None` once
-    /// [`Wal::rewrite_tail`] has repaired it.
-    unrepaired_tail: Option<(Bytes, usize)>,
+    /// After recovery: the last segment. `None` once [`Wal::rewrite_tail`] has repaired it.
+    unrepaired_tail: Option<Tail>,
     pub sync_timer: Option<SyncTimer>,
 }
 
@@ -86,10 +85,27 @@ pub struct Wal {
 pub struct OpenedLog {
     pub wal: Wal,
     pub metadata: Metadata,
-    /// Without its snapshot.
+    /// Without its snapshot. Of a long log it has only the end.
     pub recovered: Recovered,
     /// The snapshot after which the log goes on.
     pub start: LogStart,
+    /// Of the entries between `start` and that end, see `replay.rs`.
+    outline: Vec<Entry>,
+    /// To read the same segments again.
+    pub again: LogReader,
+}
+
+impl OpenedLog {
+    /// The entries after the start and up to `last`, as far as they tell the terms and the members.
+    pub fn outline_until(&self, last: Index) -> Vec<Entry> {
+        self.outline.iter().chain(&self.recovered.entries).take_while(|entry| entry.index <= last.0).cloned().collect()
+    }
+
+    /// Whether the log has this entry, or begins right after it.
+    pub fn has(&self, index: Index, term: Term) -> bool {
+        let found = self.outline_until(index).last().map_or(self.start.term, |entry| Term(entry.term));
+        (self.start.index..=self.recovered.last()).contains(&index) && found == term
+    }
 }
 
 /// Measures the log's fsyncs for the metrics.
@@ -105,6 +121,8 @@ pub struct Sizes {
     pub segment: u64,
     /// The number of segments to keep, although some may be obsolete; 0 keeps all.
     pub segments_kept: usize,
+    /// Bytes of committed entries that a restart keeps in memory.
+    pub tail: u64,
 }
 
 /// A segment that the last append has started.
@@ -181,57 +199,45 @@ impl Wal {
             None => Some(0).filter(|_| !segments.is_empty()),
         };
         let Some(first) = first else { return Ok(None) };
-        let mut replay = Replay::default();
-        let (mut tail, mut read) = (None, 0);
-        for (at, (sequence, index)) in segments[first..].iter().copied().enumerate() {
-            if sequence != segments[first].0 + at as u64 {
-                return Err(invalid(format!("segment {} is missing", segments[first].0 + at as u64)));
-            }
-            let path = dir.join(format::segment_name(sequence, index));
-            let is_last = first + at + 1 == segments.len();
-            let how = if is_last { Open::Write } else { Open::Read };
-            let file = disk.open(&path, how).await.map_err(|error| open_failed(&path, error))?;
-            let mut bytes = Bytes::from(read_whole(&*file).await.map_err(|error| failed("read", &path, error))?);
-            let end;
-            (replay, bytes, end) = background::run(move || {
-                let end = replay.segment(&bytes, is_last);
-                (replay, bytes, end)
-            })
-            .await;
-            let end = end.map_err(|damage| damaged(&path, damage))?;
-            read += end as u64;
-            tail = is_last.then_some((file, bytes, end, path));
+        let needed = &segments[first..];
+        if let Some((missing, _)) = (needed[0].0..).zip(needed).find(|(expected, (found, _))| expected != found) {
+            return Err(invalid(format!("segment {missing} is missing")));
         }
-        let (file, bytes, end, path) = tail.expect("there is a last segment");
+        let reader = |last| LogReader::new(disk.clone(), dir, needed.to_vec(), last, sizes.tail);
+        let again = reader(Open::Read);
+        let mut reader = reader(Open::Write);
+        while reader.next().await?.is_some() {}
+        let LogReader { mut replay, bytes, tail, .. } = reader;
+        let tail = tail.expect("there is a last segment");
         let Some((metadata, recovered, start)) = replay.finish(start).map_err(invalid)? else { return Ok(None) };
-        let (sequence, _) = *segments.last().expect("there is a last segment");
+        let (sequence, first) = *segments.last().expect("there is a last segment");
         let wal = Wal {
             disk,
             dir: dir.to_owned(),
             sizes,
             metadata,
             writer: format::Writer::new(replay.crc),
-            file,
-            path,
+            file: tail.file.clone(),
+            path: dir.join(format::segment_name(sequence, first)),
             sequence,
-            offset: end as u64,
+            offset: tail.end as u64,
             buffer: Vec::new(),
             hard_state: recovered.hard_state,
             last: recovered.last(),
             segments: segments.into(),
             snapshot_index: start.index,
-            bytes_since_snapshot: read,
-            unrepaired_tail: Some((bytes, end)),
+            bytes_since_snapshot: bytes,
+            unrepaired_tail: Some(tail),
             sync_timer: None,
         };
-        Ok(Some(OpenedLog { wal, metadata, recovered, start }))
+        Ok(Some(OpenedLog { wal, metadata, recovered, start, outline: replay.into_outline(), again }))
     }
 
     /// Makes durable what [`Wal::open`] has read and prepares the log for appends, see [`Segment::rewrite_tail`].
     pub async fn rewrite_tail(&mut self) -> Result<(), Failure> {
-        let Some((bytes, end)) = self.unrepaired_tail.take() else { return Ok(()) };
+        let Some(tail) = self.unrepaired_tail.take() else { return Ok(()) };
         let (sequence, first) = *self.segments.back().expect("there is a last segment");
-        self.file = self.segment(sequence, first).rewrite_tail(&self.file, &bytes, end).await?;
+        self.file = self.segment(sequence, first).rewrite_tail(&tail).await?;
         Ok(())
     }
 
@@ -380,8 +386,4 @@ impl Wal {
         self.path = path;
         Ok(NewSegment { sequence, first })
     }
-}
-
-fn damaged(path: &Path, damage: Damage) -> Failure {
-    Failure::Damaged { path: path.to_owned(), offset: damage.offset as u64, reason: damage.reason }
 }

@@ -1,27 +1,58 @@
 //! Turns the records of the log's segments back into a log.
+//!
+//! Of a long log only the end stays in memory. Of the entries before it the *outline* remains: the first one of each
+//! term, and those that say who the members are.
+use std::{collections::VecDeque, ops::Range};
+
 use bytes::Bytes;
 use detcd_core::{
     consensus::Entry,
     format::wal::{Damage, HardState, Metadata, Reader, Record, WalSnapshot},
-    limits::LOG_TAIL_BYTES,
     replica::{LogStart as Start, Recovered},
     types::{Index, Term},
 };
 
-/// Invariant: the entries are contiguous, and the first one follows `before`.
+/// Bytes of memory that an entry takes beside its data: its value here and in the replica, and its frames.
+const ENTRY_BYTES: u64 = 256;
+
 #[derive(Default)]
 pub struct Replay {
     metadata: Option<Metadata>,
     hard_state: HardState,
-    /// `None` until a record says where the entries begin.
-    before: Option<LogStart>,
-    entries: Vec<Entry>,
+    log: Log,
     /// Every snapshot record that counts.
     snapshots: Vec<WalSnapshot>,
     /// The last snapshot record, while no commit index has reached it.
     pending: Option<PendingRecord>,
     pub crc: u32,
     read_any: bool,
+}
+
+/// Invariants: the entries are contiguous. The first one follows `before`, unless entries were released. Then the
+/// outline begins with the one that follows `before`, and there is at least one entry.
+#[derive(Default)]
+struct Log {
+    /// `None` until a record says where the entries begin.
+    before: Option<LogStart>,
+    outline: Vec<Entry>,
+    entries: VecDeque<Entry>,
+}
+
+/// Bytes of a segment. All offsets are those in the segment.
+pub struct Part {
+    pub bytes: Bytes,
+    /// Where the bytes begin, which is where a sector does.
+    pub offset: usize,
+    /// Where the next frame begins.
+    pub next: usize,
+    pub ends_file: bool,
+}
+
+pub enum Progress {
+    /// The next part must include this range, as far as the file has it. The next frame is at its start.
+    Needs(Range<usize>),
+    /// The records of the segment end at this offset.
+    EndsAt(usize),
 }
 
 /// The index right before the first entry.
@@ -41,41 +72,85 @@ struct PendingRecord {
     /// The offset of the record in the last segment, and the checksum up to there.
     position: Option<(usize, u32)>,
     /// The log before the record, if it is of another history.
-    replaced: Option<(Option<LogStart>, Vec<Entry>)>,
+    replaced: Option<Log>,
 }
 
 impl Replay {
-    /// Reads a segment and returns the offset at which its records end. The last segment ends at a torn record, or at a
-    /// snapshot record without its commit index.
+    /// Reads a whole segment and returns the offset at which its records end.
     pub fn segment(&mut self, bytes: &Bytes, is_last: bool) -> Result<usize, Damage> {
-        let mut reader = Reader::new(bytes, self.read_any.then_some(self.crc));
-        self.read_any = true;
-        loop {
-            let (offset, crc) = (reader.offset(), reader.crc());
-            match reader.read() {
-                Ok(Some(record)) => {
-                    let position = crc.filter(|_| is_last).map(|crc| (offset, crc));
-                    self.record(record, position).map_err(|reason| Damage { offset, torn: false, reason })?;
-                }
-                Ok(None) => break,
-                Err(damage) if damage.torn && is_last => break,
-                Err(damage) => return Err(damage),
-            }
+        match self.part(&Part { bytes: bytes.clone(), offset: 0, next: 0, ends_file: true }, is_last)? {
+            Progress::EndsAt(end) => Ok(end),
+            Progress::Needs(_) => unreachable!("nothing follows the end of a file"),
         }
-        self.crc = reader.crc().ok_or_else(|| Damage {
-            offset: 0,
-            torn: false,
-            reason: "the segment does not begin with its checksum".into(),
-        })?;
-        let Some((end, crc)) = self.pending.as_ref().and_then(|pending| pending.position) else {
-            return Ok(reader.offset());
-        };
-        self.crc = crc;
-        Ok(end)
     }
 
-    fn last(&self) -> Option<Index> {
-        self.entries.last().map(|entry| Index(entry.index)).or(self.before.map(|before| before.index))
+    /// Reads a part of a segment. The last segment ends at a torn record, or at a snapshot record without its commit
+    /// index.
+    pub(super) fn part(&mut self, part: &Part, is_last: bool) -> Result<Progress, Damage> {
+        let mut reader = Reader::at(&part.bytes, part.next - part.offset, self.read_any.then_some(self.crc));
+        let mut is_cut = false;
+        while !is_cut {
+            let offset = part.offset + reader.offset();
+            let position = reader.crc().filter(|_| is_last).map(|crc| (offset, crc));
+            match reader.read() {
+                Ok(Some(record)) => {
+                    self.record(record, position).map_err(|reason| Damage { offset, torn: false, reason })?;
+                }
+                _ if !part.ends_file && reader.extent() > part.bytes.len() => is_cut = true,
+                Ok(None) => break,
+                Err(damage) if damage.torn && is_last => break,
+                Err(damage) => return Err(Damage { offset, ..damage }),
+            }
+        }
+        self.read_any = reader.crc().is_some();
+        self.crc = reader.crc().unwrap_or_default();
+        let next = part.offset + reader.offset();
+        if is_cut {
+            return Ok(Progress::Needs(next..part.offset + reader.extent()));
+        }
+        if !self.read_any {
+            let reason = "the segment does not begin with its checksum".into();
+            return Err(Damage { offset: 0, torn: false, reason });
+        }
+        let Some((end, crc)) = self.pending.as_ref().and_then(|pending| pending.position) else {
+            return Ok(Progress::EndsAt(next));
+        };
+        self.crc = crc;
+        Ok(Progress::EndsAt(end))
+    }
+
+    /// Takes the oldest entries, so that about `kept_bytes` of memory remain. Only entries before the commit index are
+    /// released, because no later record can replace them.
+    pub fn release(&mut self, kept_bytes: u64) -> Vec<Entry> {
+        // The log may still go back to what it was before a pending record.
+        if self.pending.is_some() {
+            return Vec::new();
+        }
+        let Log { outline, entries, .. } = &mut self.log;
+        let mut bytes = 0;
+        let fits = |entry: &&Entry| {
+            bytes += entry.data.len() as u64 + ENTRY_BYTES;
+            bytes <= kept_bytes
+        };
+        let kept = entries.iter().rev().take_while(fits).count().max(1);
+        let committed = entries.partition_point(|entry| entry.index < self.hard_state.commit.0);
+        let count = committed.min(entries.len().saturating_sub(kept));
+        let released: Vec<_> = entries.drain(..count).collect();
+        for entry in &released {
+            // A slice would keep its whole part in memory.
+            if Start::needs(entry) {
+                outline.push(Entry { data: Bytes::copy_from_slice(&entry.data), ..entry.clone() });
+            } else if outline.last().is_none_or(|last| last.term != entry.term) {
+                outline.push(Entry { data: Bytes::new(), ..entry.clone() });
+            }
+        }
+        released
+    }
+
+    /// Takes the remaining entries, after the last segment.
+    pub fn release_all(&mut self) -> Vec<Entry> {
+        self.drop_pending();
+        std::mem::take(&mut self.log).entries.into()
     }
 
     fn record(&mut self, record: Record, position: Option<(usize, u32)>) -> Result<(), String> {
@@ -105,35 +180,32 @@ impl Replay {
         }
         let is_uncommitted = entry.index > self.hard_state.commit.0;
         let goes_back = |before: LogStart| before.is_inferred && is_uncommitted && entry.index <= before.index.0;
-        if self.before.is_none_or(goes_back) {
-            self.before = Some(LogStart { index: Index(entry.index.saturating_sub(1)), is_inferred: true });
-            self.entries.clear();
+        if self.log.before.is_none_or(goes_back) {
+            let before = LogStart { index: Index(entry.index.saturating_sub(1)), is_inferred: true };
+            self.log = Log { before: Some(before), ..Log::default() };
         }
-        let before = self.before.expect("set above").index;
-        let last = self.last().expect("set above");
-        if entry.index <= before.0 || entry.index > last.0 + 1 {
+        let floor = self.log.floor().expect("set above");
+        let last = self.log.last().expect("set above");
+        if entry.index <= floor.0 || entry.index > last.0 + 1 {
             return Err(format!("entry {} follows entry {last}", entry.index));
         }
         // An entry replaces an earlier one of the same index, and all that follow that one.
-        self.entries.truncate((entry.index - before.0) as usize - 1);
-        self.entries.push(entry);
+        self.log.entries.truncate((entry.index - floor.0) as usize - 1);
+        self.log.entries.push_back(entry);
         Ok(())
     }
 
     fn snapshot_record(&mut self, record: WalSnapshot, position: Option<(usize, u32)>) {
         self.drop_pending();
-        let known = self.before.and_then(|before| {
-            let at = record.index.0.checked_sub(before.index.0 + 1)?;
-            self.entries.get(at as usize).map(|entry| Term(entry.term))
-        });
+        let known = self.log.term(record.index);
         // In the first segment a snapshot record may be of an index before the first entry.
-        let of_before = self.last().is_none_or(|last| record.index < last) && known.is_none();
+        let of_before = self.log.last().is_none_or(|last| record.index < last) && known.is_none();
         let mut replaced = None;
-        let start = LogStart { index: record.index, is_inferred: false };
+        let before = Some(LogStart { index: record.index, is_inferred: false });
         if record.index == Index(0) {
-            self.before = Some(start);
+            self.log.before = before;
         } else if known != Some(record.term) && !of_before {
-            replaced = Some((self.before.replace(start), std::mem::take(&mut self.entries)));
+            replaced = Some(std::mem::replace(&mut self.log, Log { before, ..Log::default() }));
         }
         if record.index <= self.hard_state.commit {
             self.snapshots.push(record);
@@ -145,11 +217,12 @@ impl Replay {
     /// Ignores the pending record and restores the log before it.
     fn drop_pending(&mut self) {
         if let Some(replaced) = self.pending.take().and_then(|pending| pending.replaced) {
-            (self.before, self.entries) = replaced;
+            self.log = replaced;
         }
     }
 
-    /// The log after `start`, or without one, after the newest snapshot record that counts. `None` if there is no such record.
+    /// The log after `start`, or without one, after the newest snapshot record that counts. `None` if there is no such
+    /// record. If entries after that snapshot were released, the result begins after them.
     pub fn finish(&mut self, start: Option<Start>) -> Result<Option<(Metadata, Recovered, Start)>, String> {
         let metadata = self.metadata.ok_or("it has no record of the member's id")?;
         self.drop_pending();
@@ -163,36 +236,53 @@ impl Replay {
             None => confirmed.filter_map(Start::of_record).max_by_key(|start| start.index),
         };
         let Some(start) = found else { return Ok(None) };
-        let (index, term) = (start.index, start.term);
-        let mut entries = std::mem::take(&mut self.entries);
-        entries.retain(|entry| entry.index > index.0);
-        detach(&mut entries);
-        let first = entries.first().map_or(index.0 + 1, |entry| entry.index);
-        if first != index.0 + 1 {
-            return Err(format!("entries {} to {} are missing", index.0 + 1, first - 1));
+        let log = &mut self.log;
+        let next = start.index.0 + 1;
+        let first = log.outline.first().or(log.entries.front()).map_or(next, |entry| entry.index);
+        if first > next {
+            return Err(format!("entries {next} to {} are missing", first - 1));
         }
-        let terms = std::iter::once(term.0.max(1)).chain(entries.iter().map(|entry| entry.term));
-        if let Some((_, entry)) = terms.zip(&entries).find(|(before, entry)| entry.term < *before) {
+        let last_released = log.floor().and_then(|floor| Some((floor, log.term(floor)?)));
+        let before = last_released.filter(|(index, _)| *index > start.index).unwrap_or((start.index, start.term));
+        let mut entries = Vec::from(std::mem::take(&mut log.entries));
+        entries.retain(|entry| entry.index >= next);
+        log.outline.retain(|entry| entry.index >= next);
+        let all = || log.outline.iter().chain(&entries);
+        let terms = std::iter::once(start.term.0.max(1)).chain(all().map(|entry| entry.term));
+        if let Some((_, entry)) = terms.zip(all()).find(|(before, entry)| entry.term < *before) {
             return Err(format!("entry {} has a lower term than the one before it", entry.index));
         }
-        let recovered = Recovered { hard_state, before: (index, term), entries, ..Recovered::default() };
+        let recovered = Recovered { hard_state, before, entries, ..Recovered::default() };
         let (commit, last) = (hard_state.commit, recovered.last());
         if commit > last {
             return Err(format!("entry {commit} was committed, but the log ends at {last}"));
         }
         Ok(Some((metadata, recovered, start)))
     }
+
+    /// The outline of the entries between the snapshot and the result of [`Replay::finish`].
+    pub fn into_outline(self) -> Vec<Entry> {
+        self.log.outline
+    }
 }
 
-/// Copies the entries that stay in memory. Otherwise they would keep the whole segments in memory.
-fn detach(entries: &mut [Entry]) {
-    let mut bytes = 0;
-    for entry in entries.iter_mut().rev() {
-        bytes += entry.data.len() as u64;
-        if bytes > 2 * LOG_TAIL_BYTES {
-            break;
-        }
-        entry.data = Bytes::copy_from_slice(&entry.data);
+impl Log {
+    /// The index right before the first entry that is in memory.
+    fn floor(&self) -> Option<Index> {
+        self.entries.front().map(|entry| Index(entry.index - 1)).or(self.before.map(|before| before.index))
+    }
+
+    fn last(&self) -> Option<Index> {
+        self.entries.back().map(|entry| Index(entry.index)).or(self.before.map(|before| before.index))
+    }
+
+    /// The term of an entry, also of a released one.
+    fn term(&self, index: Index) -> Option<Term> {
+        let entry = match index.0.checked_sub(self.floor()?.0 + 1) {
+            Some(at) => self.entries.get(at as usize),
+            None => self.outline.iter().rfind(|entry| entry.index <= index.0),
+        };
+        entry.map(|entry| Term(entry.term))
     }
 }
 
@@ -289,6 +379,30 @@ mod tests {
             replay.segment(&next.into(), true).is_ok()
         };
         assert_eq!([follows(0, 1), follows(1, 1), follows(0, 5)], [true, false, false]);
+    }
+
+    #[test]
+    fn only_committed_entries_are_released_and_their_terms_stay_known() {
+        let of_term = |index, term| Entry { term, ..entry(index) };
+        let bytes = log(|writer, bytes| {
+            (4..=9).for_each(|index| writer.entry(bytes, &of_term(index, 3)));
+            writer.state(bytes, state(7));
+        });
+        let mut replay = Replay::default();
+        replay.segment(&bytes, false).unwrap();
+        assert_eq!(replay.release(5 * ENTRY_BYTES).len(), 4);
+        assert_eq!(replay.release(0), [5, 6].map(|index| of_term(index, 3)));
+        // A checkpoint of a released entry keeps the log, and an entry that is not committed can still be replaced.
+        let mut next = Vec::new();
+        let mut writer = Writer::new(replay.crc);
+        writer.begin(&mut next, Metadata { member: MemberId(1), cluster: ClusterId(2) }, Some(state(7)));
+        writer.snapshot(&mut next, &record(2));
+        writer.entry(&mut next, &of_term(8, 4));
+        replay.segment(&next.into(), true).unwrap();
+        let (_, recovered, start) = replay.finish(None).unwrap().unwrap();
+        assert_eq!((start.index, recovered.before), (Index(2), (Index(6), Term(3))));
+        assert_eq!(recovered.entries, [of_term(7, 3), of_term(8, 4)]);
+        assert_eq!(replay.into_outline(), [of_term(4, 3)]);
     }
 
     #[test]

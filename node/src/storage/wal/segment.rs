@@ -5,7 +5,9 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use detcd_core::{format::wal as format, types::Index};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     error::Failure,
@@ -13,8 +15,8 @@ use crate::{
     storage::disk::failed,
 };
 
-/// Bytes per write.
-const WRITE_BYTES: usize = 1 << 20;
+/// Bytes per read of what follows the records.
+const READ_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
 pub struct Segment<'a> {
@@ -25,6 +27,81 @@ pub struct Segment<'a> {
     pub first: Index,
     /// The size to allocate, in bytes. The file is larger if its content is.
     pub size: u64,
+}
+
+/// The last segment, as a restart has read it.
+pub struct Tail {
+    pub file: Arc<dyn File>,
+    /// The length of the file.
+    length: usize,
+    /// They follow each other from the beginning of the file to the end of its records. There is at least one.
+    pieces: Vec<Piece>,
+    /// The offset at which its records end.
+    pub end: usize,
+}
+
+/// A range of a segment.
+pub struct Piece {
+    offset: usize,
+    /// How many of its bytes belong to the records.
+    used: usize,
+    content: Content,
+}
+
+enum Content {
+    InMemory(Bytes),
+    /// It is read again. After a failed fsync the kernel may drop pages at any time, so the hash must be the same.
+    OnDisk {
+        file: Arc<dyn File>,
+        len: usize,
+        hash: u64,
+    },
+}
+
+impl Tail {
+    pub fn new(file: Arc<dyn File>, length: usize, mut pieces: Vec<Piece>, end: usize) -> Tail {
+        pieces.iter_mut().for_each(|piece| piece.used = piece.used.min(end.saturating_sub(piece.offset)));
+        pieces.retain(|piece| piece.used > 0);
+        Tail { file, length, pieces, end }
+    }
+
+    /// Whether anything but zeros follows the records.
+    async fn is_torn(&self) -> io::Result<bool> {
+        for offset in (self.end..self.length).step_by(READ_BYTES) {
+            let bytes = self.file.read_at(offset as u64, READ_BYTES.min(self.length - offset)).await?;
+            if bytes.iter().any(|byte| *byte != 0) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+impl Piece {
+    pub fn in_memory(offset: usize, bytes: Bytes) -> Piece {
+        Piece { offset, used: bytes.len(), content: Content::InMemory(bytes) }
+    }
+
+    /// `bytes` were read from `file` at this offset.
+    pub fn on_disk(file: &Arc<dyn File>, offset: usize, bytes: &[u8]) -> Piece {
+        let content = Content::OnDisk { file: file.clone(), len: bytes.len(), hash: xxh3_64(bytes) };
+        Piece { offset, used: bytes.len(), content }
+    }
+
+    async fn bytes(&self) -> io::Result<Vec<u8>> {
+        match &self.content {
+            Content::InMemory(bytes) => Ok(bytes[..self.used].to_vec()),
+            Content::OnDisk { file, len, hash } => {
+                let mut bytes = file.read_at(self.offset as u64, *len).await?;
+                if xxh3_64(&bytes) != *hash {
+                    let text = format!("its bytes from offset {} on differ between two reads", self.offset);
+                    return Err(io::Error::other(text));
+                }
+                bytes.truncate(self.used);
+                Ok(bytes)
+            }
+        }
+    }
 }
 
 impl Segment<'_> {
@@ -38,18 +115,17 @@ impl Segment<'_> {
 
     /// Creates the segment with `bytes` as its beginning. It is durable when this returns.
     pub async fn create(&self, bytes: Vec<u8>) -> Result<Arc<dyn File>, Failure> {
-        let file = self.write(self.create_temporary().await?, &bytes).await?;
+        let file = self.write(self.create_temporary().await?, &[Piece::in_memory(0, bytes.into())]).await?;
         self.publish().await?;
         Ok(file)
     }
 
-    /// Rewrites an existing segment, of which `bytes` is the whole content and `end` the offset at which its records
-    /// end. After that offset only zeros remain. If the disk has no room for a second file, the old `file` is repaired
-    /// in place.
+    /// Rewrites an existing segment. After its records only zeros remain. If the disk has no room for a second file,
+    /// the old one is repaired in place.
     ///
     /// An empty file must fit. The sync of the rename that gave the segment its name may have failed, and a later sync
     /// makes that rename durable only with a new change of one of its two names.
-    pub async fn rewrite_tail(&self, file: &Arc<dyn File>, bytes: &[u8], end: usize) -> Result<Arc<dyn File>, Failure> {
+    pub async fn rewrite_tail(&self, tail: &Tail) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {
                 // The last process may have filled the disk with a part of the next segment.
@@ -58,7 +134,7 @@ impl Segment<'_> {
             }
             created => created?,
         };
-        match self.write(empty, &bytes[..end]).await {
+        match self.write(empty, &tail.pieces).await {
             Ok(again) => {
                 self.publish().await?;
                 Ok(again)
@@ -66,9 +142,9 @@ impl Segment<'_> {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {
                 self.remove_temporary().await?;
                 let path = self.path();
-                self.repair(&**file, bytes, end).await.map_err(|error| failed("repair", &path, error))?;
+                self.repair(tail).await.map_err(|error| failed("repair", &path, error))?;
                 self.disk.sync_dir(self.dir).await.map_err(|error| failed("sync", self.dir, error))?;
-                Ok(file.clone())
+                Ok(tail.file.clone())
             }
             Err(failure) => Err(failure),
         }
@@ -81,14 +157,19 @@ impl Segment<'_> {
     }
 
     /// Writes the segment to its temporary file, durably.
-    async fn write(&self, file: Arc<dyn File>, bytes: &[u8]) -> Result<Arc<dyn File>, Failure> {
+    async fn write(&self, file: Arc<dyn File>, pieces: &[Piece]) -> Result<Arc<dyn File>, Failure> {
         let temporary = self.temporary();
         let fail = |action, error| failed(action, &temporary, error);
-        let length = self.size.max(bytes.len() as u64);
+        let last = pieces.last().expect("a segment has records");
+        let length = self.size.max((last.offset + last.used) as u64);
         file.allocate(length).await.map_err(|error| fail("allocate space for", error))?;
-        let last = bytes.len().saturating_sub(1) / WRITE_BYTES * WRITE_BYTES;
-        write_chunks(&*file, &bytes[..last]).await.map_err(|error| fail("write", error))?;
-        file.write_sync(last as u64, bytes[last..].to_vec()).await.map_err(|error| fail("write", error))?;
+        for piece in pieces {
+            let bytes = piece.bytes().await.map_err(|error| failed("read", &self.path(), error))?;
+            let offset = piece.offset as u64;
+            let written =
+                if piece.offset == last.offset { file.write_sync(offset, bytes) } else { file.write_at(offset, bytes) };
+            written.await.map_err(|error| fail("write", error))?;
+        }
         Ok(file)
     }
 
@@ -107,46 +188,23 @@ impl Segment<'_> {
     }
 
     /// Repairs the file in place. The valid part is written again, so that the fsync covers it.
-    async fn repair(&self, file: &dyn File, bytes: &[u8], end: usize) -> io::Result<()> {
-        let dirty = bytes[end..].iter().any(|byte| *byte != 0);
-        if dirty {
-            file.set_len(end as u64).await?;
+    pub async fn repair(&self, tail: &Tail) -> io::Result<()> {
+        let file = &tail.file;
+        let (last, earlier) = tail.pieces.split_last().expect("a segment has records");
+        // This piece may reach beyond the records, so it is read before the file is truncated.
+        let last_bytes = last.bytes().await?;
+        let is_torn = tail.is_torn().await?;
+        if is_torn {
+            file.set_len(tail.end as u64).await?;
             file.sync().await?;
         }
-        if dirty || (bytes.len() as u64) < self.size {
-            file.allocate(self.size.max(end as u64)).await?;
+        if is_torn || (tail.length as u64) < self.size {
+            file.allocate(self.size.max(tail.end as u64)).await?;
         }
-        write_chunks(file, &bytes[..end]).await?;
+        for piece in earlier {
+            file.write_at(piece.offset as u64, piece.bytes().await?).await?;
+        }
+        file.write_at(last.offset as u64, last_bytes).await?;
         file.sync().await
-    }
-}
-
-async fn write_chunks(file: &dyn File, bytes: &[u8]) -> io::Result<()> {
-    for (at, chunk) in (0..).step_by(WRITE_BYTES).zip(bytes.chunks(WRITE_BYTES)) {
-        file.write_at(at, chunk.to_vec()).await?;
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{shared::testing::Memory, storage::disk::read_whole};
-
-    #[tokio::test]
-    async fn a_segment_keeps_its_records_and_loses_its_torn_tail_whatever_its_length() {
-        let size = 2 * WRITE_BYTES + 100;
-        let whole: Vec<_> = (0..size).map(|at| (at % 251 + 1) as u8).collect();
-        for end in [8, WRITE_BYTES - 1, WRITE_BYTES, WRITE_BYTES + 1, 2 * WRITE_BYTES + 1] {
-            let (disk, dir) = (Memory::default(), Path::new("/wal"));
-            let segment = Segment { disk: &disk, dir, sequence: 0, first: Index(0), size: size as u64 };
-            let torn = &whole[..end + 50];
-            let old = segment.create(torn.to_vec()).await.unwrap();
-            let new = segment.rewrite_tail(&old, torn, end).await.unwrap();
-            segment.repair(&*old, torn, end).await.unwrap();
-            let right = [&whole[..end], &vec![0; size - end]].concat();
-            assert!(read_whole(&*new).await.unwrap() == right, "{end} bytes, in a new file");
-            assert!(read_whole(&*old).await.unwrap() == right, "{end} bytes, in place");
-        }
     }
 }

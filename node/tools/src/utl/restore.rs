@@ -51,9 +51,9 @@ pub const RESTORE: Command =
         text(
             "initial-cluster",
             "default=http://localhost:2380",
-            "all members, as NAME=PEER_URL with commas between them",
+            "all members, as NAME=PEER_URL and separated by commas",
         ),
-        text("initial-cluster-token", "etcd-cluster", "a word that tells this cluster from earlier ones"),
+        text("initial-cluster-token", "etcd-cluster", "token that distinguishes this cluster from earlier ones"),
         text("initial-advertise-peer-urls", "http://localhost:2380", "peer URLs of this member"),
         SKIP_HASH_CHECK,
         BUMP,
@@ -64,12 +64,13 @@ pub const RESTORE: Command =
 pub const RESTORE_CLUSTER: Command = command(
     "restore-cluster",
     "FILE --initial-cluster=NAME=PEER_URL,...",
-    "check a snapshot, and print the command that restores it on each machine\n\nWith --output-dir it makes all directories here.",
+    "check a snapshot, and print the command that restores it on each machine\n\n\
+     With --output-dir it makes all directories here.",
     restore_cluster,
 )
 .with(&[
-    text("initial-cluster", "", "all members, as NAME=PEER_URL with commas between them"),
-    text("initial-cluster-token", "", "a word that tells this cluster from earlier ones; the default is a new one"),
+    text("initial-cluster", "", "all members, as NAME=PEER_URL and separated by commas"),
+    text("initial-cluster-token", "", "token that distinguishes this cluster from earlier ones; by default a new one"),
     text("data-dir", "", "the data directory on the machines, for the printed commands"),
     text("output-dir", "", "make a directory NAME.etcd for each member in this one"),
     SKIP_HASH_CHECK,
@@ -232,7 +233,8 @@ impl Cluster {
         }
         let (mut rows, _) = Rows::load(&backend)?;
         if checks_hash && !backend.has_hash {
-            let advice = "the file is not of `snapshot save`; --skip-hash-check accepts a copy of member/snap/db, which may lack the last writes";
+            let advice = "`snapshot save` did not write this file; --skip-hash-check accepts a copy of \
+                          member/snap/db, which may lack the last writes";
             return Err(Error::failed("snapshot missing hash but --skip-hash-check=false").advise(advice));
         }
         let membership =
@@ -290,11 +292,7 @@ impl Cluster {
 
 /// A record without a key raises the revision, and the member compacts there when it starts.
 fn bump_revision(rows: &mut Rows, bump: i64) -> Result<()> {
-    let last = rows
-        .bucket(KEY)
-        .last_key_value()
-        .and_then(|(key, _)| RowKey::parse(key).ok())
-        .map(|(position, _)| position.main);
+    let last = rows.bucket(KEY).last_key().and_then(|key| RowKey::parse(key).ok()).map(|(position, _)| position.main);
     // Older versions of etcd may have removed the last record in a compaction.
     let compacted = rows.get(META, SCHEDULED_COMPACTION).and_then(|value| RowKey::parse_compaction(value).ok());
     let last = last.max(compacted.map(|revision| revision.0)).unwrap_or(0);

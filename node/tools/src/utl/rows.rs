@@ -1,12 +1,5 @@
 //! All rows of a backend in memory, to change some and write a new file.
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::Write,
-    ops::Bound::{Excluded, Unbounded},
-    os::unix::fs::FileExt,
-    path::Path,
-};
+use std::{collections::BTreeMap, fs::File, io::Write, os::unix::fs::FileExt, path::Path};
 
 use detcd_core::{
     format::bbolt::{self, CHECKSUM_PLACE, Totals, Writer},
@@ -23,7 +16,12 @@ use crate::{
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-pub type Bucket = BTreeMap<Box<[u8]>, Box<[u8]>>;
+/// Rows in the order of their keys. Each is a single allocation, so that they need less memory than a member's records.
+#[derive(Default)]
+pub struct Bucket(Vec<StoredRow>);
+
+/// The length of the key as two bytes, the key, and the value.
+struct StoredRow(Box<[u8]>);
 
 pub struct Rows(BTreeMap<&'static str, Bucket>);
 
@@ -32,9 +30,47 @@ pub struct Row<'a> {
     value: &'a [u8],
 }
 
+impl StoredRow {
+    fn new(key: &[u8], value: &[u8]) -> StoredRow {
+        let length = u16::try_from(key.len()).expect("a key of bbolt has at most 32 KiB");
+        StoredRow([&length.to_le_bytes(), key, value].concat().into())
+    }
+
+    fn row(&self) -> Row<'_> {
+        let (length, rest) = self.0.split_first_chunk().expect("a row begins with a length");
+        let (key, value) = rest.split_at(usize::from(u16::from_le_bytes(*length)));
+        Row { key, value }
+    }
+}
+
+impl Bucket {
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub fn remove(&mut self, key: &[u8]) {
+        if let Ok(at) = self.find(key) {
+            self.0.remove(at);
+        }
+    }
+
+    pub fn last_key(&self) -> Option<&[u8]> {
+        self.0.last().map(|last| last.row().key)
+    }
+
+    /// The place of the row, or the place where it belongs.
+    fn find(&self, key: &[u8]) -> std::result::Result<usize, usize> {
+        // A file has its rows in order, so most of them follow the last one.
+        match self.last_key() < Some(key) {
+            true => Err(self.0.len()),
+            false => self.0.binary_search_by(|stored| stored.row().key.cmp(key)),
+        }
+    }
+}
+
 impl Rows {
     pub fn load(backend: &Backend) -> Result<(Rows, Totals)> {
-        let mut rows = Rows(BUCKETS.iter().map(|name| (*name, Bucket::new())).collect());
+        let mut rows = Rows(BUCKETS.iter().map(|name| (*name, Bucket::default())).collect());
         let totals = backend.read(&mut |item| {
             let Item::Row { bucket, key, value } = item else { return Ok(()) };
             if bucket == KEY {
@@ -52,11 +88,16 @@ impl Rows {
     }
 
     pub fn get(&self, bucket: &str, key: &[u8]) -> Option<&[u8]> {
-        self.0[bucket].get(key).map(|value| &**value)
+        let bucket = &self.0[bucket];
+        bucket.find(key).ok().map(|at| bucket.0[at].row().value)
     }
 
     pub fn put(&mut self, bucket: &str, key: &[u8], value: &[u8]) {
-        self.bucket(bucket).insert(key.into(), value.into());
+        let bucket = self.bucket(bucket);
+        match bucket.find(key) {
+            Ok(at) => bucket.0[at] = StoredRow::new(key, value),
+            Err(at) => bucket.0.insert(at, StoredRow::new(key, value)),
+        }
     }
 
     /// Fills a new file, with detcd's checksum, and makes it durable.
@@ -87,8 +128,9 @@ impl bbolt::Source for &Rows {
     }
 
     fn rows<'a>(&'a self, bucket: &'static str, after: Option<&[u8]>) -> bbolt::Rows<'a, Row<'a>> {
-        let rows = self.0[bucket].range::<[u8], _>((after.map_or(Unbounded, Excluded), Unbounded));
-        Box::new(rows.map(|(key, value)| Row { key, value }))
+        let rows = &self.0[bucket].0;
+        let first = rows.partition_point(|stored| Some(stored.row().key) <= after);
+        Box::new(rows[first..].iter().map(StoredRow::row))
     }
 }
 

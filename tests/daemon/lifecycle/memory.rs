@@ -1,0 +1,190 @@
+//! What a member has accepted under a limit on its memory, it can load under that limit.
+use detcd_node::proto::etcdserverpb::{
+    CompactionRequest, HashKvRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,
+};
+use detcd_tests::support::{
+    Addresses, Cluster,
+    binaries::{detcd, etcd_is_under_test},
+    clients::{
+        calls::{kv, maintenance_of, make_leader, runtime},
+        conf_changes,
+    },
+    cluster::Member,
+    files, process, wait,
+};
+use std::{
+    fs,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+    process::Command,
+    thread::sleep,
+    time::Duration,
+};
+
+const KEYS: usize = 15_000;
+const VALUE_BYTES: usize = 10_000;
+const PUTS_PER_TXN: usize = 50;
+/// What a start or a transfer may need, relative to the running member.
+const RATIO_MAX: f64 = 1.15;
+
+/// No checkpoint is due because of the size of the log. The first member leads.
+fn start(binary: &Path, members: usize) -> Cluster {
+    let mut cluster = Cluster::prepare(binary, &Addresses::reserve(members));
+    cluster.members.iter_mut().for_each(|member| member.set("snapshot-count", "1000000"));
+    cluster.start_all();
+    if members > 1 {
+        runtime().block_on(make_leader(&cluster, 0));
+    }
+    cluster
+}
+
+/// Puts the keys, and with `compacts` frees their old versions on the way. Stops at the first error.
+fn write(member: &Member, keys: usize, compacts: bool) -> Result<(), tonic::Status> {
+    let put = |key: usize| {
+        let value = vec![key as u8 | 1; VALUE_BYTES].into();
+        let put = PutRequest { key: format!("{key:08}").into(), value, ..Default::default() };
+        RequestOp { request: Some(Request::RequestPut(put)) }
+    };
+    runtime().block_on(async {
+        let mut kv = kv(member.site()).await;
+        for (number, first) in (1..).zip((0..keys).step_by(PUTS_PER_TXN)) {
+            let success = (first..first + PUTS_PER_TXN).map(put).collect();
+            let answer = kv.txn(TxnRequest { success, ..Default::default() }).await?.into_inner();
+            if compacts && number % 6 == 0 {
+                let revision = answer.header.expect("a header").revision;
+                kv.compact(CompactionRequest { revision, physical: true }).await?;
+            }
+        }
+        Ok(())
+    })
+}
+
+/// The revision and the hash of its data.
+fn data(member: &Member) -> (i64, u32) {
+    member.catch_up();
+    let hashed = runtime().block_on(async { maintenance_of(member).await.hash_kv(HashKvRequest::default()).await });
+    let hashed = hashed.expect("a hash").into_inner();
+    (hashed.header.expect("a header").revision, hashed.hash)
+}
+
+/// A field of `/proc/PID/status`, in KiB.
+fn status(member: &mut Member, field: &str) -> f64 {
+    let text = fs::read_to_string(format!("/proc/{}/status", member.process_id())).expect("it runs");
+    let line = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':')).expect("the field exists");
+    line.trim_end_matches("kB").trim().parse().expect("a number")
+}
+
+/// Compares peaks of anonymous memory with that of a running member, and fails at the end with all that were too high.
+struct Peaks {
+    running: f64,
+    too_high: Vec<String>,
+}
+
+impl Peaks {
+    fn new(member: &mut Member) -> Peaks {
+        Peaks { running: status(member, "RssAnon"), too_high: Vec::new() }
+    }
+
+    /// Takes the peak since the member's start. The kernel keeps only that of all resident pages.
+    fn add(&mut self, member: &mut Member, what: &str) {
+        let ratio = (status(member, "VmHWM") - status(member, "RssFile")) / self.running;
+        let line = format!("{what}: {ratio:.2} times {} KiB", self.running);
+        println!("{line}");
+        self.too_high.extend((ratio > RATIO_MAX).then_some(line));
+    }
+
+    fn check(self) {
+        assert!(self.too_high.is_empty(), "{:#?}", self.too_high);
+    }
+}
+
+#[test]
+fn no_start_needs_much_more_memory_than_the_running_member() {
+    if etcd_is_under_test() {
+        return;
+    }
+    let mut cluster = start(&detcd(), 1);
+    let member = cluster.member(0);
+    write(member, KEYS, false).expect("the writes succeed");
+    let mut peaks = Peaks::new(member);
+    let mut restart = |member: &mut Member, end: fn(&mut Member), what: &str| {
+        let before = data(member);
+        end(member);
+        member.restart();
+        assert_eq!(data(member), before, "{what}");
+        peaks.add(member, what);
+    };
+    restart(member, Member::kill9, "from the log alone");
+    restart(member, |member| _ = member.stop(), "from a snapshot");
+    write(member, KEYS, true).expect("the writes succeed");
+    restart(member, Member::kill9, "from a snapshot, and a log that overwrites and compacts all keys");
+    peaks.check();
+}
+
+#[test]
+fn a_repair_and_a_backup_need_little_more_memory_than_the_running_member() {
+    if etcd_is_under_test() {
+        return;
+    }
+    let mut cluster = start(&detcd(), 2);
+    write(&cluster.members[0], KEYS, false).expect("the writes succeed");
+    let right = data(&cluster.members[1]);
+    let mut peaks = Peaks::new(cluster.member(1));
+    cluster.member(1).kill9();
+    // See `clear_refs` in proc(5).
+    fs::write(format!("/proc/{}/clear_refs", cluster.member(0).process_id()), "5").expect("the peak can be reset");
+    let mut source = Peaks::new(cluster.member(0));
+    fs::write(cluster.members[1].data_dir.join("member/repair"), "").expect("a repair can be ordered");
+    cluster.member(1).restart();
+    cluster.members[1].wait_logged("repaired this member");
+    assert_eq!(data(&cluster.members[1]), right);
+    peaks.add(cluster.member(1), "a repair");
+    let dir = files::temp_dir();
+    let mut save = Command::new(detcd());
+    save.args(["ctl", "--endpoints", &cluster.members[0].address.endpoint(), "snapshot", "save"]);
+    save.arg(dir.path().join("backup"));
+    assert_eq!(process::run(save, "", 4 * wait::BOUND).code, Some(0));
+    source.add(cluster.member(0), "sending snapshots to a peer and a client");
+    [peaks, source].into_iter().for_each(Peaks::check);
+}
+
+/// A script that starts the daemon in a namespace in which it finds a control group with this limit. The group consists
+/// of files in `dir`, so the kernel enforces nothing.
+fn with_limit(dir: &Path, bytes: usize) -> PathBuf {
+    let place = dir.display();
+    let mount = |name| format!("mount --bind {place}/{name} /proc/$$/{name}");
+    let mounts = ["cgroup", "mountinfo"].map(mount).join(" && ");
+    let run = format!("sh -c '{mounts} && exec \"$0\" \"$@\"' {} \"$@\"", detcd().display());
+    let files = [
+        ("cgroup", "0::/".to_owned()),
+        ("mountinfo", format!("30 24 0:26 / {place} rw - cgroup2 cgroup2 rw")),
+        ("memory.max", bytes.to_string()),
+        ("detcd", format!("#!/bin/sh\nexec unshare --map-root-user --mount {run}")),
+    ];
+    files.iter().for_each(|(name, text)| fs::write(dir.join(name), format!("{text}\n")).expect("a file"));
+    fs::set_permissions(dir.join("detcd"), fs::Permissions::from_mode(0o755)).expect("a script can be executable");
+    dir.join("detcd")
+}
+
+#[test]
+#[cfg_attr(no_namespaces, ignore = "needs user namespaces")]
+fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
+    if etcd_is_under_test() {
+        return;
+    }
+    let dir = files::temp_dir();
+    // The data takes half of it.
+    let binary = with_limit(dir.path(), KEYS * VALUE_BYTES);
+    let put = |member: &Member| runtime().block_on(conf_changes::put(&member.site(), "k", Vec::new()));
+
+    let alone = start(&binary, 1);
+    write(&alone.members[0], KEYS / 2, false).expect("the writes succeed");
+    sleep(Duration::from_secs(3));
+    put(&alone.members[0]).expect("a single member has room");
+
+    let pair = start(&binary, 2);
+    let is_full = |status: tonic::Status| status.message().contains("database space exceeded");
+    assert!(write(&pair.members[0], KEYS / 2, false).err().is_none_or(is_full));
+    wait::until("writes are rejected", || put(&pair.members[0]).is_err_and(is_full));
+    assert!(pair.members.iter().any(|member| member.log_text().contains("to load a leader's snapshot")));
+}
