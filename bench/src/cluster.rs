@@ -105,7 +105,22 @@ impl Cluster {
         let peer_ur_ls = vec![address.peer_url()];
         let added = MemberAddRequest { peer_ur_ls, is_learner: true };
         first.cluster.member_add(added).await.map_err(failed)?;
-        let reached = first.maintenance.status(StatusRequest {}).await.map_err(failed)?.into_inner().raft_applied_index;
+        self.run_learner(address).await
+    }
+
+    /// Kills a learner, and starts it again on its data after `meanwhile`. Returns as [`Cluster::add_learner`] does.
+    pub async fn restart_learner(
+        &self,
+        mut learner: Member,
+        meanwhile: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<(Duration, Member), Failure> {
+        learner.end(End::Kill).await?;
+        meanwhile.await?;
+        self.run_learner(learner.address.clone()).await
+    }
+
+    async fn run_learner(&self, address: Address) -> Result<(Duration, Member), Failure> {
+        let reached = applied(&self.members[0].endpoint()).await?;
         let mut all = self.addresses();
         all.members.push(address.clone());
         let begun = Instant::now();
@@ -151,6 +166,11 @@ impl Cluster {
         self.members.iter().map(|member| Endpoint::loopback(member.tls.port())).collect()
     }
 
+    /// The directory that has each member's data directory, under the member's name.
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
     pub fn pids(&self) -> Vec<u32> {
         self.members.iter().map(|member| member.process.id()).collect()
     }
@@ -193,6 +213,14 @@ pub struct Member {
 }
 
 impl Member {
+    pub fn name(&self) -> &str {
+        &self.address.name
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.process.id()
+    }
+
     fn endpoint(&self) -> Endpoint {
         Endpoint::loopback(self.address.client.port())
     }

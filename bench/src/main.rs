@@ -37,7 +37,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::{
     attack::burn,
     cli::Command,
-    commands::{compare, growth, hostile, large, simulation, turns},
+    commands::{compare, growth, hostile, large, peaks, simulation, turns},
 };
 
 // The clients share the machine with the servers, so their own cost should be low.
@@ -103,6 +103,7 @@ async fn dispatch(command: Command) -> Result<(), Failure> {
         Command::Load(options) => load::command(&options.plan, options.json).await,
         Command::Compare(options) => compare::command(&options).await,
         Command::Turns(options) => turns::command(&options).await,
+        Command::Large(options) if options.peaks => peaks::command(&options).await,
         Command::Large(options) => large::command(&options).await,
         Command::Growth(options) => growth::command(&options).await,
         Command::Hostile(options) => hostile::command(&options).await,

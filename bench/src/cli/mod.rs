@@ -57,6 +57,8 @@ pub struct CompareOptions {
 pub struct LargeOptions {
     pub competitors: Vec<Competitor>,
     pub rounds: usize,
+    /// Whether to measure the peaks of memory instead.
+    pub peaks: bool,
     /// The size of all values together, in megabytes.
     pub data_mb: u64,
     pub value_size: u32,
@@ -258,6 +260,9 @@ struct LargeArguments {
     /// Number of rounds; the table shows their medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
+    /// Measure only the peak memory of starts, transfers and tools, without a load; for binaries of detcd
+    #[arg(long)]
+    peaks: bool,
     /// Size of all values together, in megabytes
     #[arg(long, default_value_t = 2_000, value_name = "MB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     data_mb: u64,
@@ -449,9 +454,9 @@ impl TryFrom<LargeArguments> for LargeOptions {
 
     fn try_from(arguments: LargeArguments) -> Result<LargeOptions, Failure> {
         check_names(&arguments.competitors)?;
-        let LargeArguments { competitors, rounds, data_mb, value_size, clients, seconds, dir, out } = arguments;
+        let LargeArguments { competitors, rounds, peaks, data_mb, value_size, clients, seconds, dir, out } = arguments;
         let (rounds, dir) = (rounds as usize, dir.unwrap_or_else(std::env::temp_dir));
-        Ok(LargeOptions { competitors, rounds, data_mb, value_size, clients, seconds, dir, out })
+        Ok(LargeOptions { competitors, rounds, peaks, data_mb, value_size, clients, seconds, dir, out })
     }
 }
 

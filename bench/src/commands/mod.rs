@@ -4,5 +4,6 @@ pub mod compare;
 pub mod growth;
 pub mod hostile;
 pub mod large;
+pub mod peaks;
 pub mod simulation;
 pub mod turns;

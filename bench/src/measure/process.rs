@@ -80,6 +80,31 @@ impl Memory {
     }
 }
 
+/// The memory of one process that no file backs. The kernel cannot drop it, so a limit on memory must have room for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Anonymous {
+    pub bytes: u64,
+    /// Since the start of the process, or since [`Anonymous::forget_peak`].
+    pub bytes_max: u64,
+}
+
+impl Anonymous {
+    pub fn of(pid: u32) -> Result<Anonymous, Failure> {
+        let parse = |status: &str| {
+            let field = |name| parse_status_bytes(status, name);
+            // The kernel keeps only the peak of all resident pages. Those of files hardly change.
+            Some(Anonymous { bytes: field("RssAnon")?, bytes_max: field("VmHWM")?.saturating_sub(field("RssFile")?) })
+        };
+        Ok(read_all(&[pid], "status", parse)?[0])
+    }
+
+    /// See `clear_refs` in proc(5).
+    pub fn forget_peak(pid: u32) -> Result<(), Failure> {
+        let path = format!("/proc/{pid}/clear_refs");
+        fs::write(&path, "5").map_err(|error| Failure::Run(format!("cannot write {path}: {error}")))
+    }
+}
+
 fn read_all<T>(pids: &[u32], file: &str, parse: impl Fn(&str) -> Option<T>) -> Result<Vec<T>, Failure> {
     let read = |pid: &u32| {
         let path = format!("/proc/{pid}/{file}");
