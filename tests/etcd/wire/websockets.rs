@@ -88,7 +88,8 @@ impl Socket {
     }
 
     fn until_end(mut self) -> Vec<String> {
-        while self.receive() {}
+        let is_open = self.lines[0].contains(" 101 ");
+        while is_open && self.receive() {}
         self.lines
     }
 }
