@@ -290,7 +290,8 @@ impl Calls {
     pub fn render(&self, is_extensive: bool, out: &mut String) {
         let _ = writeln!(
             out,
-            "# HELP grpc_server_started_total Number of calls started.\n# TYPE grpc_server_started_total counter"
+            "# HELP grpc_server_started_total Counts the gRPC calls that have started.\n\
+             # TYPE grpc_server_started_total counter"
         );
         for (labels, started) in LABELS.iter().zip(&self.started) {
             let _ = writeln!(out, "grpc_server_started_total{{{labels}}} {}", started.load(Relaxed));
@@ -310,18 +311,20 @@ impl Calls {
                 let _ = writeln!(out, "{name}{{{labels}}} {}", value(index));
             }
         };
-        messages("grpc_server_msg_received_total", "Messages received from clients.", &received);
-        messages("grpc_server_msg_sent_total", "Messages sent to clients.", &sent);
+        messages("grpc_server_msg_received_total", "Counts the gRPC messages received from clients.", &received);
+        messages("grpc_server_msg_sent_total", "Counts the gRPC messages sent to clients.", &sent);
         if is_extensive {
             let name = "grpc_server_handling_seconds";
-            Histogram::<Handling>::render_head(name, "Duration of calls in seconds.", out);
+            let help = "Measures how long gRPC calls take. It is exported only with `--metrics=extensive`.";
+            Histogram::<Handling>::render_head(name, help, out);
             for (labels, handling) in LABELS.iter().zip(&self.handling) {
                 handling.render_series(name, labels, out);
             }
         }
         let _ = writeln!(
             out,
-            "# HELP grpc_server_handled_total Number of calls completed.\n# TYPE grpc_server_handled_total counter"
+            "# HELP grpc_server_handled_total Counts the gRPC calls that have ended, with any status code.\n\
+             # TYPE grpc_server_handled_total counter"
         );
         // As in etcd, every code has its series from the start. Otherwise `rate()` would miss the first error.
         for (labels, handled) in LABELS.iter().zip(&self.handled) {

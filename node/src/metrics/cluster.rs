@@ -42,7 +42,7 @@ impl Cluster {
 
     pub fn render(&self, own: MemberId, out: &mut String) {
         let name = "etcd_network_known_peers";
-        let help = "1 for each member of the cluster, also for this one, and 0 for each that was removed.";
+        let help = "Is 1 for each member of the cluster, including this one, and 0 for each removed member.";
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n");
         let members = self.membership.members().map(|member| (member.id, 1));
         for (id, value) in members.chain(self.membership.removed().map(|id| (id, 0))) {
@@ -52,7 +52,7 @@ impl Cluster {
             return;
         }
         let name = "etcd_debugging_server_alarms";
-        let help = "1 for each alarm that is raised, and 0 for each that was disarmed since the start.";
+        let help = "Is 1 for each active alarm, and 0 for each alarm that was disarmed since this member started.";
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n");
         for (Alarm { kind, member }, is_raised) in &self.alarms {
             let labels = format!("alarm_type=\"{}\",server_id=\"{member}\"", kind.name());

@@ -1,10 +1,13 @@
 //! The node's metrics, in Prometheus' text format and under etcd's names.
 //!
+//! `docs/reference/metrics.md` is generated from the help texts, so write each one as a sentence for an operator.
+//!
 //! May use `config` and `runtime`.
 mod calls;
 mod cluster;
 mod histogram;
 mod messages;
+mod numbers;
 mod operations;
 mod requests;
 mod snapshot_files;
@@ -321,98 +324,6 @@ impl Metrics {
         }
     }
 
-    fn numbers_of_the_cluster(&self) -> [Number<'_>; 19] {
-        [
-            ("etcd_server_has_leader", GAUGE, "1 if a leader is known, otherwise 0.", &self.has_leader),
-            ("etcd_server_is_leader", GAUGE, "1 if this member is the leader, otherwise 0.", &self.is_leader),
-            ("etcd_server_is_learner", GAUGE, "1 if this member is a learner, otherwise 0.", &self.is_learner),
-            ("etcd_server_leader_changes_seen_total", COUNTER, "Leader changes seen.", &self.leader_changes),
-            ("etcd_server_proposals_committed_total", GAUGE, "The commit index.", &self.committed),
-            ("etcd_server_proposals_applied_total", GAUGE, "The applied index.", &self.applied),
-            ("etcd_server_proposals_pending", GAUGE, "Requests that wait for consensus.", &self.pending),
-            ("etcd_server_proposals_failed_total", COUNTER, "Requests that failed.", &self.failed),
-            ("etcd_server_slow_read_indexes_total", COUNTER, "Reads that timed out.", &self.slow_reads),
-            ("etcd_server_read_indexes_failed_total", COUNTER, "Reads that failed otherwise.", &self.failed_reads),
-            (
-                "etcd_server_heartbeat_send_failures_total",
-                COUNTER,
-                "Heartbeats that this leader sent late.",
-                &self.late_heartbeats,
-            ),
-            (
-                "etcd_server_snapshot_apply_in_progress_total",
-                GAUGE,
-                "1 while a snapshot from the leader replaces the data, otherwise 0.",
-                &self.is_installing,
-            ),
-            ("etcd_server_learner_promote_successes", COUNTER, "Learners promoted.", &self.promoted_learners),
-            ("etcd_server_health_success", COUNTER, "Answers of /health that are good.", &self.healthy_answers),
-            ("etcd_server_health_failures", COUNTER, "Answers of /health that are bad.", &self.unhealthy_answers),
-            (
-                "etcd_network_client_grpc_received_bytes_total",
-                COUNTER,
-                "Bytes received from clients.",
-                &self.client_received_bytes,
-            ),
-            ("etcd_network_client_grpc_sent_bytes_total", COUNTER, "Bytes sent to clients.", &self.client_sent_bytes),
-            (
-                "etcd_server_slow_apply_total",
-                COUNTER,
-                "Steps of the main thread that took more than 100 ms.",
-                &self.slow_steps,
-            ),
-            ("detcd_peers_connected", GAUGE, "Peers from which this member has a stream.", &self.peers_connected),
-        ]
-    }
-
-    fn numbers_of_the_store(&self) -> [Number<'_>; 23] {
-        [
-            ("etcd_debugging_auth_revision", GAUGE, "The revision of the users and roles.", &self.auth_revision),
-            ("etcd_debugging_mvcc_current_revision", GAUGE, "The current revision of the store.", &self.revision),
-            ("etcd_debugging_mvcc_compact_revision", GAUGE, "The revision of the last compaction.", &self.compacted),
-            ("etcd_mvcc_db_total_size_in_bytes", GAUGE, "Bytes of all records and leases.", &self.store_bytes),
-            ("etcd_mvcc_db_total_size_in_use_in_bytes", GAUGE, "The same, as all of them are used.", &self.store_bytes),
-            ("etcd_server_quota_backend_bytes", GAUGE, "Bytes at which writes fail, or 0.", &self.quota_bytes),
-            ("etcd_debugging_mvcc_keys_total", GAUGE, "Keys that are not deleted.", &self.keys),
-            ("etcd_mvcc_put_total", COUNTER, "Keys put since the start, by all clients.", &self.puts),
-            ("etcd_mvcc_delete_total", COUNTER, "Keys deleted since the start, by all clients.", &self.deletes),
-            ("etcd_mvcc_range_total", COUNTER, "Ranges that this member has read for clients.", &self.ranges),
-            (
-                "etcd_mvcc_txn_total",
-                COUNTER,
-                "Requests of all clients that changed several keys, and transactions that this member has read.",
-                &self.txns,
-            ),
-            (
-                "etcd_debugging_mvcc_total_put_size_in_bytes",
-                GAUGE,
-                "Bytes of all keys and values put since the start.",
-                &self.put_bytes,
-            ),
-            ("etcd_debugging_mvcc_watcher_total", GAUGE, "Watches.", &self.watchers),
-            ("etcd_debugging_mvcc_watch_stream_total", GAUGE, "Streams with watches.", &self.watch_streams),
-            ("etcd_debugging_mvcc_events_total", COUNTER, "Events for watches.", &self.watch_events),
-            (
-                "etcd_debugging_mvcc_slow_watcher_total",
-                GAUGE,
-                "Watches that lag behind the store: they read its history, or their client reads too slowly.",
-                &self.slow_watches,
-            ),
-            (
-                "etcd_debugging_mvcc_pending_events_total",
-                GAUGE,
-                "Events that were made for watches, and wait until their client has room for them.",
-                &self.pending_events,
-            ),
-            ("etcd_debugging_lease_granted_total", COUNTER, "Leases granted.", &self.granted_leases),
-            ("etcd_debugging_lease_revoked_total", COUNTER, "Leases revoked or expired.", &self.revoked_leases),
-            ("etcd_debugging_lease_renewed_total", COUNTER, "Leases renewed by this leader.", &self.renewed_leases),
-            ("etcd_debugging_server_lease_expired_total", COUNTER, "Leases expired.", &self.expired_leases),
-            ("etcd_disk_wal_write_bytes_total", GAUGE, "Bytes written to the log.", &self.log_bytes),
-            ("promhttp_metric_handler_requests_in_flight", GAUGE, "Scrapes being served.", &self.scrapes_in_progress),
-        ]
-    }
-
     /// All metrics in Prometheus' text format.
     pub fn render(
         &self,
@@ -422,19 +333,17 @@ impl Metrics {
     ) -> String {
         self.scrapes_in_progress.fetch_add(1, Relaxed);
         let mut out = String::with_capacity(192 << 10);
-        for (name, kind, help, value) in self.numbers_of_the_cluster().into_iter().chain(self.numbers_of_the_store()) {
-            // The revision of the last compaction is -1 if there was none.
-            let value = value.load(Relaxed) as i64;
-            let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
-        }
-        let fsyncs = "Duration of the log's fsyncs in seconds.";
+        self.render_numbers(&mut out);
+        let fsyncs = "Measures how long the fsyncs of the WAL take.";
         self.fsync.render("etcd_disk_wal_fsync_duration_seconds", fsyncs, &mut out);
-        let commits =
-            "The same, because the log is the only file that clients wait for. etcd also waits for its backend.";
+        let commits = "Equals `etcd_disk_wal_fsync_duration_seconds`, because the WAL is the only file that \
+                       clients wait for. In etcd they also wait for commits of the backend.";
         self.fsync.render("etcd_disk_backend_commit_duration_seconds", commits, &mut out);
         self.cluster.lock().render(member, &mut out);
         traffic::render(member, &self.peers.lock(), &mut out);
-        let steps = "Duration of the main thread's steps in seconds. With --metrics=extensive, their processor time.";
+        let steps = "Measures the steps of the main thread, during which all requests wait. Most take less than 5 ms, \
+                     but large values and transactions take longer. With `--metrics=extensive` it counts only CPU \
+                     time, without the time spent waiting for a CPU.";
         self.driver_steps.render("detcd_driver_step_seconds", steps, &mut out);
         self.calls.render(self.is_extensive, &mut out);
         self.operations.render(&mut out);
@@ -444,9 +353,10 @@ impl Metrics {
         }
         let _ = write!(
             out,
-            "# HELP etcd_server_id The id of this member.\n# TYPE etcd_server_id gauge\n\
+            "# HELP etcd_server_id Is always 1. The label has this member's ID.\n\
+             # TYPE etcd_server_id gauge\n\
              etcd_server_id{{server_id=\"{member}\"}} 1\n\
-             # HELP etcd_server_version The compatible version of etcd.\n\
+             # HELP etcd_server_version Is always 1. The label has the etcd version that this member implements.\n\
              # TYPE etcd_server_version gauge\n\
              etcd_server_version{{server_version=\"{ETCD_VERSION}\"}} 1\n"
         );
@@ -454,7 +364,8 @@ impl Metrics {
             let minor = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
             let _ = write!(
                 out,
-                "# HELP etcd_cluster_version The version that all members support.\n# TYPE etcd_cluster_version gauge\n\
+                "# HELP etcd_cluster_version Is always 1. The label has the version that all members support.\n\
+                 # TYPE etcd_cluster_version gauge\n\
                  etcd_cluster_version{{cluster_version=\"{minor}\"}} 1\n"
             );
         }
@@ -466,9 +377,9 @@ impl Metrics {
     /// Metrics whose labels say what they are about.
     fn render_states(&self, out: &mut String) {
         self.requests.render(out);
-        let failures = "Requests of streams that could not be received.";
+        let failures = "Counts the failures to receive a client's next request on a watch or keep-alive stream.";
         self.failed_streams.render("etcd_network_server_stream_failures_total", failures, out);
-        let promotions = "Learners that this leader did not promote.";
+        let promotions = "Counts the requests to promote a learner that failed on this member as the leader.";
         self.failed_promotions.render("etcd_server_learner_promote_failures", promotions, out);
         let mut metric = |name: &str, kind: &str, help: &str, series: Vec<(String, u64)>| {
             if !series.is_empty() {
@@ -481,53 +392,56 @@ impl Metrics {
         let features = self.features.iter().map(|Feature { name, stage, is_enabled }| {
             (format!("name=\"{name}\",stage=\"{stage}\""), u64::from(*is_enabled))
         });
-        metric("etcd_server_feature_enabled", GAUGE, "1 for each feature that is on.", features.collect());
+        let help = "Is 1 for each feature gate that is on, and 0 for each that is off.";
+        metric("etcd_server_feature_enabled", GAUGE, help, features.collect());
         let checks = self.checks.lock();
         let labels = |[kind, name]: &[&str; 2]| format!("name=\"{name}\",type=\"{kind}\"");
         let last = checks.iter().map(|(check, checked)| (labels(check), u64::from(checked.is_good)));
-        metric("etcd_server_healthcheck", GAUGE, "1 for each check whose last result was good.", last.collect());
+        let help = "Is 1 for each check of `/livez` or `/readyz` that passed the last time, and otherwise 0.";
+        metric("etcd_server_healthcheck", GAUGE, help, last.collect());
         let counts = checks.iter().flat_map(|(check, checked)| {
             let counts =
                 [("success", checked.good), ("error", checked.bad)].into_iter().filter(|(_, count)| *count > 0);
             let [kind, name] = check;
             counts.map(move |(status, count)| (format!("name=\"{name}\",status=\"{status}\",type=\"{kind}\""), count))
         });
-        metric("etcd_server_healthchecks_total", COUNTER, "Results of checks.", counts.collect());
+        let help = "Counts the results of each check of `/livez` and `/readyz`.";
+        metric("etcd_server_healthchecks_total", COUNTER, help, counts.collect());
         // No scrape fails, but etcd has these series from its start.
         let scrapes = [(200, self.scrapes.load(Relaxed)), (500, 0), (503, 0)];
         let scrapes = scrapes.map(|(code, count)| (format!("code=\"{code}\""), count)).into();
-        metric("promhttp_metric_handler_requests_total", COUNTER, "Scrapes served before this one.", scrapes);
+        let help = "Counts the scrapes of `/metrics` before the current one.";
+        metric("promhttp_metric_handler_requests_total", COUNTER, help, scrapes);
     }
 }
 
 const GAUGE: &str = "gauge";
 const COUNTER: &str = "counter";
-/// A metric that is a single number: name, kind, description and value.
-type Number<'a> = (&'static str, &'static str, &'static str, &'a AtomicU64);
 
 fn render_process_stats(out: &mut String, process_stats: ProcessStats) {
     let mut metric = |name: &str, kind: &str, help: &str, value: f64| {
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n");
     };
-    metric("process_resident_memory_bytes", "gauge", "Resident memory in bytes.", process_stats.resident_bytes as f64);
+    let help = "Shows the resident memory (RSS) of the process.";
+    metric("process_resident_memory_bytes", "gauge", help, process_stats.resident_bytes as f64);
     for name in ["process_open_fds", "os_fd_used"] {
-        metric(name, "gauge", "Number of open file descriptors.", process_stats.open_files as f64);
+        metric(name, "gauge", "Shows how many file descriptors the process has open.", process_stats.open_files as f64);
     }
     for name in ["process_max_fds", "os_fd_limit"] {
-        metric(name, "gauge", "Maximum number of open file descriptors.", process_stats.files_max as f64);
+        metric(name, "gauge", "Shows how many file descriptors the process may open.", process_stats.files_max as f64);
     }
-    metric("process_cpu_seconds_total", "counter", "Processor time used in seconds.", process_stats.cpu_seconds);
-    metric("process_virtual_memory_bytes", GAUGE, "Virtual memory in bytes.", process_stats.virtual_bytes as f64);
+    let help = "Counts the CPU time that the process has used.";
+    metric("process_cpu_seconds_total", "counter", help, process_stats.cpu_seconds);
+    let help = "Shows the virtual memory of the process.";
+    metric("process_virtual_memory_bytes", GAUGE, help, process_stats.virtual_bytes as f64);
     let max = process_stats.virtual_bytes_max as f64;
-    metric("process_virtual_memory_max_bytes", GAUGE, "The limit on virtual memory in bytes.", max);
+    metric("process_virtual_memory_max_bytes", GAUGE, "Shows the limit on the virtual memory of the process.", max);
     let received = process_stats.received_bytes as f64;
-    metric("process_network_receive_bytes_total", COUNTER, "Bytes that this machine or container received.", received);
+    let help = "Counts the bytes that the whole machine or container has received over the network.";
+    metric("process_network_receive_bytes_total", COUNTER, help, received);
     let sent = process_stats.sent_bytes as f64;
-    metric("process_network_transmit_bytes_total", COUNTER, "Bytes that this machine or container sent.", sent);
-    metric(
-        "process_start_time_seconds",
-        "gauge",
-        "Start time of the process in seconds since the Unix epoch.",
-        process_stats.started,
-    );
+    let help = "Counts the bytes that the whole machine or container has sent over the network.";
+    metric("process_network_transmit_bytes_total", COUNTER, help, sent);
+    let help = "Shows when the process started, as a Unix time.";
+    metric("process_start_time_seconds", "gauge", help, process_stats.started);
 }

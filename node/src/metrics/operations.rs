@@ -60,18 +60,23 @@ pub struct Operations {
 impl Operations {
     pub fn render(&self, out: &mut String) {
         let ranges = "etcd_server_range_duration_seconds";
-        Histogram::<Ranges>::render_head(ranges, "Time to make the answer to a range, in seconds.", out);
+        let help = "Measures how long it takes to read a range and build the response.";
+        Histogram::<Ranges>::render_head(ranges, help, out);
         self.failed_ranges.render_series(ranges, "success=\"false\"", out);
         self.ranges.render_series(ranges, "success=\"true\"", out);
-        self.hashes.render("etcd_mvcc_hash_duration_seconds", "Duration of Hash calls in seconds.", out);
-        self.history_hashes.render("etcd_mvcc_hash_rev_duration_seconds", "Duration of HashKV calls in seconds.", out);
-        let read = "Time to send a snapshot of the data, in seconds.";
+        self.hashes.render("etcd_mvcc_hash_duration_seconds", "Measures how long `Hash` calls take.", out);
+        self.history_hashes.render(
+            "etcd_mvcc_hash_rev_duration_seconds",
+            "Measures how long `HashKV` calls take.",
+            out,
+        );
+        let read = "Measures how long it takes to send a snapshot to a client (a backup) or to a peer.";
         self.snapshots_read.render("etcd_disk_backend_snapshot_duration_seconds", read, out);
-        let saved = "Time to receive and store a snapshot, in seconds.";
+        let saved = "Measures how long it takes to receive a snapshot from the leader and store it.";
         self.snapshots_saved.render("etcd_snap_db_save_total_duration_seconds", saved, out);
-        let snap = "Duration of the fsyncs of .snap files in seconds.";
+        let snap = "Measures how long the fsyncs of `.snap` files take.";
         self.snap_syncs.render("etcd_snap_fsync_duration_seconds", snap, out);
-        let db = "Duration of the fsyncs of snapshots' data in seconds.";
+        let db = "Measures how long the fsyncs of a snapshot's database file take.";
         self.db_syncs.render("etcd_snap_db_fsync_duration_seconds", db, out);
     }
 }

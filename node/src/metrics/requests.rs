@@ -51,7 +51,8 @@ impl Requests {
 
     pub fn render(&self, out: &mut String) {
         let name = "etcd_server_client_requests_total";
-        let _ = write!(out, "# HELP {name} Requests by the version of the client's library.\n# TYPE {name} counter\n");
+        let help = "Counts the requests of clients, by the API version that their library reports.";
+        let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} counter\n");
         for Version { name: version, unary, streams } in &*self.0.read() {
             for (kind, count) in [("stream", streams), ("unary", unary)] {
                 let count = count.load(Relaxed);

@@ -85,14 +85,15 @@ impl Drop for Transfer<'_> {
 
 pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut String) {
     let name = "etcd_network_active_peers";
-    let _ =
-        write!(out, "# HELP {name} 1 for each member from which this one receives messages.\n# TYPE {name} gauge\n");
+    let help = "Is 1 for each peer from which this member has an open stream of Raft messages, and otherwise 0.";
+    let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n");
     for (id, traffic) in peers {
         let value = u8::from(traffic.is_active.load(Relaxed));
         let _ = writeln!(out, "{name}{{Local=\"{own}\",Remote=\"{id}\"}} {value}");
     }
     let name = "etcd_network_disconnected_peers_total";
-    let _ = write!(out, "# HELP {name} Streams from a peer that have ended.\n# TYPE {name} counter\n");
+    let help = "Counts how often the stream of Raft messages from a peer has closed.";
+    let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} counter\n");
     for (id, traffic) in peers {
         let count = traffic.disconnections.load(Relaxed);
         let _ = writeln!(out, "{name}{{Local=\"{own}\",Remote=\"{id}\"}} {count}");
@@ -103,20 +104,18 @@ pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut
             let _ = writeln!(out, "{name}{{{label}=\"{id}\"}} {}", value(traffic).load(Relaxed));
         }
     };
-    counter("etcd_network_peer_sent_bytes_total", "To", "Bytes sent to a peer.", |traffic| &traffic.sent_bytes);
-    counter("etcd_network_peer_received_bytes_total", "From", "Bytes received from a peer.", |traffic| {
-        &traffic.received_bytes
-    });
-    counter("etcd_network_peer_sent_failures_total", "To", "Messages to a peer that were dropped.", |traffic| {
-        &traffic.sent_failures
-    });
-    counter("etcd_network_peer_received_failures_total", "From", "Messages that could not be read.", |traffic| {
-        &traffic.received_failures
-    });
+    let help = "Counts the bytes sent to a peer.";
+    counter("etcd_network_peer_sent_bytes_total", "To", help, |traffic| &traffic.sent_bytes);
+    let help = "Counts the bytes received from a peer.";
+    counter("etcd_network_peer_received_bytes_total", "From", help, |traffic| &traffic.received_bytes);
+    let help = "Counts the Raft messages for a peer that were dropped instead of sent.";
+    counter("etcd_network_peer_sent_failures_total", "To", help, |traffic| &traffic.sent_failures);
+    let help = "Counts the messages from a peer that could not be decoded.";
+    counter("etcd_network_peer_received_failures_total", "From", help, |traffic| &traffic.received_failures);
     render_snapshots(peers, "send", "To", |traffic| &traffic.sent_snapshots, out);
     render_snapshots(peers, "receive", "From", |traffic| &traffic.received_snapshots, out);
     let name = "etcd_network_peer_round_trip_time_seconds";
-    Histogram::<RoundTrips>::render_head(name, "Time until a peer answers, in seconds.", out);
+    Histogram::<RoundTrips>::render_head(name, "Measures the round-trip time of probes to a peer.", out);
     for (id, traffic) in peers {
         traffic.round_trips.render_series(name, &format!("To=\"{id}\""), out);
     }
@@ -130,18 +129,23 @@ fn render_snapshots(
     snapshots: fn(&Traffic) -> &Snapshots,
     out: &mut String,
 ) {
-    let mut number = |end: &str, kind: &str, help: &str, value: fn(&Snapshots) -> &AtomicU64| {
+    let way = if direction == "send" { "to" } else { "from" };
+    let mut number = |end: &str, kind: &str, help: String, value: fn(&Snapshots) -> &AtomicU64| {
         let name = format!("etcd_network_snapshot_{direction}_{end}");
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
         for (id, traffic) in peers {
             let _ = writeln!(out, "{name}{{{label}=\"{id}\"}} {}", value(snapshots(traffic)).load(Relaxed));
         }
     };
-    number("success", "counter", "Snapshots that arrived.", |snapshots| &snapshots.delivered);
-    number("failures", "counter", "Snapshots that did not arrive.", |snapshots| &snapshots.failed);
-    number("inflights_total", "gauge", "Snapshots on their way.", |snapshots| &snapshots.in_progress);
+    let help = format!("Counts the snapshot transfers {way} a peer that succeeded.");
+    number("success", "counter", help, |snapshots| &snapshots.delivered);
+    let help = format!("Counts the snapshot transfers {way} a peer that failed.");
+    number("failures", "counter", help, |snapshots| &snapshots.failed);
+    let help = format!("Shows how many snapshot transfers {way} a peer are in progress.");
+    number("inflights_total", "gauge", help, |snapshots| &snapshots.in_progress);
     let name = format!("etcd_network_snapshot_{direction}_total_duration_seconds");
-    Histogram::<Transfers>::render_head(&name, "Time until a snapshot arrived, in seconds.", out);
+    let help = format!("Measures how long successful snapshot transfers {way} a peer take.");
+    Histogram::<Transfers>::render_head(&name, &help, out);
     for (id, traffic) in peers {
         snapshots(traffic).durations.render_series(&name, &format!("{label}=\"{id}\""), out);
     }

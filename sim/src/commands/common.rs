@@ -42,7 +42,7 @@ pub struct RunOptions {
 /// The options that change a run from a moment on.
 #[derive(clap::Args)]
 pub struct ForkOptions {
-    /// Leave out the fault with this ID, such as kill/3. `run --dry-run` lists the IDs. The option can be repeated
+    /// Leave out the fault with this ID, such as kill/3. Reports show the IDs. The option can be repeated
     #[arg(long, value_name = "FAULT", allow_hyphen_values = true)]
     pub without: Vec<String>,
     /// Apply --without and --interleaving only from this time on, such as 5.68s, so that the run stays the same until
