@@ -20,7 +20,6 @@ use std::{
 };
 
 use detcd_core::{
-    consensus::Message,
     event::NodeEvent,
     rare::{self, Rare},
     replica::{Answer, Input, LeaseRequest, LongCommand, Output, Persist, Proposal, Replica, Snapshot, Status, Work},
@@ -34,7 +33,7 @@ use crate::{
     error::{ExitReason, Failure},
     long_work::{background, fair_queue::Place, poll_again},
     metrics::Metrics,
-    peers::{Commits, Peers},
+    peers::Peers,
     runtime::host::{BoxFuture, Computation, Host, Sleep},
     shared::{
         inbox::{DriverInput, Handle, Newest, Reply},
@@ -54,6 +53,9 @@ const WRITE_BYTES: usize = 1 << 20;
 /// round.
 const WATCH_STEP_BYTES: usize = 16 << 10;
 
+/// Interval between two counts of the watches that lag behind. A count looks at every stream.
+const WATCH_COUNT_MS: u64 = 1_000;
+
 /// How long a removed member runs on after its last answers, so that they reach the clients before the process ends.
 const ANSWER_GRACE: Duration = Duration::from_millis(100);
 
@@ -64,6 +66,10 @@ pub trait Step: Send + 'static {
     fn status(&self) -> Status;
     /// See [`Replica::unfinished`].
     fn unfinished(&self) -> Option<Work>;
+    /// See [`Replica::slow_watches`]. Only metrics read it, so a stand-in without watches may leave it out.
+    fn slow_watches(&self) -> usize {
+        0
+    }
 }
 
 impl Step for Replica {
@@ -82,6 +88,10 @@ impl Step for Replica {
     fn unfinished(&self) -> Option<Work> {
         Replica::unfinished(self)
     }
+
+    fn slow_watches(&self) -> usize {
+        Replica::slow_watches(self)
+    }
 }
 
 enum Waiter {
@@ -97,7 +107,6 @@ pub struct Driver {
     host: Host,
     handle: Handle,
     peers: Peers,
-    commits: Commits,
     metrics: Arc<Metrics>,
     /// `None` while `writing` owns it.
     storage: Option<Storage>,
@@ -112,6 +121,7 @@ pub struct Driver {
     waiters: BTreeMap<Ticket, Waiter>,
     last_ticket: u64,
     streams: BTreeMap<StreamId, Arc<WatchQueue>>,
+    watches_counted: Millis,
     views: Views,
     /// As of the last call of [`Peers::follow`].
     membership: Arc<Membership>,
@@ -148,7 +158,6 @@ impl Driver {
             host,
             handle,
             peers,
-            commits: Commits::default(),
             metrics,
             log_bytes: storage.log_bytes(),
             storage: Some(storage),
@@ -159,6 +168,7 @@ impl Driver {
             waiters: BTreeMap::new(),
             last_ticket: 0,
             streams: BTreeMap::new(),
+            watches_counted: Millis(0),
             views: Views::default(),
             membership: Arc::default(),
             removal_seen: false,
@@ -195,8 +205,6 @@ impl Driver {
             poll_again::after_io(cx);
         }
         self.inbox_empty(cx);
-        let due = self.commits.poll_due(&*self.host.clock, cx);
-        self.send(due);
     }
 
     fn step(&mut self, input: Input) {
@@ -221,11 +229,10 @@ impl Driver {
                 let now = self.now();
                 self.step(Input::Tick { now });
                 self.begin_checkpoint(now);
+                self.count_watches(now);
             }
             DriverInput::Message(message) => {
                 self.note(message.received());
-                let due = self.commits.received(&message);
-                self.send(due);
                 self.step(Input::Message(message));
             }
             DriverInput::Unreachable(member) => self.step(Input::Unreachable(member)),
@@ -277,6 +284,14 @@ impl Driver {
                 self.exit.get_or_insert(ExitReason::Failed(failure));
             }
             DriverInput::Stop => self.step(Input::Stop),
+        }
+    }
+
+    fn count_watches(&mut self, now: Millis) {
+        if now.0.abs_diff(self.watches_counted.0) >= WATCH_COUNT_MS {
+            self.watches_counted = now;
+            let pending_events = self.streams.values().map(|updates| updates.events()).sum();
+            self.metrics.watches_counted(self.replica.slow_watches(), pending_events);
         }
     }
 
@@ -332,16 +347,12 @@ impl Driver {
         for output in outputs.drain(..) {
             match output {
                 Output::Note(event) => self.note(event),
-                Output::Send(mut message) => {
+                Output::Send(message) => {
                     self.note(message.sent());
                     if message.kind() == "heartbeat" {
                         self.metrics.heartbeat_sent(message.to(), message.term(), self.host.clock.now());
                     }
-                    if self.waiters.is_empty() && self.streams.is_empty() {
-                        message.say_nobody_waits();
-                    }
-                    let due = self.commits.send(message);
-                    self.send(due);
+                    self.peers.send(&message, || self.replica.status().term);
                 }
                 Output::Persist(persist) => self.unwritten.push(persist),
                 Output::Apply(command) => self.apply(command),
@@ -382,12 +393,6 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    fn send(&mut self, messages: impl IntoIterator<Item = Message>) {
-        for message in messages {
-            self.peers.send(&message, || self.replica.status().term);
-        }
-    }
-
     fn apply(&self, mut command: LongCommand) {
         let handle = self.handle.clone();
         let threads = self.host.threads.clone();
@@ -424,8 +429,6 @@ impl Driver {
         }
         let removes = self.membership.members().any(|member| membership.get(member.id).is_none());
         if removes && !std::mem::replace(&mut self.removal_seen, true) {
-            let due = self.commits.reset();
-            self.send(due);
             poll_again::after_io(cx);
             return;
         }

@@ -59,7 +59,6 @@ pub use self::{
     },
     join::{FoundCluster, ask_for_members, find_cluster, refuse_second_bootstrap},
     serve::{answer_while_starting, serve},
-    transport::commits::Commits,
 };
 use crate::{
     metrics::{Metrics, Traffic},

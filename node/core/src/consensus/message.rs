@@ -76,22 +76,6 @@ impl Message {
         self.0.msg_type == MessageType::MsgPropose
     }
 
-    /// Whether it is an append without entries, as a leader sends to announce a commit.
-    pub fn is_empty_append(&self) -> bool {
-        self.0.msg_type == MessageType::MsgAppend && self.0.entries.is_empty()
-    }
-
-    /// If this is an acknowledgement, it also says that no client of its sender waits for a commit.
-    pub fn say_nobody_waits(&mut self) {
-        if self.0.msg_type == MessageType::MsgAppendResponse && !self.0.reject {
-            self.0.context = Bytes::from_static(NOBODY_WAITS);
-        }
-    }
-
-    pub fn says_nobody_waits(&self) -> bool {
-        self.0.msg_type == MessageType::MsgAppendResponse && self.0.context == NOBODY_WAITS
-    }
-
     /// The message's type as events spell it.
     pub fn kind(&self) -> &'static str {
         match self.0.msg_type {
@@ -173,9 +157,6 @@ impl Message {
         self.0.from == 0 && self.0.to == 0 && self.0.msg_type == MessageType::MsgHeartbeat
     }
 }
-
-/// In the context of an acknowledgement, which neither raft-rs nor etcd sets or reads.
-const NOBODY_WAITS: &[u8] = b"n";
 
 /// Bytes of a message beside the data of its entries. Each of them may take 50 bytes of memory when it is decoded.
 const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;

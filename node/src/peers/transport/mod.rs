@@ -2,7 +2,6 @@
 //!
 //! May use `client` and `identity`.
 pub mod appends;
-pub mod commits;
 pub mod dial;
 pub mod outgoing;
 pub mod requests;
