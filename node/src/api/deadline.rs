@@ -1,4 +1,5 @@
-//! One request timeout for all steps of a call. Each step gives up after that time by itself, so only their sum needs a timer.
+//! One request timeout for all steps of a call. Each step gives up after that time by itself, so only their sum needs a
+//! timer.
 use std::{pin::Pin, time::Duration};
 
 use detcd_core::error::RequestError;
@@ -8,7 +9,7 @@ use super::Api;
 use crate::runtime::host::Clock;
 
 /// A call that has waited for less needs no timer, which most calls would only pay for.
-const NEGLIGIBLE: Duration = Duration::from_millis(10);
+pub const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
 pub struct Deadline<'a> {
     clock: &'a dyn Clock,
@@ -19,13 +20,18 @@ pub struct Deadline<'a> {
 impl Api {
     /// For a call that begins now.
     pub(super) fn deadline(&self) -> Deadline<'_> {
-        Deadline::new(&*self.host.clock, Duration::from_millis(self.overview.limits.request_timeout_ms))
+        self.deadline_since(self.host.clock.now())
+    }
+
+    pub(super) fn deadline_since(&self, began: Duration) -> Deadline<'_> {
+        let timeout = Duration::from_millis(self.overview.limits.request_timeout_ms);
+        Deadline { clock: &*self.host.clock, began, timeout }
     }
 }
 
 impl Deadline<'_> {
-    fn new(clock: &dyn Clock, timeout: Duration) -> Deadline<'_> {
-        Deadline { clock, began: clock.now(), timeout }
+    pub fn time_left(&self) -> Duration {
+        (self.began + self.timeout).saturating_sub(self.clock.now())
     }
 
     /// Fails with `late` if the call's time is over before this step is.

@@ -1,9 +1,9 @@
 //! Requests that only the leader can answer.
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use detcd_core::{error::RequestError, types::MemberId};
 
-use super::Api;
+use super::{Api, deadline::Deadline};
 use crate::peers::Leader;
 
 /// Interval between two attempts to find a leader.
@@ -16,8 +16,9 @@ impl Api {
     /// while no leader answers.
     ///
     /// The error of `there` is the leader's; `None` if that member could not be asked or does not lead.
-    pub async fn ask_leader<T, Here, There>(
+    pub(super) async fn ask_leader<T, Here, There>(
         &self,
+        deadline: &Deadline<'_>,
         here: impl Fn() -> Here,
         there: impl Fn(Leader, Duration) -> There,
     ) -> Result<T, RequestError>
@@ -25,18 +26,16 @@ impl Api {
         Here: Future<Output = Result<T, RequestError>>,
         There: Future<Output = Result<T, Option<RequestError>>>,
     {
-        let end = self.host.clock.now() + Duration::from_millis(self.overview.limits.request_timeout_ms);
-        let left = || end.saturating_sub(self.host.clock.now());
         loop {
             if [self.overview.member, MemberId(0)].contains(&self.overview.status().leader) {
-                match here().await {
+                match deadline.limit(pin!(here()), RequestError::Timeout).await {
                     Err(RequestError::NotLeader) => {}
                     answer => return answer,
                 }
             }
             let (id, membership) = (self.overview.status().leader, self.overview.membership());
             if let Some(member) = membership.get(id) {
-                match there(Leader { id, urls: member.peer_urls.clone() }, left()).await {
+                match there(Leader { id, urls: member.peer_urls.clone() }, deadline.time_left()).await {
                     // Another member may lead by now.
                     Err(None) => {}
                     Err(Some(error)) => return Err(error),
@@ -44,7 +43,7 @@ impl Api {
                 }
             }
             self.host.clock.sleep(RETRY).await;
-            if left().is_zero() {
+            if deadline.time_left().is_zero() {
                 let has_leader = self.overview.status().leader.0 != 0;
                 return Err(if has_leader { RequestError::Timeout } else { RequestError::NoLeader });
             }

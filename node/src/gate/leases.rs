@@ -35,19 +35,18 @@ pub struct ListedLease {
 }
 
 impl Gate {
-    /// Makes the call with `ask`, which finds the leader.
-    pub async fn call_lease<Asking: Future<Output = Result<LeaseState, RequestError>>>(
+    /// Checks that the caller may make this call, which only the leader can answer.
+    pub async fn admit_lease_call(
         &self,
         who: &Credentials,
         id: LeaseId,
         call: LeaseCall,
-        ask: impl FnOnce(AdmittedCall) -> Asking,
-    ) -> Result<LeaseState, RequestError> {
+    ) -> Result<AdmittedCall, RequestError> {
         if !self.handle.has_caught_up() || self.handle.auth().is_enabled() {
             let action = if call == LeaseCall::KeepAlive { Action::RenewLease(id) } else { Action::Inspect };
             Box::pin(self.admit_call(who, action)).await?;
         }
-        ask(AdmittedCall { id, call }).await
+        Ok(AdmittedCall { id, call })
     }
 
     /// The lease in the cluster's present state, if the rights of that same state let the caller read its keys.

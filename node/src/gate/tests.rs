@@ -23,7 +23,7 @@ use detcd_core::{
 
 use super::*;
 use crate::shared::{
-    inbox::{DriverInput, LeaseCall, LeaseState, Newest},
+    inbox::{DriverInput, LeaseCall, Newest},
     testing,
     tokens::simple,
 };
@@ -44,10 +44,10 @@ fn put(key: &'static str, lease: i64) -> Command {
 fn with_users() -> StateMachine {
     let mut state = StateMachine::default();
     for (lease, key) in (1..).zip(KEYS) {
-        apply(&mut state, Command::LeaseGrant { id: LeaseId(lease), ttl: 60 });
+        apply(&mut state, Command::LeaseGrant { id: LeaseId(lease), ttl: 60, ttl_min: None });
         apply(&mut state, put(key, lease));
     }
-    apply(&mut state, Command::LeaseGrant { id: LeaseId(4), ttl: 60 });
+    apply(&mut state, Command::LeaseGrant { id: LeaseId(4), ttl: 60, ttl_min: None });
     let mut change = |change| apply(&mut state, Command::Auth(change));
     for name in ["root", "ann"] {
         change(AuthChange::AddUser(pb::AuthUserAddRequest { name: name.into(), ..Default::default() }));
@@ -128,8 +128,7 @@ fn a_renewal_waits_for_a_long_command_only_if_the_preview_denies_it() {
             if has_caught_up {
                 member.gate.handle.set_caught_up();
             }
-            let ask = async |_| Ok(LeaseState { granted_ttl: 60, ttl_left: 60 });
-            member.run(member.gate.call_lease(&member.ann, LeaseId(lease), LeaseCall::KeepAlive, ask))
+            member.run(member.gate.admit_lease_call(&member.ann, LeaseId(lease), LeaseCall::KeepAlive))
         };
         assert_eq!([1, 2, 3, 4].map(renew), EXPECTED, "has caught up: {has_caught_up}");
     }

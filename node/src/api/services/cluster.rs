@@ -13,7 +13,7 @@ use detcd_core::{
 use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
-    api::{Api, grpc::status::status, trace},
+    api::{Api, deadline::Deadline, grpc::status::status, trace},
     config::parse_url,
     gate::Credentials,
     peers::{Leader, ask_to_promote},
@@ -32,13 +32,14 @@ impl Cluster for Api {
     async fn member_list(&self, request: Request<MemberListRequest>) -> Result<Response<MemberListResponse>, Status> {
         let who = self.credentials(request.metadata());
         let linearizable = request.into_inner().linearizable;
+        let deadline = self.deadline();
         let view = if linearizable {
             self.gate.read(&who, Action::Inspect).await
         } else {
             self.gate.view(&who, Action::Inspect).await
         };
         let view = view.map_err(status)?;
-        self.wait_for_durable_conf_changes().await?;
+        self.wait_for_durable_conf_changes(&deadline).await?;
         Ok(Response::new(MemberListResponse { header: self.plain_header(), members: members(&view.membership) }))
     }
 
@@ -105,15 +106,13 @@ impl Api {
 
     /// Waits until the applied conf changes cannot be lost any more. A client must not see a change before, for the
     /// same reason for which the change itself is not acknowledged before.
-    async fn wait_for_durable_conf_changes(&self) -> Result<(), Status> {
-        let begun = self.host.clock.now();
+    async fn wait_for_durable_conf_changes(&self, deadline: &Deadline<'_>) -> Result<(), Status> {
         loop {
             let replica::Status { conf_changes_are_durable, is_removal_unconfirmed, .. } = self.overview.status();
             if conf_changes_are_durable && !is_removal_unconfirmed {
                 return Ok(());
             }
-            if self.host.clock.now().saturating_sub(begun).as_millis() as u64 >= self.overview.limits.request_timeout_ms
-            {
+            if deadline.time_left().is_zero() {
                 return Err(status(RequestError::Timeout));
             }
             self.host.clock.sleep(DURABLE_CHECK).await;
@@ -132,6 +131,7 @@ impl Api {
 
     /// Promotes a learner. Only the leader knows whether the learner has caught up.
     async fn promote(&self, who: &Credentials, id: MemberId, trace: TraceId) -> Result<Vec<Member>, RequestError> {
+        let deadline = self.deadline();
         let root = &self.gate.admit_root(who).await?;
         let here = || async move {
             let promoted = self.gate.change(root, ConfChange::Promote(id), trace).await;
@@ -145,7 +145,7 @@ impl Api {
                 .map(convert)
                 .collect())
         };
-        self.ask_leader(here, there).await
+        self.ask_leader(&deadline, here, there).await
     }
 }
 

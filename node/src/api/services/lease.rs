@@ -29,6 +29,7 @@ use tonic_prost::ProstCodec;
 use crate::{
     api::{
         Api,
+        deadline::{Deadline, NEGLIGIBLE},
         grpc::{answer::Answer, status::status, unary, unary::Sending},
     },
     gate::{AdmittedCall, Credentials, ListedLease},
@@ -71,7 +72,8 @@ impl Api {
             "/etcdserverpb.Lease/LeaseTimeToLive" => self.lease_time_to_live(request).await,
             "/etcdserverpb.Lease/LeaseLeases" => self.lease_leases(request).await,
             "/etcdserverpb.Lease/LeaseKeepAlive" => {
-                let mut grpc = Grpc::new(ProstCodec::default()).accept_compressed(CompressionEncoding::Gzip);
+                let grpc = Grpc::new(ProstCodec::default()).accept_compressed(CompressionEncoding::Gzip);
+                let mut grpc = grpc.max_decoding_message_size(self.message_bytes_max);
                 return grpc.streaming(KeepAlive(self), request).await;
             }
             path => Err(Status::unimplemented(format!("unknown method {path}"))),
@@ -97,7 +99,9 @@ impl Api {
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
     ) -> Result<Response<Renewals>, Status> {
+        let called = self.host.clock.now();
         self.check_leader(request.metadata()).await?;
+        let opened = self.host.clock.now();
         let interruption = self.interruption(request.metadata()).shared();
         let call = Arc::new((self.clone(), self.credentials(request.metadata())));
         // What has arrived is answered before the member stops. The error comes after that.
@@ -112,7 +116,10 @@ impl Api {
             async move {
                 let (api, who) = &*call;
                 let request = request.inspect_err(|error| api.metrics.stream_failed("lease-keepalive", error))?;
-                api.keep_alive(who, LeaseId(request.id)).await
+                // A renewal that is there at once has waited for the first leader with its stream.
+                let now = api.host.clock.now();
+                let deadline = api.deadline_since(if now < opened + NEGLIGIBLE { called } else { now });
+                api.keep_alive(&deadline, who, LeaseId(request.id)).await
             }
         });
         let leader_lost = interruption.clone().then(async |error| {
@@ -146,8 +153,9 @@ impl Api {
         id: LeaseId,
         with_keys: bool,
     ) -> Result<(ResponseHeader, LeaseState, LeaseKeys), RequestError> {
+        let deadline = self.deadline();
         let listed = if with_keys { Some(self.gate.list_lease(who, id).await?) } else { None };
-        let state = self.call_lease(who, id, LeaseCall::TimeToLive).await?;
+        let state = self.call_lease(&deadline, who, id, LeaseCall::TimeToLive).await?;
         Ok(match listed {
             Some(ListedLease { revision, granted_ttl, keys }) => {
                 (self.header_at(revision), state.of_grant(granted_ttl), keys)
@@ -177,7 +185,8 @@ impl Api {
     ) -> Result<(ResponseHeader, LeaseId, i64), RequestError> {
         loop {
             let chosen = if id.0 == 0 { self.new_lease_id() } else { id };
-            match self.apply(who, Command::LeaseGrant { id: chosen, ttl }, trace).await {
+            let grant = Command::LeaseGrant { id: chosen, ttl, ttl_min: Some(self.lease_ttl_min) };
+            match self.apply(who, grant, trace).await {
                 // The client did not choose this id.
                 Err(RequestError::LeaseExists) if id.0 == 0 => {}
                 Ok((header, Outcome::LeaseGrant { id, ttl })) => return Ok((header, id, ttl)),
@@ -193,21 +202,37 @@ impl Api {
         LeaseId((hash_bytes(&number) >> 1).max(1) as i64)
     }
 
-    async fn keep_alive(&self, who: &Credentials, id: LeaseId) -> Result<LeaseKeepAliveResponse, Status> {
+    async fn keep_alive(
+        &self,
+        deadline: &Deadline<'_>,
+        who: &Credentials,
+        id: LeaseId,
+    ) -> Result<LeaseKeepAliveResponse, Status> {
         // The lease may be revoked right after the renewal, and a header of that moment could show the revision.
         let header = Some(self.present_header());
-        match self.call_lease(who, id, LeaseCall::KeepAlive).await {
+        match self.call_lease(deadline, who, id, LeaseCall::KeepAlive).await {
             Ok(LeaseState { granted_ttl: ttl, .. }) => Ok(LeaseKeepAliveResponse { header, id: id.0, ttl }),
             Err(RequestError::LeaseNotFound) => Ok(LeaseKeepAliveResponse { header, id: id.0, ttl: 0 }),
             Err(error) => Err(status(error)),
         }
     }
 
-    async fn call_lease(&self, who: &Credentials, id: LeaseId, call: LeaseCall) -> Result<LeaseState, RequestError> {
-        self.gate.call_lease(who, id, call, |admitted| self.ask_about_lease(admitted)).await
+    async fn call_lease(
+        &self,
+        deadline: &Deadline<'_>,
+        who: &Credentials,
+        id: LeaseId,
+        call: LeaseCall,
+    ) -> Result<LeaseState, RequestError> {
+        let admitted = deadline.limit(pin!(self.gate.admit_lease_call(who, id, call)), RequestError::Timeout).await?;
+        self.ask_about_lease(deadline, admitted).await
     }
 
-    async fn ask_about_lease(&self, admitted: AdmittedCall) -> Result<LeaseState, RequestError> {
+    async fn ask_about_lease(
+        &self,
+        deadline: &Deadline<'_>,
+        admitted: AdmittedCall,
+    ) -> Result<LeaseState, RequestError> {
         let (id, call) = admitted.parts();
         let here = || self.gate.call_lease_here(&admitted);
         let there = |leader: Leader, within| async move {
@@ -218,6 +243,6 @@ impl Api {
                 Either::Right(..) => Err(None),
             }
         };
-        self.ask_leader(here, there).await
+        self.ask_leader(deadline, here, there).await
     }
 }
