@@ -39,7 +39,7 @@ use crate::{
     },
     storage,
     storage::{
-        Storage,
+        CatchUp, Storage,
         checkpoint::Checkpoints,
         directory_id::{Beginning, DirectoryId, Identities},
     },
@@ -117,9 +117,11 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let metrics = Arc::new(Metrics::new(config));
     let (disk, clock) = (host.disk.clone(), host.clock.clone());
     let measured = Host { disk: Arc::new(MeasuredDisk { disk, clock, metrics: metrics.clone() }), ..host.clone() };
-    let opening = open(config, &measured, has_data);
+    let mut catch_up = CatchUp::new(host.probe.follows_entries());
+    let opening = open(config, &measured, has_data, &mut catch_up);
     let opened = peers::answer_while_starting(&mut peers, &host.clock, has_data, opening).await?;
-    let Opened { mut storage, metadata, recovered, remotes, identities } = opened;
+    let Opened { mut storage, metadata, mut recovered, remotes, identities } = opened;
+    let last_foreign = recovered.settle_foreign_entries(config.learners_max).or(catch_up.last_foreign);
     let membership = recovered.committed_membership(config.learners_max);
     check_member(config, metadata.member, &membership)?;
     check_learners(config, membership.members())?;
@@ -129,8 +131,8 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     let remembered = directory.remember(&identities, None, |_| false).await;
     remembered.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     log_identity(config, metadata);
-    host.probe.note(recovered.event());
-    let checkpoints = Checkpoints::new(config, host.clone(), storage.snapshots().clone());
+    catch_up.events(&recovered).into_iter().for_each(|event| host.probe.note(event));
+    let checkpoints = Checkpoints::new(config, host.clone(), storage.snapshots().clone(), last_foreign);
     let replica = Replica::new(replica_config(config, host, metadata), recovered);
     let handle = Handle::new(overview(config, host, metadata, &replica));
     repair::accept_orders(config, host, &handle.repair).await;
@@ -287,9 +289,9 @@ struct Opened {
 }
 
 /// Opens the data directory. Without data there, creates it for a new cluster or for a member that joins one.
-async fn open(config: &Config, host: &Host, has_data: bool) -> Result<Opened, Failure> {
+async fn open(config: &Config, host: &Host, has_data: bool, catch_up: &mut CatchUp) -> Result<Opened, Failure> {
     if has_data {
-        let (mut storage, metadata, mut recovered) = repair::open(config, host).await?;
+        let (mut storage, metadata, mut recovered) = repair::open(config, host, catch_up).await?;
         if config.force_new_cluster {
             remove_others(config, &mut storage, metadata, &mut recovered).await?;
         }
@@ -371,7 +373,7 @@ fn replica_config(config: &Config, host: &Host, metadata: Metadata) -> replica::
         cluster_version: CLUSTER_VERSION.to_owned(),
         heartbeat_ms: config.heartbeat_ms,
         election_ms: config.election_ms,
-        request_bytes_max: config.request_bytes_max,
+        request_bytes_max: config.request_bytes_accepted(),
         limits: config.limits,
         watch_progress_ms: config.watch_progress_ms,
         lease_checkpoint_ms: config.lease_checkpoint_ms,

@@ -16,6 +16,7 @@ use std::{future::pending, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::{
     error::RequestError,
+    lease,
     limits::GRPC_OVERHEAD_BYTES,
     replica,
     state_machine::{Response, command::Command},
@@ -69,6 +70,8 @@ pub struct Api {
     /// The user of this connection, by its certificate.
     pub certificate_name: Option<Arc<str>>,
     pub txn_ops_max: usize,
+    /// The shortest TTL of a lease that is granted through this member, in seconds.
+    pub lease_ttl_min: i64,
     /// The largest message of a client, in bytes.
     pub message_bytes_max: usize,
     /// See [`Config::quota_bytes`](crate::config::Config::quota_bytes).
@@ -118,7 +121,8 @@ impl Api {
             passwords: Passwords::new(config.long_reads.div_ceil(2)),
             certificate_name: None,
             txn_ops_max: config.txn_ops_max,
-            message_bytes_max: config.request_bytes_max + GRPC_OVERHEAD_BYTES,
+            lease_ttl_min: lease::ttl_min(config.heartbeat_ms, config.election_ms),
+            message_bytes_max: config.request_bytes_accepted() + GRPC_OVERHEAD_BYTES,
             quota_bytes: config.quota_bytes,
             metrics,
             host: host.clone(),

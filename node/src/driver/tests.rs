@@ -76,7 +76,7 @@ impl Node {
         let handle = testing::handle_of(replica.status(), replica.state_machine());
         let directory = DirectoryId::open(disk.clone(), &config.data_dir, 1, Beginning::Joined).await.unwrap();
         let (snapshots, metrics) = (storage.snapshots().clone(), Arc::<Metrics>::default());
-        let checkpoints = Checkpoints::new(&config, host.clone(), snapshots.clone());
+        let checkpoints = Checkpoints::new(&config, host.clone(), snapshots.clone(), None);
         let context =
             peers::Context::new(host.clone(), handle.clone(), &[], Arc::new(directory), snapshots, metrics.clone());
         let peers = Peers::new(context, config.heartbeat_ms);

@@ -25,6 +25,8 @@ pub struct Checkpoints {
     entries: Option<u64>,
     /// The cluster version in the last checkpoint since the start, if it did not fail.
     cluster_version: Option<Arc<str>>,
+    /// An entry that must not be applied again after a restart, because flags decide what it does.
+    last_foreign: Option<Index>,
     stage: Stage,
     /// After a failure no checkpoint begins before this time.
     retry_at: Millis,
@@ -39,13 +41,14 @@ enum Stage {
 }
 
 impl Checkpoints {
-    pub fn new(config: &Config, host: Host, snapshots: Snapshots) -> Checkpoints {
+    pub fn new(config: &Config, host: Host, snapshots: Snapshots, last_foreign: Option<Index>) -> Checkpoints {
         Checkpoints {
             host,
             snapshots,
             bytes: config.checkpoint_bytes,
             entries: config.checkpoint_entries,
             cluster_version: None,
+            last_foreign,
             stage: Stage::Idle,
             retry_at: Millis(0),
             retry_ms: config.limits.checkpoint_retry_ms,
@@ -62,6 +65,9 @@ impl Checkpoints {
         }
         // `db` still claims to be complete, from the last stop. Without this checkpoint, a copy of it would soon lack newer writes.
         if self.snapshots.claims_to_be_complete() {
+            return true;
+        }
+        if self.last_foreign.is_some_and(|index| in_use < index && index <= applied) {
             return true;
         }
         // An older etcd refuses a log that raises the cluster version beyond its own, even if a later entry lowers it again.
@@ -203,7 +209,7 @@ mod tests {
         let host = testing::host();
         let (mut snapshots, _) = Snapshots::open(host.disk.clone(), Path::new("/snap"), 5).await.unwrap();
         let config = Config { checkpoint_entries: Some(1), ..Config::new("n1", Path::new("/data")) };
-        let mut checkpoints = Checkpoints::new(&config, host.clone(), snapshots.clone());
+        let mut checkpoints = Checkpoints::new(&config, host.clone(), snapshots.clone(), None);
         let (at_5, at_7) = (testing::snapshot(5), testing::snapshot(7));
         assert!(checkpoints.is_due(0, &at_5.0, Millis(0)));
 
@@ -223,7 +229,8 @@ mod tests {
     async fn a_checkpoint_is_due_once_a_downgrade_has_lowered_the_cluster_version() {
         let host = testing::host();
         let (mut snapshots, _) = Snapshots::open(host.disk.clone(), Path::new("/snap"), 5).await.unwrap();
-        let mut checkpoints = Checkpoints::new(&Config::new("n1", Path::new("/data")), host.clone(), snapshots.clone());
+        let mut checkpoints =
+            Checkpoints::new(&Config::new("n1", Path::new("/data")), host.clone(), snapshots.clone(), None);
         let written = snapshots.write_checkpoint(testing::snapshot(5), Some(&*host.clock)).await.unwrap();
         assert!(snapshots.install_checkpoint(&written).await.unwrap());
         let mut at_7 = testing::snapshot(7).0;

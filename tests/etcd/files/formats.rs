@@ -64,7 +64,7 @@ pub fn state_machine(addresses: &Addresses, cluster_version: &str) -> StateMachi
     apply(&mut state_machine, publish);
     apply(&mut state_machine, Command::ClusterVersion { version: cluster_version.into() });
     for (id, ttl) in [(LEASE, 3_600), (NEGATIVE_LEASE, 7_200)] {
-        apply(&mut state_machine, Command::LeaseGrant { id, ttl });
+        apply(&mut state_machine, Command::LeaseGrant { id, ttl, ttl_min: None });
     }
     for round in 0..3 {
         for number in 0..400 {

@@ -1,8 +1,17 @@
-//! `--pre-vote=false` and `--max-learners`.
+//! `--pre-vote=false`, and the flags that could change what an entry does: `--max-learners` and `--election-timeout`.
 use detcd_tests::support::{
-    Addresses, Cluster, Kind, ReferenceEtcd, binaries::detcd, clients::auth::call, net::http::Site, wait,
+    Address, Addresses, Cluster, Kind, ReferenceEtcd,
+    binaries::detcd,
+    clients::{
+        auth::call,
+        calls::runtime,
+        conf_changes::{add, joining_variables, list, promote, until_done},
+    },
+    net::http::Site,
+    wait,
 };
 use serde_json::json;
+use std::path::Path;
 
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
@@ -71,4 +80,106 @@ fn another_limit_does_not_add_a_learner_that_etcd_has_refused() {
     member.set("max-learners", "2");
     member.restart();
     assert_eq!(count_members(&ours), Some(3));
+}
+
+/// Adds learners, all before the first one starts. Then starts and promotes them.
+fn grow(cluster: &mut Cluster, binary: &Path, addresses: &[Address], learners_max: &str) {
+    let first = [cluster.members[0].site()];
+    for address in addresses {
+        runtime().block_on(add(&first, &address.peer_url(), true)).expect("the learner is added");
+    }
+    for address in addresses {
+        let mut members = runtime().block_on(until_done(&first, list)).expect("a list");
+        for (number, member) in members.iter_mut().enumerate().filter(|(_, member)| member.name.is_empty()) {
+            member.name = format!("unstarted-{number}");
+        }
+        let own = members.iter().find(|member| member.peer_ur_ls == [address.peer_url()]).expect("it was added");
+        let member = cluster.add(address, &joining_variables(address, &members));
+        member.set_binary(binary);
+        member.set("max-learners", learners_max);
+        member.launch();
+        runtime().block_on(promote(&first, own.id)).expect("the learner is promoted");
+        member.wait_ready();
+    }
+}
+
+/// One member of etcd 3.6 with this `--max-learners`.
+fn etcd_alone(addresses: &Addresses, learners_max: &str) -> Cluster {
+    let first = Addresses { members: addresses.members[..1].to_vec() };
+    let mut cluster = Cluster::prepare(&ReferenceEtcd::find().etcd(), &first);
+    cluster.member(0).set("max-learners", learners_max);
+    cluster.member(0).set("strict-reconfig-check", "false");
+    cluster.start_all();
+    cluster
+}
+
+fn move_to_detcd(cluster: &mut Cluster, learners_max: &str) {
+    cluster.catch_up();
+    for member in &mut cluster.members {
+        member.stop();
+        member.set_binary(&detcd());
+        member.set("max-learners", learners_max);
+    }
+    cluster.start_all();
+}
+
+#[track_caller]
+fn assert_all_know_all(cluster: &Cluster) {
+    let mut expected: Vec<_> = cluster.members.iter().map(|member| (member.address.peer_url(), false)).collect();
+    expected.sort();
+    for member in &cluster.members {
+        let listed = runtime().block_on(until_done(&[member.site()], list)).expect("a list");
+        let mut listed: Vec<_> = listed.into_iter().map(|it| (it.peer_ur_ls.concat(), it.is_learner)).collect();
+        listed.sort();
+        assert_eq!(listed, expected, "the members that {} knows", member.address.name);
+    }
+}
+
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn a_member_that_joins_after_a_move_knows_the_learners_that_etcd_has_accepted() {
+    let addresses = Addresses::reserve(4);
+    let mut cluster = etcd_alone(&addresses, "2");
+    grow(&mut cluster, &ReferenceEtcd::find().etcd(), &addresses.members[1..3], "2");
+    move_to_detcd(&mut cluster, "1");
+    grow(&mut cluster, &detcd(), &addresses.members[3..], "1");
+    assert_all_know_all(&cluster);
+}
+
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn a_member_that_joins_after_a_move_does_not_know_a_learner_that_etcd_has_refused() {
+    let addresses = Addresses::reserve(3);
+    let mut cluster = etcd_alone(&addresses, "1");
+    let site = cluster.members[0].site();
+    let ports = [1, 2].map(|index| addresses.members[index].peer.port());
+    assert_eq!(ports.map(|port| add_learner(&site, port).is_ok()), [true, false]);
+    move_to_detcd(&mut cluster, "2");
+    grow(&mut cluster, &detcd(), &addresses.members[1..], "2");
+    assert_all_know_all(&cluster);
+}
+
+/// The shortest TTL is one and a half election timeouts.
+#[test]
+#[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
+fn another_election_timeout_changes_no_ttl_that_was_granted() {
+    let addresses = Addresses::reserve(2);
+    let mut cluster = etcd_alone(&addresses, "1");
+    move_to_detcd(&mut cluster, "1");
+    let member = cluster.member(0);
+    let site = member.site();
+    member.stop();
+    member.set("election-timeout", "40000");
+    member.restart();
+    let granted = call(&site, "", "lease/grant", json!({ "ID": 7, "TTL": 1 })).expect("a lease");
+    assert_eq!(granted["TTL"], "60");
+    member.kill9();
+    member.set("election-timeout", "1000");
+    member.restart();
+    let lease = call(&site, "", "lease/timetolive", json!({ "ID": 7 })).expect("an answer");
+    assert_eq!(lease["grantedTTL"], "60");
+    // etcd reads the entry, too.
+    member.kill9();
+    member.set_binary(&ReferenceEtcd::find().etcd());
+    member.restart();
 }

@@ -270,7 +270,7 @@ mod tests {
         fn new(old: &[(i64, i64)]) -> Leader {
             let mut leases = Leases::default();
             for (id, ttl) in old {
-                leases.grant(LeaseId(*id), *ttl).unwrap();
+                leases.grant(LeaseId(*id), *ttl, None).unwrap();
             }
             let mut deadlines = Deadlines::new(GAP_MAX, Some(CHECKPOINT));
             deadlines.tick(Millis(70_000));
@@ -279,7 +279,7 @@ mod tests {
         }
 
         fn grant(&mut self, id: i64, ttl: i64) {
-            self.leases.grant(LeaseId(id), ttl).unwrap();
+            self.leases.grant(LeaseId(id), ttl, None).unwrap();
             self.deadlines.applied(LeaseId(id), RequestId(0), true, &self.leases);
         }
 

@@ -20,6 +20,12 @@ use crate::{
 /// The size of a lease without its keys, as etcd estimates it.
 pub const LEASE_BYTES: u64 = 64;
 
+/// The shortest TTL that a member grants, in seconds: one and a half election timeouts, as in etcd's `NewServer`.
+pub fn ttl_min(heartbeat_ms: u64, election_ms: u64) -> i64 {
+    let election_ticks = (election_ms / heartbeat_ms).max(2);
+    (3 * election_ticks / 2 * heartbeat_ms).div_ceil(1_000) as i64
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
     /// The time to live that was granted, in seconds.
@@ -37,7 +43,7 @@ image_by!(for OrdSet<Key>, |keys, out| out.list(keys.len(), keys), |bytes| bytes
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
-    /// The shortest time to live that this member grants, in seconds.
+    /// The shortest TTL for a grant whose entry names none, in seconds.
     ttl_min: i64,
 }
 
@@ -79,24 +85,24 @@ impl Leases {
         if id == LeaseId(0) || self.by_id.contains_key(&id) { Ok(()) } else { Err(RequestError::LeaseNotFound) }
     }
 
-    /// Sets the shortest time to live, in seconds. It follows from the election timeout, so all members have the same.
+    /// Sets this member's own [`ttl_min`], which holds for the grants that etcd or an earlier release has written.
     pub fn set_ttl_min(&mut self, ttl_min: i64) {
         self.ttl_min = ttl_min;
     }
 
-    /// Creates a lease. Returns its time to live, which is longer than `ttl` if that is too short.
-    pub fn grant(&mut self, id: LeaseId, ttl: i64) -> Result<i64, RequestError> {
+    /// Creates a lease. Returns its TTL, which is `ttl_min` if `ttl` is shorter.
+    pub fn grant(&mut self, id: LeaseId, ttl: i64, ttl_min: Option<i64>) -> Result<i64, RequestError> {
         if id == LeaseId(0) {
             // As in etcd, whose server replaces 0 by an id before it replicates the grant.
             return Err(RequestError::LeaseNotFound);
         }
+        let ttl = ttl.max(ttl_min.unwrap_or(self.ttl_min));
         if ttl > LEASE_TTL_MAX {
             return Err(RequestError::LeaseTtlTooLarge);
         }
         if self.by_id.contains_key(&id) {
             return Err(RequestError::LeaseExists);
         }
-        let ttl = ttl.max(self.ttl_min);
         self.restore(id, ttl, 0);
         Ok(ttl)
     }
@@ -167,7 +173,7 @@ mod tests {
         // The keys a and c name the lease, but are not attached.
         for (leaving, staying) in [("d", "bef"), ("abcd", "ef"), ("bdef", ""), ("ac", "bdef"), ("cdef", "b")] {
             let mut leases = Leases::default();
-            leases.grant(LeaseId(1), 1).unwrap();
+            leases.grant(LeaseId(1), 1, None).unwrap();
             b"bdef".iter().for_each(|key| leases.attach(&[*key], LeaseId(1)));
             leases.detach(leaving.as_bytes().chunks(1).map(|key| (LeaseId(1), key)));
             assert!(leases.get(LeaseId(1)).unwrap().keys.iter().map(|key| key[0]).eq(staying.bytes()), "{leaving}");
@@ -179,7 +185,7 @@ mod tests {
         let ids = [1, 5, i64::MAX, i64::MIN, -7, -1].map(LeaseId);
         let mut leases = Leases::default();
         for id in ids.iter().rev() {
-            leases.grant(*id, 1).unwrap();
+            leases.grant(*id, 1, None).unwrap();
         }
         let after = |id| leases.after(id).map(|(id, _)| id).collect::<Vec<_>>();
         assert_eq!(after(None), ids);

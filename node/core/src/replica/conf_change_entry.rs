@@ -56,14 +56,22 @@ pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Optio
     entry
 }
 
-/// Gives this member's limit to etcd's addition of a learner, so that another `--max-learners` does not change the decision later.
-pub fn add_missing_limit(entry: &mut Entry, limit: usize) {
-    if entry.entry_type == EntryType::EntryConfChange
-        && learners_max(&entry.data).is_none()
-        && let Ok((request, ConfChange::Add(member))) = decode(&entry.data)
-        && member.is_learner
-    {
-        entry.data = encode_within(ConfChange::Add(member), request, Some(limit)).data;
+/// Gives this member's limit to etcd's addition of a learner, so that another `--max-learners` does not change the
+/// decision later. Returns whether the entry was such an addition.
+pub fn add_missing_limit(entry: &mut Entry, limit: usize) -> bool {
+    let Some((request, member)) = addition_without_limit(entry) else { return false };
+    entry.data = encode_within(ConfChange::Add(member), request, Some(limit)).data;
+    true
+}
+
+/// The request and the new member, if the entry adds a learner and names no limit.
+pub fn addition_without_limit(entry: &Entry) -> Option<(RequestId, Member)> {
+    if entry.entry_type != EntryType::EntryConfChange || learners_max(&entry.data).is_some() {
+        return None;
+    }
+    match decode(&entry.data) {
+        Ok((request, ConfChange::Add(member))) if member.is_learner => Some((request, member)),
+        _ => None,
     }
 }
 

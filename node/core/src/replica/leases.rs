@@ -310,7 +310,7 @@ impl Replica {
         let mut revoked = BTreeSet::new();
         let mut granted = BTreeSet::new();
         for data in self.consensus.commands_after(self.state_machine.applied()) {
-            let LeaseFields { grant, revoke } = LeaseFields::decode(data).unwrap_or_default();
+            let LeaseFields { grant, revoke, .. } = LeaseFields::decode(data).unwrap_or_default();
             revoked.extend(revoke.map(|revoke| revoke.id));
             granted.extend(grant.filter(|grant| revoked.contains(&grant.id)).map(|grant| LeaseId(grant.id)));
         }

@@ -13,6 +13,7 @@
 mod apply;
 mod conf_change_entry;
 mod conf_changes;
+mod foreign_entries;
 mod io;
 mod leases;
 mod long_commands;
@@ -27,14 +28,15 @@ use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
 
-use self::{
-    conf_changes::AppliedConfChange, leases::LeaseLeader, long_commands::Previews, proposals::Proposals, reads::Reads,
-    shutdown::Shutdown, transfers::PendingTransfer,
-};
 pub use self::{
+    apply::apply_recovered,
     io::{Answer, Halt, Input, LeaseRequest, Output, Peers, Proposal, Status, Work},
     members_at_start::{LogStart, MembersError, SnapshotFileError},
     start::{Config, Recovered, bootstrap_log},
+};
+use self::{
+    conf_changes::AppliedConfChange, leases::LeaseLeader, long_commands::Previews, proposals::Proposals, reads::Reads,
+    shutdown::Shutdown, transfers::PendingTransfer,
 };
 use crate::{
     consensus::{Consensus, Effect, Message, ReadyWork, Start, Timing},
@@ -254,6 +256,11 @@ impl Replica {
             conf_changes_are_durable: self.consensus.conf_changes_are_durable(),
             is_removal_unconfirmed: self.consensus.is_removal_unconfirmed(),
         }
+    }
+
+    /// See [`WatchHub::count_slow`].
+    pub fn slow_watches(&self) -> usize {
+        self.watch_hub.count_slow(&self.state_machine.store)
     }
 
     /// The work that the last step left for the next one, to keep steps short. If there is some, step with

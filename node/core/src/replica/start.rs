@@ -6,7 +6,7 @@ use crate::{
     consensus::hash_entry,
     event::{Members, NodeEvent},
     format::wal::HardState,
-    image,
+    image, lease,
     limits::Limits,
     state_machine::{
         StateMachine,
@@ -63,9 +63,8 @@ impl Config {
         (self.election_ms / self.heartbeat_ms).max(2)
     }
 
-    /// The shortest time to live of a lease, in seconds: one and a half election timeouts, as in etcd.
     pub(super) fn lease_ttl_min(&self) -> i64 {
-        (3 * self.election_ticks() / 2 * self.heartbeat_ms).div_ceil(1_000) as i64
+        lease::ttl_min(self.heartbeat_ms, self.election_ms)
     }
 
     /// How long a removed member stays if it cannot tell whether the others know of the removal.

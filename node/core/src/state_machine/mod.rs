@@ -295,8 +295,8 @@ impl StateMachine {
                 digest.number(revision.0 as u64);
                 Ok(Response::Done)
             }
-            Command::LeaseGrant { id, ttl } => {
-                let granted = self.leases.grant(id, ttl)?;
+            Command::LeaseGrant { id, ttl, ttl_min } => {
+                let granted = self.leases.grant(id, ttl, ttl_min)?;
                 digest.number(id.0 as u64).number(ttl as u64);
                 Ok(Response::LeaseGrant { id, ttl: granted })
             }

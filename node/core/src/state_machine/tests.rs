@@ -181,7 +181,7 @@ fn a_few_keys_are_much_work_if_they_are_long_and_deleted_or_sorted_by_long_value
         let id = LeaseId(7);
         let long = |byte| Bytes::from(vec![byte; bytes]);
         let leased = |byte| Command::Put(Put { key: long(byte), value: long(0), lease: id, ..put("", "") });
-        let (state, _) = run(vec![Command::LeaseGrant { id, ttl: 5 }, leased(b'a'), leased(b'b')]);
+        let (state, _) = run(vec![Command::LeaseGrant { id, ttl: 5, ttl_min: None }, leased(b'a'), leased(b'b')]);
         let all = delete("a", RangeEnd::Unbounded);
         let cost = |target| state.store.range_cost(&all.range, &RangeOptions { target, ..RangeOptions::default() });
         assert_eq!(cost(SortTarget::Value) > STEP_WORK_MAX, is_much);
@@ -198,7 +198,7 @@ fn a_few_keys_are_much_work_if_they_are_long_and_deleted_or_sorted_by_long_value
 fn a_revocation_spares_a_key_that_etcd_has_left_with_the_id_of_its_lease() {
     let leased = |key| Command::Put(Put { lease: LeaseId(7), ..put(key, "x") });
     let (mut state_machine, _) =
-        run(vec![Command::LeaseGrant { id: LeaseId(7), ttl: 5 }, leased("a"), leased("m"), leased("z")]);
+        run(vec![Command::LeaseGrant { id: LeaseId(7), ttl: 5, ttl_min: None }, leased("a"), leased("m"), leased("z")]);
     state_machine.leases.move_key(b"m", LeaseId(7), LeaseId(0));
     let mut changes = Vec::new();
     state_machine.revoke(LeaseId(7), &mut changes).unwrap();
@@ -210,8 +210,9 @@ fn a_revocation_spares_the_keys_between_those_of_its_lease_however_many_they_are
     for between in [1, 3 * SEARCH_COST] {
         let leased = |key| Command::Put(Put { lease: LeaseId(7), ..put(key, "x") });
         let others = (0..between).map(|number| Command::Put(Put { key: format!("m{number}").into(), ..put("m", "x") }));
-        let commands =
-            [Command::LeaseGrant { id: LeaseId(7), ttl: 5 }, leased("a"), leased("z")].into_iter().chain(others);
+        let commands = [Command::LeaseGrant { id: LeaseId(7), ttl: 5, ttl_min: None }, leased("a"), leased("z")]
+            .into_iter()
+            .chain(others);
         let (state_machine, outcome) = run(commands.chain([Command::LeaseRevoke { id: LeaseId(7) }]).collect());
         assert!(outcome.changes.iter().map(Record::key).eq([b"a", b"z"]));
         assert_eq!(state_machine.store.live_keys(), between);
@@ -222,7 +223,7 @@ fn a_revocation_spares_the_keys_between_those_of_its_lease_however_many_they_are
 fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     let leased = |key| Command::Put(Put { lease: LeaseId(-7), ..put(key, "x") });
     let (state_machine, outcome) = run(vec![
-        Command::LeaseGrant { id: LeaseId(-7), ttl: 5 },
+        Command::LeaseGrant { id: LeaseId(-7), ttl: 5, ttl_min: None },
         leased("b"),
         leased("a"),
         Command::Put(put("b", "free")), // a put without a lease detaches the key
@@ -269,13 +270,25 @@ fn the_digest_covers_each_field_of_a_member() {
 }
 
 #[test]
+fn the_shortest_ttl_of_a_lease_is_that_of_the_member_that_proposed_it() {
+    for own in [1, 30] {
+        let mut state = StateMachine::default();
+        state.leases.set_ttl_min(own);
+        let data = Command::LeaseGrant { id: LeaseId(7), ttl: 1, ttl_min: Some(8) }.encode();
+        let logged = LoggedCommand::decode(data.with_header(RequestId(1).into())).unwrap();
+        state.apply(Index(1), Term(1), logged, false);
+        assert_eq!(state.leases.get(LeaseId(7)).map(|lease| lease.ttl), Some(8));
+    }
+}
+
+#[test]
 fn a_lease_has_a_shortest_and_a_longest_time_to_live() {
     let mut leases = Leases::default();
     leases.set_ttl_min(2);
-    assert_eq!([-5, 1, 2, 3].map(|ttl| leases.grant(LeaseId(ttl - 9), ttl)), [Ok(2), Ok(2), Ok(2), Ok(3)]);
-    assert_eq!(leases.grant(LeaseId(9), 9_000_000_000), Ok(9_000_000_000));
-    assert_eq!(leases.grant(LeaseId(9), 9_000_000_001), Err(RequestError::LeaseTtlTooLarge));
-    assert_eq!(leases.grant(LeaseId(9), 9), Err(RequestError::LeaseExists));
+    assert_eq!([-5, 1, 2, 3].map(|ttl| leases.grant(LeaseId(ttl - 9), ttl, None)), [Ok(2), Ok(2), Ok(2), Ok(3)]);
+    assert_eq!(leases.grant(LeaseId(9), 9_000_000_000, None), Ok(9_000_000_000));
+    assert_eq!(leases.grant(LeaseId(9), 9_000_000_001, None), Err(RequestError::LeaseTtlTooLarge));
+    assert_eq!(leases.grant(LeaseId(9), 9, None), Err(RequestError::LeaseExists));
 }
 
 #[test]
@@ -283,7 +296,7 @@ fn an_alarm_forbids_what_it_would_make_worse() {
     #[track_caller]
     fn check(kind: AlarmKind, command: Command, expected: Result<(), RequestError>) {
         let alarm = Alarm { kind, member: MemberId(7) };
-        let before = [Command::LeaseGrant { id: LeaseId(7), ttl: 5 }, Command::RaiseAlarm(alarm)];
+        let before = [Command::LeaseGrant { id: LeaseId(7), ttl: 5, ttl_min: None }, Command::RaiseAlarm(alarm)];
         let (_, applied) = run([&before[..], std::slice::from_ref(&command)].concat());
         assert_eq!(applied.result.map(drop), expected);
         let (_, applied) = run([&before[..], &[Command::DisarmAlarm(alarm), command]].concat());
@@ -295,7 +308,7 @@ fn an_alarm_forbids_what_it_would_make_worse() {
         Command::Put(put("a", "1")),
         txn(Op::Put(put("a", "1"))),
         txn(nested),
-        Command::LeaseGrant { id: LeaseId(8), ttl: 5 },
+        Command::LeaseGrant { id: LeaseId(8), ttl: 5, ttl_min: None },
     ] {
         check(AlarmKind::NO_SPACE, adding.clone(), Err(RequestError::NoSpace));
         check(AlarmKind::CORRUPT, adding, Err(RequestError::Corrupt));
@@ -328,7 +341,7 @@ fn op_with_leases() -> impl Strategy<Value = Op> {
 proptest! {
     #[test]
     fn a_transaction_has_the_same_effect_on_all_members(txns in vec(vec(op_with_leases(), 0..8), 1..8)) {
-        let (first, _) = run([1, 2].map(|id| Command::LeaseGrant { id: LeaseId(id), ttl: 9 }).into());
+        let (first, _) = run([1, 2].map(|id| Command::LeaseGrant { id: LeaseId(id), ttl: 9, ttl_min: None }).into());
         let [mut answering, mut other] = [first.clone(), first];
         for success in txns {
             let txn = Txn { success, ..Txn::default() };

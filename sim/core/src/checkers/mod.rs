@@ -93,6 +93,8 @@ pub struct CheckerConfig {
     /// Whether members ask for pre-votes before an election.
     pub pre_vote: bool,
     pub learners_max: usize,
+    /// Whether processes have flags of their own. Then some may ask for pre-votes although `pre_vote` is off.
+    pub varies_flags: bool,
     /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came later.
     pub has_earlier_release: bool,
     /// How the scenario expects the run to end.

@@ -45,6 +45,8 @@ pub struct RaftRules {
     hears_ns: u64,
     /// Without them a member begins an election where it would ask for them.
     has_pre_votes: bool,
+    /// Whether all members have turned them off.
+    lacks_pre_votes: bool,
     clocks: Clocks,
     members: PerMember<Member>,
     /// The members that granted a pre-vote, by the candidate and its term.
@@ -155,6 +157,7 @@ impl RaftRules {
         RaftRules {
             hears_ns: ticks * config.heartbeat_ms * 1_000_000,
             has_pre_votes: config.pre_vote,
+            lacks_pre_votes: !config.pre_vote && !config.varies_flags,
             ..RaftRules::default()
         }
     }
@@ -237,7 +240,7 @@ impl RaftRules {
                 let expected = "no election while a leader is alive".to_owned();
                 broken(node, "asks for pre-votes".into(), expected, "it has just heard from its leader".into())
             }
-            Role::PreCandidate if !self.has_pre_votes => {
+            Role::PreCandidate if self.lacks_pre_votes => {
                 broken(node, "asks for pre-votes".into(), "none, as they are turned off".into(), "it does".into())
             }
             Role::Candidate if self.has_pre_votes => self.candidate(node, term),

@@ -40,6 +40,7 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         signs_tokens: scenario.cluster.signs_tokens,
         pre_vote: scenario.cluster.pre_vote,
         learners_max: scenario.cluster.learners_max,
+        varies_flags: scenario.cluster.varies_flags,
         has_earlier_release: earlier_release::LINKED.get().is_some(),
         expected_outcome: scenario.expect.outcome,
     }
@@ -79,6 +80,7 @@ pub fn cluster_options(scenario: &Scenario) -> ClusterOptions {
         signs_tokens: scenario.cluster.signs_tokens,
         pre_vote: scenario.cluster.pre_vote,
         learners_max: scenario.cluster.learners_max,
+        varies_flags: scenario.cluster.varies_flags,
         advertised: Vec::new(),
     }
 }

@@ -39,7 +39,7 @@ pub fn any(command: &Command) -> Option<Request> {
         Command::Delete(command) => delete(command),
         Command::Txn(command) => txn(command)?,
         Command::Compact { revision } => Request::Compact(Compact { revision: revision.0, physical: false }),
-        Command::LeaseGrant { id, ttl } => Request::Grant(Grant { lease: id.0, ttl: *ttl }),
+        Command::LeaseGrant { id, ttl, .. } => Request::Grant(Grant { lease: id.0, ttl: *ttl }),
         Command::LeaseRevoke { id } => Request::Revoke(Lease { lease: id.0 }),
         Command::RaiseAlarm(alarm) => {
             Request::Maintenance(Maintenance::Raise(Alarm::new(alarm.kind.0, alarm.member.0)?))

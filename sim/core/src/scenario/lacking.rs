@@ -31,6 +31,7 @@ fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
         (!scenario.programs.is_empty(), "programs"),
         (cluster.signs_tokens, "cluster.jwt"),
         (cluster.is_monitored, "cluster.monitored"),
+        (cluster.varies_flags, "cluster.vary_flags"),
         (cluster.recorded_bytes > 0, "cluster.recorded_bytes"),
         (workload.require_leader_percent > 0, "workload.require_leader_percent"),
         (workload.fragment_percent > 0, "workload.fragment_percent"),

@@ -69,7 +69,7 @@ fn command() -> impl Strategy<Value = Command> {
 }
 
 fn grant(id: i64) -> Command {
-    Command::LeaseGrant { id: LeaseId(id), ttl: 9 }
+    Command::LeaseGrant { id: LeaseId(id), ttl: 9, ttl_min: None }
 }
 
 /// Whether a range is deferred depends on an estimate, which differs in a preview.

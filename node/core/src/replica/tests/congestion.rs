@@ -8,7 +8,7 @@ fn leases_expire_and_clients_of_the_leader_are_served() {
     let limits = Limits { uncommitted_bytes_max: 1, ..Limits::DEFAULT };
     members[0].replica = Replica::new(Config { limits, ..config(1) }, bootstrap_log(&[1, 2].map(initial_member)));
     elect(&mut members, 0);
-    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LeaseId(1), ttl: 2 })]);
+    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LeaseId(1), ttl: 2, ttl_min: None })]);
     exchange(&mut members);
     let [leader, follower] = &mut members[..] else { unreachable!("there are two members") };
     for round in 0..40 {

@@ -11,7 +11,7 @@ fn renewal(ticket: u64, received: u64) -> Input {
 fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
     let mut members = cluster(1);
     elect(&mut members, 0);
-    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 2 })]);
+    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 2, ttl_min: None })]);
     exchange(&mut members);
     members[0].keeps_long_commands = true;
     members[0].replica.config.limits.step_work_max = 1;
@@ -37,7 +37,7 @@ fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
 /// The first lease expires after 25 ticks. The two entries reach the leader around that time, and are committed two ticks later.
 #[test]
 fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one() {
-    let grant = |ticket| proposal_of(ticket, Command::LeaseGrant { id: LEASE, ttl: 2 });
+    let grant = |ticket| proposal_of(ticket, Command::LeaseGrant { id: LEASE, ttl: 2, ttl_min: None });
     for ticks in 20..30 {
         let mut members = cluster(3);
         elect(&mut members, 0);
@@ -67,7 +67,7 @@ fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one
 fn a_renewal_that_waits_for_room_in_the_log_is_answered_once_there_is_some() {
     let mut members = cluster(1);
     elect(&mut members, 0);
-    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 20 })]);
+    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 20, ttl_min: None })]);
     exchange(&mut members);
     members[0].step_all([proposal_of(2, Command::LeaseCheckpoint { remaining: vec![(LEASE, 10)] })]);
     exchange(&mut members);
@@ -91,7 +91,7 @@ fn question(ticket: u64, received: u64) -> Input {
 fn a_member_that_does_not_lead_rejects_requests_about_leases_at_once() {
     let mut members = cluster(3);
     elect(&mut members, 0);
-    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 60 })]);
+    members[0].step_all([proposal_of(1, Command::LeaseGrant { id: LEASE, ttl: 60, ttl_min: None })]);
     exchange(&mut members);
     let rejected = |tickets: &[u64]| Vec::from_iter(tickets.iter().map(|at| (*at, Err(RequestError::NotLeader))));
     members[1].step_all([renewal(2, 0), question(3, 0)]);

@@ -15,7 +15,7 @@ fn deletion(ticket: u64) -> Input {
 }
 
 fn grant(ticket: u64, id: i64) -> Input {
-    proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60 })
+    proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60, ttl_min: None })
 }
 
 /// A sole member with lease 1, whose request 1 deletes a key in revision 3. That takes long, and has its preview.

@@ -113,7 +113,7 @@ proptest! {
             roles.iter().flatten().any(|granted| KeyRange::new(granted.key.clone(), granted.range_end.clone()).contains(key))
         };
         let mut leases = Leases::default();
-        leases.grant(LeaseId(1), 5).unwrap();
+        leases.grant(LeaseId(1), 5, None).unwrap();
         attached.iter().for_each(|key| leases.attach(key, LeaseId(1)));
         let ann = Caller { user: "ann".into(), auth_revision: auth.revision() };
         let range = KeyRange::new(start, end);

@@ -52,7 +52,7 @@ fn command(state_machine: &StateMachine, (kind, a, b, c): Step) -> Command {
             Command::Txn(Txn { success: vec![Op::Put(put(a, b, c)), delete, twice], ..Txn::default() })
         }
         12..14 => Command::Compact { revision: Revision(state_machine.store.revision().0 - back) },
-        14..16 => Command::LeaseGrant { id: LeaseId(i64::from(b % 5) - 2), ttl: i64::from(c) + 1 },
+        14..16 => Command::LeaseGrant { id: LeaseId(i64::from(b % 5) - 2), ttl: i64::from(c) + 1, ttl_min: None },
         16 => Command::LeaseRevoke { id: LeaseId(i64::from(b % 5) - 2) },
         17 => match a % 4 {
             0 => Command::LeaseCheckpoint { remaining: vec![(LeaseId(i64::from(b % 5) - 2), i64::from(c))] },

@@ -134,6 +134,8 @@ pub struct LeaseFields {
     pub grant: Option<pb::LeaseGrantRequest>,
     #[prost(message, optional, tag = "9")]
     pub revoke: Option<pb::LeaseRevokeRequest>,
+    #[prost(int64, tag = "10000")]
+    pub ttl_min: i64,
 }
 
 impl Command {
@@ -155,7 +157,8 @@ impl Command {
             Command::Compact { revision } => {
                 request.compaction = Some(pb::CompactionRequest { revision: revision.0, physical: false });
             }
-            Command::LeaseGrant { id, ttl } => {
+            Command::LeaseGrant { id, ttl, ttl_min } => {
+                request.lease_ttl_min = ttl_min.unwrap_or(0);
                 request.lease_grant = Some(pb::LeaseGrantRequest { ttl, id: id.0 });
             }
             Command::LeaseRevoke { id } => request.lease_revoke = Some(pb::LeaseRevokeRequest { id: id.0 }),
@@ -229,7 +232,8 @@ fn command_of(mut request: pb::InternalRaftRequest) -> Result<Result<Command, Re
     } else if let Some(compaction) = request.compaction {
         Ok(Command::Compact { revision: Revision(compaction.revision) })
     } else if let Some(grant) = request.lease_grant {
-        Ok(Command::LeaseGrant { id: LeaseId(grant.id), ttl: grant.ttl })
+        let ttl_min = Some(request.lease_ttl_min).filter(|ttl_min| *ttl_min > 0);
+        Ok(Command::LeaseGrant { id: LeaseId(grant.id), ttl: grant.ttl, ttl_min })
     } else if let Some(revoke) = request.lease_revoke {
         Ok(Command::LeaseRevoke { id: LeaseId(revoke.id) })
     } else if let Some(checkpoint) = request.lease_checkpoint {

@@ -187,6 +187,8 @@ pub enum Command {
     LeaseGrant {
         id: LeaseId,
         ttl: i64,
+        /// The shortest TTL that the proposing member grants, in seconds. etcd and earlier releases write none.
+        ttl_min: Option<i64>,
     },
     LeaseRevoke {
         id: LeaseId,

@@ -1257,6 +1257,9 @@ pub struct InternalRaftRequest {
     >,
     #[prost(message, optional, tag = "9900")]
     pub downgrade_version_test: ::core::option::Option<DowngradeVersionTestRequest>,
+    /// Only detcd writes and reads it, beside lease_grant: the shortest TTL that the proposing member grants.
+    #[prost(int64, tag = "10000")]
+    pub lease_ttl_min: i64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EmptyResponse {}

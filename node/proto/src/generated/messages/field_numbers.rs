@@ -70,6 +70,7 @@ impl etcdserverpb::InternalRaftRequest {
     pub const CLUSTER_MEMBER_ATTR_SET: u32 = 1301;
     pub const DOWNGRADE_INFO_SET: u32 = 1302;
     pub const DOWNGRADE_VERSION_TEST: u32 = 9900;
+    pub const LEASE_TTL_MIN: u32 = 10000;
 }
 impl etcdserverpb::LeaseTimeToLiveResponse {
     pub const HEADER: u32 = 1;

@@ -50,6 +50,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
     signs_tokens: false,
     pre_vote: true,
     learners_max: 1,
+    varies_flags: false,
     has_earlier_release: false,
     expected_outcome: ExpectedOutcome::Converges,
 };

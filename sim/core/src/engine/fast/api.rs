@@ -42,7 +42,7 @@ fn command(request: &Request) -> Result<Command, RequestError> {
             check::duplicates(&txn).map(|()| Command::Txn(txn))?
         }
         Request::Compact(Compact { revision, .. }) => Command::Compact { revision: Revision(*revision) },
-        Request::Grant(Grant { lease, ttl }) => Command::LeaseGrant { id: LeaseId(*lease), ttl: *ttl },
+        Request::Grant(Grant { lease, ttl }) => Command::LeaseGrant { id: LeaseId(*lease), ttl: *ttl, ttl_min: None },
         Request::Revoke(Lease { lease }) => Command::LeaseRevoke { id: LeaseId(*lease) },
         Request::Renew(_) | Request::TimeToLive(_) | Request::Leases => Command::Nothing,
         Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_) => {

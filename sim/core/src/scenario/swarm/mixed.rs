@@ -66,7 +66,9 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
 }
 
 fn raft_options(draw: &mut Draw) -> String {
-    format!("pre_vote = {}, learners_max = {}", !draw.chance(10), draw.one_of(&[1, 1, 2]))
+    let pre_vote = !draw.chance(10);
+    let learners_max = draw.one_of(&[1, 1, 2]);
+    format!("pre_vote = {pre_vote}, learners_max = {learners_max}, vary_flags = {}", draw.chance(40))
 }
 
 /// Those of the network and of the disks.

@@ -6,7 +6,10 @@ use detcd_node::config::{AuthConfig, Config, Feature, InitialMember, JwtKey, Tok
 use sha2::{Digest, Sha256};
 
 use super::ClusterOptions;
-use crate::world::addresses::{NodeNumber, client_url, metrics_url, node_ip, peer_url};
+use crate::world::{
+    addresses::{NodeNumber, client_url, metrics_url, node_ip, peer_url},
+    seed::Draw,
+};
 
 /// The least that bcrypt allows.
 pub const BCRYPT_COST: u32 = 4;
@@ -68,6 +71,24 @@ pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[I
         ..Config::new(&number.to_string(), "/data")
     };
     if options.is_monitored { monitored(number, config) } else { config }
+}
+
+/// Gives one process values of its own for the flags in which members may differ. Each value keeps the promises that
+/// the checkers derive from the scenario.
+pub fn vary(config: &mut Config, is_first_process: bool, draw: &mut Draw) {
+    // A member refuses to start if its cluster has more learners than its limit, and a new cluster has none.
+    if is_first_process {
+        config.learners_max = draw.between(1, config.learners_max as u64) as usize;
+    }
+    config.pre_vote |= draw.chance(50);
+    config.checkpoint_entries = draw.one_of(&[config.checkpoint_entries, None, Some(50), Some(1_000)]);
+    config.segments_kept = draw.one_of(&[config.segments_kept, 1, 5]);
+    config.snapshots_kept = draw.one_of(&[config.snapshots_kept, 1, 5]);
+    config.request_bytes_max += draw.below(config.request_bytes_max as u64 / 8) as usize;
+    config.quota_bytes = config.quota_bytes.map(|quota| quota + draw.below(quota));
+    config.lease_checkpoint_ms = config.lease_checkpoint_ms.filter(|_| draw.chance(70));
+    config.auth.bcrypt_cost += u32::from(draw.chance(20));
+    config.extensive_metrics |= draw.chance(50);
 }
 
 fn monitored(number: NodeNumber, config: Config) -> Config {

@@ -55,6 +55,8 @@ pub struct ClusterOptions {
     pub signs_tokens: bool,
     pub pre_vote: bool,
     pub learners_max: usize,
+    /// Whether each process gets flags of its own, see `flags::vary`.
+    pub varies_flags: bool,
     pub drift_ppm_max: u32,
     /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
     pub turn: Delay,
@@ -97,6 +99,7 @@ pub struct Node {
     process: Arc<Mutex<Process>>,
     state: Arc<Mutex<ProcessState>>,
     turn: Delay,
+    varies_flags: bool,
     wrap: Wrap,
 }
 
@@ -173,7 +176,7 @@ impl Cluster {
                 seed,
                 computation: options.computation,
             };
-            Node::build(machine, config(number, options, &initial_cluster), options.turn, wrap.clone())
+            Node::build(machine, config(number, options, &initial_cluster), options, wrap.clone())
         });
         let cluster = Cluster { nodes: Arc::new(nodes.collect()), net, time, observer };
         for node in &cluster.nodes[..options.nodes] {
@@ -455,7 +458,7 @@ fn create_root(machine: &Machine) {
 
 impl Node {
     /// Starts a process at once if the machine has an initial member.
-    fn build(machine: Machine, config: Config, turn: Delay, wrap: Wrap) -> Node {
+    fn build(machine: Machine, config: Config, options: &ClusterOptions, wrap: Wrap) -> Node {
         let own = config.initial_cluster.iter().find(|member| member.name == config.name);
         let first_member =
             |own: &InitialMember| Member::initial(&own.name, own.peer_urls.clone(), &config.initial_cluster_token);
@@ -478,7 +481,8 @@ impl Node {
         };
         let state = Arc::new(Mutex::new(state));
         create_root(&machine);
-        let node = Node { machine, process: Arc::new(Mutex::new(Process::current())), state, turn, wrap };
+        let process = Arc::new(Mutex::new(Process::current()));
+        let node = Node { machine, process, state, turn: options.turn, varies_flags: options.varies_flags, wrap };
         node.start_process();
         node
     }
@@ -492,7 +496,7 @@ impl Node {
 async fn run_process(node: Node) {
     let Node { machine, state, turn, wrap, .. } = node.clone();
     let (stop, stopped) = oneshot::channel();
-    let (incarnation, config, apart, other_version) = {
+    let (incarnation, mut config, apart, other_version) = {
         let mut state = state.lock();
         if !state.running {
             return;
@@ -501,6 +505,10 @@ async fn run_process(node: Node) {
         state.stop = Some(stop);
         (state.incarnation, state.config.clone(), state.apart.clone(), state.other_version.clone())
     };
+    if node.varies_flags {
+        let is_first_process = incarnation == 1 && config.initial_cluster_state == ClusterState::New;
+        flags::vary(&mut config, is_first_process, &mut machine.seed.child("flags", incarnation).draws());
+    }
     let mut host = machine.host(incarnation, &config);
     if let Some(unobserved) = apart {
         host.probe = unobserved.probe(&machine);

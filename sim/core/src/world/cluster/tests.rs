@@ -50,6 +50,7 @@ fn options() -> ClusterOptions {
         is_monitored: false,
         pre_vote: true,
         learners_max: 1,
+        varies_flags: false,
         signs_tokens: false,
         nodes: 1,
         spares: 0,

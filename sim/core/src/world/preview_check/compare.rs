@@ -159,7 +159,7 @@ mod tests {
     /// The preview of one command, and the state machine after another. Both begin at revision 3, with the keys a and b and an empty lease 1.
     fn pair(changes: Vec<AuthChange>, previewed: Command, applied: Command) -> (Preview, StateMachine) {
         let mut state = StateMachine::default();
-        let data = [Command::LeaseGrant { id: LeaseId(1), ttl: 9 }, put("a", 0), put("b", 0)];
+        let data = [Command::LeaseGrant { id: LeaseId(1), ttl: 9, ttl_min: None }, put("a", 0), put("b", 0)];
         for command in data.into_iter().chain(changes.into_iter().map(Command::Auth)) {
             apply(&mut state, command).result.unwrap();
         }

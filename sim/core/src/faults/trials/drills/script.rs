@@ -43,6 +43,8 @@ pub struct Script {
 pub enum Need {
     ThreeVoters,
     WholeLogs,
+    /// The directories of all its members are there, and none of them is a learner.
+    OnlyVoters,
 }
 
 impl Script {

@@ -70,8 +70,9 @@ impl Fault for TakeoverDrill {
 }
 
 async fn play_on_directories(injection: &Injection<'_>, seed: Seed) {
-    let (name, cluster) = &CLUSTERS[seed.child("cluster", 0).draws().below(CLUSTERS.len() as u64) as usize];
-    let script = script_for(cluster, seed);
+    let script = Script::draw(&TAKEOVER, seed);
+    let suitable = CLUSTERS.iter().filter(|(_, cluster)| script.needs.iter().all(|need| has(cluster, need)));
+    let (name, cluster) = seed.child("cluster", 0).draws().one_of(&Vec::from_iter(suitable));
     let mut stage = Stage::new(injection, format!("directories of etcd {name}: {}", script.name), seed);
     let mut members = Vec::from_iter(&cluster.members);
     members.sort_by_key(|member| member.is_learner);
@@ -91,14 +92,12 @@ async fn play_on_directories(injection: &Injection<'_>, seed: Seed) {
     script.play(stage).await;
 }
 
-fn script_for(cluster: &EtcdCluster, seed: Seed) -> &'static Script {
-    let is_met = |need: &Need| match need {
+fn has(cluster: &EtcdCluster, need: &Need) -> bool {
+    match need {
         Need::ThreeVoters => cluster.voters().len() >= 3,
         Need::WholeLogs => cluster.has_whole_logs(),
         Need::OnlyVoters => !cluster.is_part && cluster.learners().is_empty(),
-    };
-    let drawn = Script::draw(&TAKEOVER, seed);
-    if drawn.needs.iter().all(is_met) { drawn } else { &TAKEOVER[0] }
+    }
 }
 
 async fn play_on_backups(injection: &Injection<'_>, seed: Seed) {

@@ -54,6 +54,10 @@ pub enum Flag {
     LargeSegments,
     /// The election timeout is 6 s, which is longer than a step waits.
     LateElections,
+    /// `--max-learners=0`.
+    NoLearners,
+    /// `--max-learners=3`.
+    ThreeLearners,
 }
 
 impl Flag {
@@ -108,6 +112,8 @@ impl Flag {
                 config.heartbeat_ms = 10;
                 config.election_ms = 6_000;
             }
+            Flag::NoLearners => config.learners_max = 0,
+            Flag::ThreeLearners => config.learners_max = 3,
         }
     }
 }

@@ -17,13 +17,14 @@ pub mod step;
 use std::{collections::BTreeMap, net::IpAddr, path::Path, time::Duration};
 
 use detcd_node::{
-    config::{Config, InitialMember},
+    config::{ClusterState, Config, InitialMember},
     runtime::host::Memory,
     upkeep::move_check::{self, Finding},
 };
 
 use self::{
     damage::MEMBER_DIR,
+    flag::Flag,
     member::{Member, PATIENCE},
     step::{Action, MoveCheck, On, Step},
 };
@@ -42,6 +43,8 @@ use crate::{
 const POLL: Duration = Duration::from_millis(2);
 /// Of more keys, only the number is told.
 const KEYS_TOLD_MAX: usize = 8;
+/// The machine of a member that joins.
+const NEWCOMER: NodeNumber = NodeNumber(8);
 /// The machine on which `check-move` runs.
 const CHECKING: NodeNumber = NodeNumber(9);
 
@@ -90,12 +93,15 @@ impl<'a> Stage<'a> {
     /// The positions of these members in `members`.
     pub fn select(&self, on: On) -> Vec<usize> {
         let all = self.members.len();
-        let voters = self.members.iter().filter(|member| !member.is_learner).count();
+        // The newcomer does not count, so that the seed still chooses the same voter.
+        let is_first_voter = |member: &&Member| !member.is_learner && member.ip != node_ip(NEWCOMER.0);
+        let voters = self.members.iter().filter(is_first_voter).count();
         let one_of = |count: usize| self.seed.child("chosen", 0).draws().below(count as u64) as usize;
         match on {
             On::Number(number) => vec![number - 1],
             On::All => (0..all).collect(),
             On::Voters => (0..voters).collect(),
+            On::Newcomer => vec![all - 1],
             On::OneMember => vec![one_of(all)],
             On::OneVoter => vec![one_of(voters)],
             On::OtherVoters => (0..voters).filter(|at| *at != one_of(voters)).collect(),
@@ -157,6 +163,7 @@ impl<'a> Stage<'a> {
         match action {
             Action::Start(flags) => member.start_with(flags).await,
             Action::Run => member.start().await,
+            Action::Join(flags) => self.join(flags).await,
             Action::Stop => member.stop().await,
             Action::Kill => member.machine.kill(),
             Action::PowerOff => member.machine.power_off(),
@@ -195,6 +202,16 @@ impl<'a> Stage<'a> {
             Action::ReadSnap => return files::read_snap(member).unwrap_or_else(|error| error),
         }
         String::new()
+    }
+
+    async fn join(&mut self, flags: &[Flag]) {
+        let ip = node_ip(NEWCOMER.0);
+        let mut config = member::config("newcomer", ip, &peer_url(NEWCOMER));
+        let all = self.members.iter().map(|member| &member.config).chain([&config]);
+        let listed = |it: &Config| InitialMember { name: it.name.clone(), peer_urls: it.advertise_peer_urls.clone() };
+        config.initial_cluster = all.map(listed).collect();
+        config.initial_cluster_state = ClusterState::Existing;
+        self.add(ip, config).start_with(flags).await;
     }
 
     async fn exchange(&mut self, at: usize, step: &Step) -> String {

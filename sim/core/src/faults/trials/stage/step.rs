@@ -49,6 +49,8 @@ pub enum On {
     OneVoter,
     /// All voters but that one.
     OtherVoters,
+    /// The member that the action `join` has started.
+    Newcomer,
     #[serde(untagged)]
     Number(usize),
 }
@@ -66,6 +68,9 @@ pub enum Action {
     Start(Vec<Flag>),
     /// Likewise, with the flags that it has.
     Run,
+    /// Starts another member with these flags and an empty disk, which joins the cluster of all members. An earlier
+    /// step must have added its peer URL, `http://10.0.0.8:2380`.
+    Join(Vec<Flag>),
     Stop,
     Kill,
     PowerOff,
