@@ -298,8 +298,9 @@ mod tests {
     use super::*;
 
     /// Scripts that only another script, a test or dpkg starts, or their folders.
-    const PARTS: [&str; 12] = [
+    const PARTS: [&str; 14] = [
         "deploy/debian",
+        "deploy/image-files",
         "examples/python",
         "tests/ecosystem/clients",
         "tests/ecosystem/installations",
@@ -307,6 +308,7 @@ mod tests {
         "tests/ecosystem/runbook",
         "tests/ecosystem/guests/objects.py",
         "tests/ecosystem/guests/routes.py",
+        "tests/support/net/name_server.py",
         "xtask/plant/guarantees.py",
         "xtask/plant/plant.py",
         "xtask/scripts/book_links.py",

@@ -1,9 +1,11 @@
 //! Finds the data of a container that ran the image of detcd 0.2.
 //!
 //! That image ran in `/`, and this one runs in the working directory of etcd's image. A member whose relative paths
-//! lead to data below `/` goes on there, because it would otherwise serve an empty store.
+//! lead to data below `/` goes on there, because it would otherwise serve an empty store. So does a new member whose
+//! only volume is there, because its data would otherwise be lost with the container.
 use std::{
     env, fs, io,
+    os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
 
@@ -41,7 +43,7 @@ fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<()
     let mut is_former = has_files_there;
     if let Some(data) = relative_data(&flags.config) {
         let [here, there] = [workdir, Path::new(FORMER)].map(|base| base.join(&data));
-        is_former |= exists(&there);
+        is_former |= exists(&there) || is_on_volume(&there) && !is_on_volume(&here) && !exists(&here);
         if is_former && exists(&here) {
             return Err(format!(
                 "there is data in {}, but the image of detcd 0.2 ran with {}; choose one with absolute paths",
@@ -72,6 +74,12 @@ fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<()
 /// A directory that a member with data has, if the working directory decides where it is.
 fn relative_data(config: &Config) -> Option<PathBuf> {
     [config.data_dir.join("member"), config.wal_dir()].into_iter().find(|path| path.is_relative())
+}
+
+/// Whether the path, which need not exist yet, is on another file system than the container's own.
+fn is_on_volume(path: &Path) -> bool {
+    let device = |path: &Path| path.ancestors().find_map(|dir| fs::metadata(dir).ok()).map(|found| found.dev());
+    device(path) != device(Path::new(FORMER))
 }
 
 /// A path that may not be looked at counts as existing. The start then fails on it, and says why.

@@ -2,7 +2,7 @@
 //! Otherwise the member would end, and again after each start.
 //!
 //! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the alarm.
-use std::{path::PathBuf, time::Duration};
+use std::{collections::VecDeque, path::PathBuf, time::Duration};
 
 use detcd_core::{
     mvcc::LOADER_BYTES,
@@ -20,6 +20,8 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The memory that the process has used during all of this many checks counts as lasting.
+const LASTING_CHECKS: usize = 300;
 /// Bytes of memory that the trees of the store need for a record, beyond what the quota counts.
 const TREE_BYTES: u64 = 16;
 
@@ -77,8 +79,9 @@ impl Dirs {
 /// Predicts the memory of a start, and of a snapshot from a leader.
 #[derive(Default)]
 struct MemoryNeeds {
-    /// The least memory that the process has used beside its data. So a burst of requests does not count twice.
-    beside_data: Option<u64>,
+    /// The memory that the process has used beside its data at the last checks. Only the least of it counts, so that a
+    /// burst of requests or a snapshot that is being loaded does not count twice.
+    beside_data: VecDeque<u64>,
 }
 
 impl MemoryNeeds {
@@ -87,8 +90,11 @@ impl MemoryNeeds {
         let Memory { used, max, ref limit } = *memory;
         // jemalloc rounds a block up by less than a quarter. Versions that share a value do not once they are loaded.
         let data = stored + stored / 4 + records * TREE_BYTES;
-        let beside_data = used.saturating_sub(data).min(self.beside_data.unwrap_or(u64::MAX));
-        self.beside_data = Some(beside_data);
+        if self.beside_data.len() == LASTING_CHECKS {
+            self.beside_data.pop_front();
+        }
+        self.beside_data.push_back(used.saturating_sub(data));
+        let beside_data = *self.beside_data.iter().min().expect("this check is among them");
         let loading = data + records * LOADER_BYTES;
         // A follower serves from its old data until it has loaded the leader's snapshot.
         let (needed, purpose) = match has_peers {
@@ -129,6 +135,15 @@ mod tests {
         assert!(shortage(200, 450, 240, true).is_some(), "what the process always uses counts");
         assert_eq!(shortage(10, 690, 240, true), None, "it is loading a snapshot now");
         assert!(shortage(10, 710, 1, true).unwrap().contains("uses 710000000 of"));
+    }
+
+    #[test]
+    fn memory_that_connections_and_watches_take_later_counts_once_it_lasts() {
+        let memory = |used| Memory { used: used * MB, max: 800 * MB, limit: "memory.max".to_owned() };
+        let mut needs = MemoryNeeds::default();
+        assert_eq!(needs.shortage(&memory(10), 0, 0, true), None);
+        let first_alarm = (1..1_000).find(|_| needs.shortage(&memory(450), 240 * MB, 24_000, true).is_some());
+        assert_eq!(first_alarm, Some(LASTING_CHECKS));
     }
 
     #[test]

@@ -130,3 +130,14 @@ fn profiles_are_served_wherever_a_temporary_file_can_be_made() {
         profiles");
     assert_eq!(printed, "200 \n200 \n500 set TMPDIR\n500 set TMPDIR\n200 \n200 \n");
 }
+
+#[test]
+#[cfg_attr(no_network, ignore = "needs network namespaces")]
+fn a_new_member_with_the_settings_for_the_last_release_writes_to_its_volume() {
+    let printed = run("mkdir root/data
+        mount --types tmpfs volume root/data
+        mkdir root/data/lost+found
+        served etcd --data-dir data
+        ls root/data");
+    assert_eq!(printed, "lost+found\nmember\n");
+}

@@ -12,7 +12,7 @@ use std::{
 };
 
 /// In a static binary for arm64, libgcc takes a lock during the walk of a stack. This walk takes one, too. If the
-/// signal of the profile can arrive, it holds the lock for longer than the time between two of them.
+/// signal of the profile can arrive, it holds the lock for some milliseconds, so that it soon does.
 const LOCKING_WALK: &str = r#"
     #include <dlfcn.h>
     #include <pthread.h>
@@ -23,7 +23,7 @@ const LOCKING_WALK: &str = r#"
         if (!walk) walk = dlsym(RTLD_NEXT, "_Unwind_Backtrace");
         sigset_t blocked;
         pthread_sigmask(SIG_BLOCK, NULL, &blocked);
-        int turns = sigismember(&blocked, SIGPROF) ? 0 : 50000000;
+        int turns = sigismember(&blocked, SIGPROF) ? 0 : 5000000;
         pthread_mutex_lock(&lock);
         for (volatile int turn = 0; turn < turns; turn++) {}
         pthread_mutex_unlock(&lock);

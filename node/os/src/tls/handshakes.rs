@@ -167,6 +167,7 @@ impl Listener for Handshakes {
                     && self.tasks.len() == self.in_progress.len();
                 let share_ends = self.in_progress.values().next().map_or_else(Instant::now, |oldest| oldest.since)
                     + self.bounds.share;
+                let mut has_had_its_share = false;
                 tokio::select! {
                     biased;
                     Some(outcome) = self.tasks.join_next() => {
@@ -180,7 +181,11 @@ impl Listener for Handshakes {
                         let from = from.map(|from| SocketAddr::new(from.ip().to_canonical(), from.port()));
                         self.start(stream, from, permit);
                     }
-                    () = sleep_until(share_ends), if makes_room => self.cancel_oldest(),
+                    () = sleep_until(share_ends), if makes_room => has_had_its_share = true,
+                }
+                // Another connection may have closed meanwhile.
+                if has_had_its_share && (full || self.listener.is_full()) {
+                    self.cancel_oldest();
                 }
             }
         })
