@@ -1,6 +1,7 @@
 //! Errors that clients get as an answer to a request.
 //!
-//! The texts are those of etcd, because its clients compare them. `detcd-node` maps each error to a gRPC code.
+//! The texts are etcd's (`api/v3rpc/rpctypes/error.go`), because its clients compare them. `detcd-node` maps each error
+//! to a gRPC code.
 
 /// A request error with etcd's text, without the prefix `etcdserver: `.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -6,8 +6,8 @@
 //! Invariants:
 //! - The same inputs in the same order give the same outputs, byte for byte.
 //! - There is no async code, no I/O, no clock and no randomness here. `Cargo.toml` and `clippy.toml` enforce it.
-//! - Modules form layers, and none imports from a later one: the basic types (`image`, `types`, `limits`, `error`, `event`); `format`,
-//!   `mvcc`, `lease`, `watch`; `state_machine`; `consensus`; `long_work`; `replica`; `flight`.
+//! - Modules form layers, and none imports from a later one: the basic types (`image`, `types`, `limits`, `error`,
+//!   `event`); `format`, `mvcc`, `lease`, `watch`; `state_machine`; `consensus`; `long_work`; `replica`; `flight`.
 pub mod consensus;
 pub mod error;
 pub mod event;

@@ -1,6 +1,6 @@
 //! Every limit of the node, with its unit and what happens when it is reached.
 //!
-//! [`Limits`] has those that a test sets lower, so that it reaches them with little data. The constants are their
+//! [`Limits`] holds the limits that a test can lower, so that it reaches them with little data. The constants are their
 //! defaults.
 use crate::image;
 
@@ -133,62 +133,62 @@ impl Default for Limits {
 /// The largest request of a client, in bytes of the replicated command (etcd's default). A larger one fails with
 /// "request is too large".
 pub const REQUEST_BYTES_MAX: usize = 1_572_864;
-/// A gRPC message may have so many bytes more than the largest request (etcd's value). A larger one fails with ResourceExhausted before
-/// it is decoded.
+/// A gRPC message may have this many bytes more than the largest request (etcd's value). A larger one fails with
+/// ResourceExhausted before it is decoded.
 pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
-/// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with ResourceExhausted. It has room for
-/// hundreds of URLs.
+/// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with
+/// ResourceExhausted. It has room for hundreds of URLs.
 pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The greatest limit on requests that an operator may choose, in bytes.
 pub const CHOSEN_REQUEST_BYTES_MAX: usize = 64 << 20;
-/// Compares, and operations in each branch, of one transaction (etcd's default). A transaction with more fails with
-/// "too many operations".
+/// The most compares, and the most operations in each branch, that a transaction may have (etcd's default). A
+/// transaction with more fails with "too many operations".
 pub const TXN_OPS_MAX: usize = 128;
-/// Levels of nested transactions. A deeper request is rejected as malformed.
+/// The deepest nesting of transactions. A deeper request is rejected as malformed.
 pub const TXN_DEPTH_MAX: usize = 16;
-/// Time that a request may wait for consensus, in milliseconds, in addition to two election timeouts (etcd's value).
-/// After it the request fails with "request timed out".
+/// The time that a request may wait for consensus, in milliseconds, in addition to two election timeouts (etcd's
+/// value). After that the request fails with "request timed out".
 pub const REQUEST_TIMEOUT_MS: u64 = 5_000;
-/// Time after which a linearizable read repeats its question to the leader, in milliseconds (etcd's value).
+/// The time after which a linearizable read repeats its question to the leader, in milliseconds (etcd's value).
 pub const READ_RETRY_MS: u64 = 500;
-/// Writes that may wait for consensus in one member. One more fails with "too many requests".
+/// The number of writes that may wait for consensus in one member. One more fails with "too many requests".
 pub const PENDING_PROPOSALS_MAX: usize = 20_000;
 /// Bytes of the waiting writes that were not sent to a leader yet. One more write fails with "too many requests".
 pub const PENDING_PROPOSALS_BYTES_MAX: usize = 64 << 20;
-/// Linearizable reads that may wait in one member. One more fails with "too many requests".
+/// The number of linearizable reads that may wait in one member. One more fails with "too many requests".
 pub const PENDING_READS_MAX: usize = 100_000;
-/// Requests that may wait for the driver. One more fails with "too many requests". Messages of peers also wait there,
-/// but their streams limit them.
+/// The number of requests that may wait for the driver. One more fails with "too many requests". Messages of peers also
+/// wait there, but their streams limit them.
 pub const INBOX_MAX: usize = 100_000;
-/// A range for which at most this many records are read is read on the thread that serves the connection. Another thread reads a
+/// A range that reads at most this many records is served on the thread of its connection. Another thread reads a
 /// longer one.
 pub const INLINE_RANGE_KEYS_MAX: usize = 5_000;
-/// Ranges that other threads read at the same time. The daemon allows one for each processor, or this many if their
-/// number is unknown. Further ranges wait, because more threads would only take the processors from each other.
+/// The number of long ranges that other threads read at the same time. The daemon allows one for each CPU, or this many
+/// if the number of CPUs is unknown. Further ranges wait, because more threads would only compete for the CPUs.
 pub const LONG_READS_DEFAULT: usize = 4;
 
-/// Bytes of memory that each connection has for answers which its client has not taken yet. Further answers need room that all
-/// connections share.
+/// Bytes of memory that each connection has for answers which its client has not taken yet. Further answers need room
+/// that all connections share.
 pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 4 << 20;
-/// The room that all connections share. If there is none in time, a read fails with "too many large answers".
+/// Bytes of memory for unsent answers that all connections share. If no room becomes free in time, a read fails with
+/// "too many large answers".
 pub const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// The interval, in milliseconds, at which the node checks whether a client took a part of its answers. If it did not, the
-/// connection is closed.
+/// The interval, in milliseconds, at which the node checks whether a client took a part of its answers. If it did not,
+/// the connection is closed.
 pub const ANSWER_TIMEOUT_MS: u64 = 60_000;
 
-/// Bytes of data (etcd's default quota). At this size the member raises the alarm NOSPACE, and from then on the cluster rejects
-/// writes that add data, with "database space exceeded".
+/// Bytes of data (etcd's default quota). At this size the member raises the alarm NOSPACE, and from then on the cluster
+/// rejects writes that add data, with "database space exceeded".
 pub const QUOTA_BYTES: u64 = 2 << 30;
-/// The longest time to live of a lease, in seconds (etcd's value). A request for a longer one fails with "too large lease
-/// TTL".
+/// The longest TTL of a lease, in seconds (etcd's value). A request for a longer one fails with "too large lease TTL".
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
-/// Renewals of one stream that a member works on at the same time. The client's others wait.
+/// The number of lease renewals from one stream that a member works on at the same time. Further ones wait.
 pub const LEASE_RENEWALS_AT_ONCE: usize = 100;
-/// Expired leases whose revocation is being replicated. The others wait.
+/// The most expired leases whose revocation is being replicated at one time. Further ones wait.
 pub const LEASE_REVOCATIONS_MAX: usize = 500;
-/// Time between two checkpoints of a lease, if there are any (etcd's value).
+/// The time between two checkpoints of a lease, if lease checkpoints are on (etcd's value).
 pub const LEASE_CHECKPOINT_MS: u64 = 300_000;
-/// Leases in one checkpoint (etcd's value). The others follow in the next one.
+/// The most leases in one lease checkpoint (etcd's value). The others follow in the next one.
 pub const LEASE_CHECKPOINTS_MAX: usize = 1_000;
 
 // # Raft
@@ -199,47 +199,55 @@ pub const HEARTBEAT_MS: u64 = 100;
 pub const ELECTION_MS: u64 = 1_000;
 /// Bytes of entries in one append message. Only a single entry may exceed it.
 pub const APPEND_BYTES_MAX: u64 = 1 << 20;
-/// Read index requests that a new leader keeps until its first commit. Further ones are dropped and sent again.
+/// The number of read index requests that a new leader keeps until its first commit. Further ones are dropped and sent
+/// again.
 pub const PENDING_READ_INDEX_MAX: usize = 256;
-/// Append messages that one follower has not acknowledged yet. At this number the leader waits for an acknowledgement.
+/// The number of append messages that one follower has not acknowledged yet. At this number the leader waits for an
+/// acknowledgement.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
-/// Bytes of entries that are proposed and not committed. Beyond it the leader defers further proposals.
+/// Bytes of entries that are proposed and not committed. Beyond this limit the leader defers further proposals.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// Work of one step: the records that it reads, twice those that it writes, and the outputs that it gives. A put takes five.
-/// When a step reaches the limit, the next one goes on, so that heartbeats never wait for long. A command that takes more is
-/// applied on another thread.
+/// The most work that one step does. Work counts the records read, twice the records written, and the outputs; a put
+/// costs five. At the limit the step ends and the next one continues, so that heartbeats never wait for long. A single
+/// command that costs more is applied on another thread.
 pub const STEP_WORK_MAX: usize = 1_500;
-/// A member proposes one write at a time that has more work than this. Further ones wait half as long as a request may take, and then fail with
-/// "too many requests". The leader, too, appends one at a time. So only one stands in the log before the write of another client.
+/// A write with more work than this is a long write, and a member proposes only one of them at a time. Further ones
+/// wait for half of the request timeout, and then fail with "too many requests". The leader also appends them one at a
+/// time, so at most one is ahead of another client's write in the log.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
-/// The longest pause of the leader between two such writes, in ticks.
+/// The longest pause that the leader makes between two long writes, in ticks.
 pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
-/// The operations of a transaction that a member with a sixth of a core applies in a millisecond. The leader leaves its followers that time.
+/// The number of transaction operations that a member with a sixth of a core applies in a millisecond. The leader uses
+/// this rate to leave its followers enough time for a long write.
 pub const SLOW_OPERATIONS_PER_MS: usize = 200;
-/// A write with more bytes is large.
+/// A write with more bytes than this counts as large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
-/// Bytes of the large writes that a member has proposed and not answered, unless it is a single one. Further ones wait in the same way.
+/// Bytes of large writes that a member may have proposed and not yet answered. A single write may exceed it. Further
+/// ones wait as long writes do (see [`PARALLEL_WRITE_WORK_MAX`]).
 pub const LARGE_WRITES_BYTES_MAX: usize = 2 << 20;
 /// Bytes of memory of the long and large writes that wait in one member. One more fails with "too many requests".
 pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
-/// Records in one answer to a transaction. With more it fails, or says only that the transaction was applied.
+/// The most records in the answer to one transaction. With more, the transaction fails, or its answer says only that it
+/// was applied.
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
-/// Records that a range in a replicated command reads while the command is applied. A longer range is read afterwards.
+/// The most records that a range inside a replicated command reads while the command is applied. A longer range is read
+/// afterwards.
 pub const APPLIED_RANGE_WORK_MAX: usize = 4;
-/// Records that are read in the time in which one is written.
+/// The work of writing one record, where reading one record counts as 1.
 pub const WRITE_WORK: usize = 2;
-/// Bytes of an entry that count as much as one record.
+/// This many bytes of an entry count as much work as reading one record.
 pub const WORK_BYTES: usize = 512;
-/// Batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next step takes the rest.
-/// There are more than a few only after a restart with a long log.
+/// The number of batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next
+/// step takes the rest. There are more than a few only after a restart with a long log.
 pub const READIES_MAX: usize = 8;
-/// Batches of proposals that a member defers: while it knows no leader, during a leader transfer, while a conf change
-/// is not applied, or while too many bytes are uncommitted. Beyond it the newest are dropped and their requests time out.
+/// The number of batches of proposals that a member defers: while it knows no leader, during a leader transfer, while a
+/// conf change is not applied, or while too many bytes are uncommitted. Beyond this limit the newest are dropped and
+/// their requests time out.
 pub const DEFERRED_PROPOSALS_MAX: usize = 1_000;
-/// Bytes of the entries in deferred proposals. Beyond it the newest messages are dropped.
+/// Bytes of the entries in deferred proposals. Beyond this limit the newest messages are dropped.
 pub const DEFERRED_PROPOSALS_BYTES_MAX: u64 = 64 << 20;
-/// Bytes of entries that wait for a follower's disk. Beyond it the follower drops append messages, and the leader sends
-/// them again.
+/// Bytes of entries that wait for a follower's disk. Beyond this limit the follower drops append messages, and the
+/// leader sends them again.
 pub const PENDING_WRITES_BYTES_MAX: u64 = 64 << 20;
 /// The longest context of a read index request, in bytes. A longer one is dropped, because the leader repeats the
 /// context in its heartbeats to all members. The contexts of etcd and detcd have 8 bytes.
@@ -253,22 +261,23 @@ pub const ENTRY_BYTES_MAX: usize = 65 << 20;
 /// Bytes of applied entries that stay in memory for slow followers. Older entries are compacted, and a follower that
 /// needs them receives a snapshot.
 pub const LOG_TAIL_BYTES: u64 = 8 << 20;
-/// The tail is also limited to the size of the store divided by this number, because a small snapshot is cheap to send.
+/// The log's tail in memory is also limited to the size of the store divided by this number, because a small snapshot
+/// is cheap to send.
 pub const LOG_TAIL_SNAPSHOT_DIVISOR: u64 = 32;
-/// The lower bound of that second limit, in bytes.
+/// The limit that [`LOG_TAIL_SNAPSHOT_DIVISOR`] sets is never lower than this, in bytes.
 pub const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
-/// A leader keeps up to this many times the tail while a live follower needs older entries. If the store has 16 to 256 MiB,
-/// that is half of its size.
+/// A leader keeps up to this many times the usual log tail while a live follower needs older entries. For a store of 16
+/// to 256 MiB, that is half of the store's size.
 pub const LOG_TAIL_LEADER_FACTOR: u64 = 16;
-/// Bytes of all entries in memory. Beyond it writes fail with "too many requests". A member comes that far if a command takes
-/// very long to apply, because all entries after it stay in memory.
+/// Bytes of all entries in memory. Beyond this limit writes fail with "too many requests". A member gets that far if a
+/// command takes very long to apply, because all entries after it stay in memory.
 pub const LOG_BYTES_MAX: u64 = 1 << 30;
-/// Bytes in a segment of the write-ahead log, after which the log continues in a new segment (etcd's value).
+/// Bytes in a segment of the WAL, after which the log continues in a new segment (etcd's value).
 pub const SEGMENT_BYTES: u64 = 64_000_000;
-/// Segments of the write-ahead log that stay on disk even if they are obsolete (etcd's default). Older obsolete ones
-/// are deleted.
+/// The number of segments of the write-ahead log that stay on disk even if they are obsolete (etcd's default). Older
+/// obsolete ones are deleted.
 pub const SEGMENTS_KEPT: usize = 5;
-/// Snapshot files that stay on disk even if they are obsolete (etcd's default). Older ones are deleted.
+/// The number of snapshot files that stay on disk even if they are obsolete (etcd's default). Older ones are deleted.
 pub const SNAPSHOTS_KEPT: usize = 5;
 /// The largest record of the write-ahead log, in bytes. The reader reports a larger one as corruption.
 pub const RECORD_BYTES_MAX: usize = 128 << 20;
@@ -278,15 +287,15 @@ pub const CHECKPOINT_BYTES: u64 = 256 << 20;
 /// A checkpoint is due only if the log since the last one is larger than the store divided by this number. So a busy
 /// node does not write snapshots all the time, and the log that a restart reads stays in proportion to the snapshot.
 pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
-/// Committed entries that are not applied yet, beyond which no checkpoint begins. After a restart a member first
-/// applies its log, because an early snapshot would soon be obsolete.
+/// The number of committed entries that are not applied yet, beyond which no checkpoint begins. After a restart a
+/// member first applies its log, because an early snapshot would soon be obsolete.
 pub const CHECKPOINT_BACKLOG_MAX: u64 = 16 << 10;
-/// Time after a failed checkpoint until the next attempt, in milliseconds.
+/// The time after a failed checkpoint until the next attempt, in milliseconds.
 pub const CHECKPOINT_RETRY_MS: u64 = 10_000;
-/// Time without progress after which a snapshot transfer is aborted, in milliseconds.
+/// The time without progress after which a snapshot transfer is aborted, in milliseconds.
 pub const SNAPSHOT_STALL_TIMEOUT_MS: u64 = 5_000;
-/// Time that a follower has to check a complete snapshot, in milliseconds. After it the leader counts the transfer as
-/// failed.
+/// The time that a follower has to check a complete snapshot, in milliseconds. After that the leader counts the
+/// transfer as failed.
 pub const SNAPSHOT_ANSWER_TIMEOUT_MS: u64 = 120_000;
 /// The largest raft message that precedes a snapshot, in bytes. It holds the membership. A larger one is rejected
 /// together with its snapshot.
@@ -294,75 +303,80 @@ pub const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 4 << 20;
 
 // # Membership
 
-/// Learners in a cluster, by default. Adding one more fails with "too many learner members".
+/// The most learners in a cluster, by default. Adding one more fails with "too many learner members".
 pub const LEARNERS_MAX: usize = 1;
 /// The part of the leader's log that a learner must have, in percent, before it can be promoted (etcd's value).
 pub const PROMOTABLE_LOG_PERCENT: u64 = 90;
-/// Time that a conf change may wait for consensus, in milliseconds. After it the request fails with "request timed
-/// out".
+/// The time that a conf change may wait for consensus, in milliseconds. After that the request fails with "request
+/// timed out".
 pub const CONF_CHANGE_TIMEOUT_MS: u64 = 30_000;
-/// Time that a removed member keeps running, in milliseconds, if it does not know whether another member has seen the
-/// removal committed. Until then the others may need its vote.
+/// The time that a removed member keeps running, in milliseconds, if it does not know whether another member has seen
+/// the removal committed. Until then the others may need its vote.
 pub const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
-/// Time that a joining member asks its peers for the membership, in milliseconds. After it the member fails to start.
+/// The time that a joining member asks its peers for the membership, in milliseconds. After that the member fails to
+/// start.
 pub const JOIN_TIMEOUT_MS: u64 = 30_000;
-/// Time that a connection to a peer must exist, in milliseconds, before the peer counts as healthy (etcd's value).
+/// The time that a connection to a peer must exist, in milliseconds, before the peer counts as healthy (etcd's value).
 pub const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
 
 // # Watches
 
-/// Undelivered bytes of events on one watch stream. Beyond it the stream's watches read the history at the
-/// pace of the client.
+/// Undelivered bytes of events on one watch stream. Beyond this limit the stream's watches read the history at the pace
+/// of the client.
 pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
-/// Watch updates that wait on one stream. Beyond it the node reads no further requests from that stream.
+/// The number of watch updates that wait on one stream. Beyond this limit the node reads no further requests from that
+/// stream.
 pub const WATCH_UPDATES_MAX: usize = 1_000;
-/// Watch updates that a step gives for one change, and again for watches that are behind. Later steps give the rest.
-/// Otherwise other requests would wait while thousands of streams send the change.
+/// The most watch updates that one step emits for one change, and as many again for watches that are behind. Later
+/// steps emit the rest. Otherwise other requests would wait while thousands of streams send the change.
 pub const WATCH_UPDATES_PER_STEP_MAX: usize = 25;
-/// Requests of one watch stream that the node reads before it sends updates again.
+/// The number of requests of one watch stream that the node reads before it sends updates again.
 pub const WATCH_REQUESTS_IN_FLIGHT_MAX: usize = 100;
-/// Records and events of the history that are read at a time for watches that are behind. Four times as many if they are of
-/// one revision. With more, the events of a revision arrive in several parts.
+/// The most records and events that are read from the history at a time for watches that are behind. The limit is four
+/// times as high within one revision. The events of an even larger revision arrive in several parts.
 pub const WATCH_SLICE_RECORDS_MAX: usize = 1_000;
-/// The same in bytes of events.
+/// The limit of [`WATCH_SLICE_RECORDS_MAX`], but measured in bytes of events.
 pub const WATCH_SLICE_BYTES_MAX: usize = 1 << 20;
 /// The interval between progress notifications of a watch without events, in milliseconds (etcd's default).
 pub const WATCH_PROGRESS_MS: u64 = 600_000;
 
 // # Connections
 
-/// Time without data from a client after which the node sends a keep-alive ping, in milliseconds (etcd's default).
+/// The time without data from a client after which the node sends a keep-alive ping, in milliseconds (etcd's default).
 pub const KEEP_ALIVE_INTERVAL_MS: u64 = 2 * 3_600_000;
-/// Time that a client has to answer a keep-alive ping, in milliseconds (etcd's default). After it the connection is
-/// closed.
+/// The time that a client has to answer a keep-alive ping, in milliseconds (etcd's default). After that the connection
+/// is closed.
 pub const KEEP_ALIVE_TIMEOUT_MS: u64 = 20_000;
-/// Time that a new connection has to send its preface, and a request its headers, in milliseconds. After it the
+/// The time that a new connection has to send its preface, and a request its headers, in milliseconds. After that the
 /// connection is closed.
 pub const REQUEST_HEAD_TIMEOUT_MS: u64 = 30_000;
-/// Bytes of requests that a connection may receive before its calls take them. After them the client waits. One call may have 1 MiB of them, so
-/// a few slow calls do not hold up the others. h2 also allows small frames in proportion to it.
+/// Bytes of requests that a connection may receive before its calls take them. After them the client waits. One call
+/// may have 1 MiB of them, so a few slow calls do not hold up the others. h2 also allows small frames in proportion to
+/// it.
 pub const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The cost of bcrypt for new passwords (etcd's value). Each step doubles the time of a log-in.
 pub const BCRYPT_COST: u32 = 10;
-/// Time after which an unused simple token expires, and any signed one, in milliseconds (etcd's value).
+/// The time after which an unused simple token expires, and after which any JWT does, in milliseconds (etcd's value).
 pub const TOKEN_TTL_MS: u64 = 300_000;
-/// Simple tokens that a member knows. Beyond it the oldest is forgotten, and its client logs in again.
+/// The number of simple tokens that a member knows. Beyond this limit the oldest is forgotten, and its client logs in
+/// again.
 pub const SIMPLE_TOKENS_MAX: usize = 1 << 18;
-/// File descriptors that a member keeps for its own files (etcd's value). Connections of clients may use the rest, or
-/// half of all descriptors if that is more.
+/// The number of file descriptors that a member keeps for its own files (etcd's value). Connections of clients may use
+/// the rest, or half of all descriptors if that is more.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 150;
-/// Connections that peers may have with a member, or an eighth of its file descriptors if that is less. A follower that runs etcd needs one
-/// for each renewal that it forwards. Further ones wait until another is closed. Beyond the half, each is closed after its first answer.
+/// The number of connections that peers may have with a member, or an eighth of its file descriptors if that is less. A
+/// follower that runs etcd needs one for each renewal that it forwards. Further ones wait until another is closed. Once
+/// half of them are in use, each new one is closed after its first answer.
 pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;
-/// Time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
+/// The time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
 pub const PEER_READ_TIMEOUT_MS: u64 = 5_000;
-/// Peers that a member dials before its log lists them as members. Further ones are ignored. A new member may send its
-/// first message before this member has the entry that added it.
+/// The number of peers that a member dials before its log lists them as members. Further ones are ignored. A new member
+/// may send its first message before this member has the entry that added it.
 pub const REMOTES_MAX: usize = 64;
 /// How long a conflict between data directories must last before this member stops because of it, in milliseconds. In
 /// the meantime a quorum of other peers may accept this member.
 pub const DIRECTORY_CONFLICT_MS: u64 = 1_000;
-/// Time without a stream to a peer after which messages for it are sent as requests, in milliseconds.
+/// The time without a stream to a peer after which messages for it are sent as requests, in milliseconds.
 pub const PEER_WITHOUT_STREAM_MS: u64 = 1_000;
 /// The shortest time between two attempts to reach a peer, in milliseconds.
 pub const PEER_REDIAL_MS: u64 = 100;
@@ -370,21 +384,23 @@ pub const PEER_REDIAL_MS: u64 = 100;
 pub const PEER_MESSAGE_BYTES_MAX: usize = 128 << 20;
 /// Bytes that a connection to a peer reads at once. The peer waits until they are processed.
 pub const PEER_READ_BUFFER_BYTES: usize = 64 << 10;
-/// Bytes of messages that wait for one peer. Beyond it messages are dropped and raft learns that the peer is
+/// Bytes of messages that wait for one peer. Beyond this limit messages are dropped and raft learns that the peer is
 /// unreachable.
 pub const PEER_QUEUE_BYTES_MAX: usize = 64 << 20;
-/// Time that the machine of a peer has to accept a connection, in milliseconds, in addition to an election timeout (etcd's value).
-/// After it the member dials again. The kernel alone would wait longer and longer between its attempts.
+/// The time that the machine of a peer has to accept a connection, in milliseconds, in addition to an election timeout
+/// (etcd's value). After that the member dials again. The kernel alone would wait longer and longer between its
+/// attempts.
 pub const PEER_CONNECT_TIMEOUT_MS: u64 = 1_000;
-/// Time after which the kernel probes an idle connection, and between two probes, in seconds (etcd's value).
+/// The idle time after which the kernel sends a TCP keepalive probe, and the time between two probes, in seconds
+/// (etcd's value).
 pub const TCP_PROBE_SECONDS: u64 = 30;
-/// Time that a TLS handshake may take, in milliseconds (etcd's value). After it the attempt fails.
+/// The time that a TLS handshake may take, in milliseconds (etcd's value). After that the attempt fails.
 pub const TLS_HANDSHAKE_TIMEOUT_MS: u64 = 10_000;
-/// TLS handshakes that one listener performs at the same time. Further connections wait until a handshake ends or the
-/// oldest one exceeds [`TLS_HANDSHAKE_SLOT_MS`].
+/// The number of TLS handshakes that one listener performs at the same time. Further connections wait until a handshake
+/// ends or the oldest one exceeds [`TLS_HANDSHAKE_SLOT_MS`].
 pub const TLS_HANDSHAKES_MAX: usize = 500;
-/// Time that a TLS handshake keeps its slot while other connections wait, in milliseconds. After it the handshake is
-/// aborted.
+/// The time that a TLS handshake keeps its slot while other connections wait, in milliseconds. After that the handshake
+/// is aborted.
 pub const TLS_HANDSHAKE_SLOT_MS: u64 = 1_000;
 
 // An append message must fit through a peer's stream, with room for its envelope.

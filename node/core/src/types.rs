@@ -1,4 +1,4 @@
-//! Number types with a name, so that the compiler finds integers that are swapped.
+//! Newtypes for numbers, so that the compiler catches swapped integers.
 use std::fmt;
 
 use crate::{image, image::image_by};
@@ -58,13 +58,13 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ClusterId(pub u64);
 
-/// A rolling hash of what applied entries did. Members have the same digest at the same index, if their digests began at
-/// the same index. After a start from a file of etcd it begins anew.
+/// A rolling hash of what applied entries did. Members have the same digest at the same index, if their digests began
+/// at the same index. A digest starts afresh when a member starts from a file that etcd wrote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Digest(pub u64);
 
 image!(MemberId(id));
-// A guess of a value could be confirmed by a digest.
+// A masked image omits digests, because a digest could confirm a guess of a value.
 image_by!(for Digest, |digest, out| out.number(if out.mask().is_some() { 0 } else { digest.0 }), |bytes| {
     bytes.number().map(Digest)
 });

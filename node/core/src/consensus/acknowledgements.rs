@@ -1,9 +1,10 @@
 //! Leaves out acknowledgements that tell a leader nothing.
 //!
-//! A leader announces each new commit index by an append without entries. The answers would be a quarter of the messages of a single put.
+//! A leader announces each new commit index by an append without entries. The answers would be a quarter of the
+//! messages of a single put.
 //!
-//! If the earlier acknowledgement was lost, the leader repeats its append after the next heartbeat. That one commits nothing, so it is
-//! answered.
+//! If the earlier acknowledgement was lost, the leader repeats its append after the next heartbeat. The repeated append
+//! commits nothing, so it is answered.
 use raft::eraftpb::{Message, MessageType};
 
 use super::Consensus;
@@ -13,7 +14,7 @@ impl Consensus {
         let has_entries = !append.entries.is_empty();
         let committed = self.committed();
         let queued = self.raft.msgs.len();
-        let _ = self.raft.step(append); // an error means that raft-rs ignores the message
+        let _ = self.raft.step(append); // An error means that raft-rs ignores the message.
         let [answer] = &self.raft.msgs[queued..] else { return };
         if answer.msg_type != MessageType::MsgAppendResponse || answer.reject {
             return;

@@ -63,7 +63,8 @@ mod tests {
             &[append(1, 4, 3, &[]), append(2, 2, 3, &[]), heartbeat.clone(), append(1, 4, 4, &[1])],
             &[append(1, 4, 4, &[1]), append(2, 2, 3, &[]), heartbeat],
         );
-        // An empty append, then older entries again, because the follower was reported unreachable in between.
+        // The leader sends an empty append and then older entries again, because the follower was reported unreachable
+        // in between.
         let resent = [append(1, 9, 7, &[]), append(1, 7, 7, &[1, 2, 3])];
         check(&resent, &resent);
         let large = [append(1, 4, 3, &[1 << 20]), append(1, 5, 3, &[1])];

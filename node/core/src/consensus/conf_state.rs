@@ -1,4 +1,4 @@
-//! A configuration as raft-rs has it.
+//! Converts a configuration to and from raft-rs's `ConfState`.
 use raft::eraftpb::ConfState;
 
 use crate::{state_machine::membership::Configuration, types::MemberId};

@@ -26,12 +26,12 @@ pub enum Effect {
 pub struct Persist {
     /// Batches are numbered in the order in which they must become durable.
     pub id: PersistId,
-    /// Written after the entries. `None` if it is as in the batch before.
+    /// The hard state, which is written after the entries. `None` if it is unchanged since the previous batch.
     pub hard_state: Option<HardState>,
-    /// These replace everything that the log holds from the first one's index on.
+    /// These entries replace everything in the log from the index of the first one on.
     pub entries: Vec<Entry>,
-    /// Written before the entries. The received snapshot of this index becomes the member's own, and the log continues
-    /// after it.
+    /// The snapshot record, which is written before the entries. It makes the received snapshot at this index the
+    /// member's own, and the log continues after it.
     pub snapshot: Option<SnapshotRecord>,
     /// Whether the replica waits until this batch is durable.
     pub sync: bool,
@@ -39,7 +39,7 @@ pub struct Persist {
 
 image!(Persist { id, hard_state, entries, snapshot, sync });
 
-/// The line in the write-ahead log that says which snapshot replaces the log up to `index`.
+/// The WAL record that says which snapshot replaces the log up to `index`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SnapshotRecord {
     pub index: Index,

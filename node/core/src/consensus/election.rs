@@ -11,14 +11,17 @@ use crate::{image, types::MemberId};
 pub struct ElectionTimer {
     id: MemberId,
     seed: u64,
-    /// In ticks.
+    /// The shortest election timeout, in ticks.
     min_timeout: usize,
-    /// Grows with each visible change of the role or the term, and with each election. raft-rs's own draws do not count.
+    /// Counts the timeouts drawn: one for each visible change of role or term, and one for each election. raft-rs's own
+    /// draws do not count.
     draws: u64,
     last_term_and_role: (u64, StateRole),
-    /// This member was a candidate in this term, and is a follower now. With an even number of voters a split vote ends so.
+    /// Whether this member was a candidate in this term and is a follower now. That is how a split vote ends if the
+    /// number of voters is even.
     has_lost: bool,
-    /// Whether such a member keeps a candidate's timeout. False only in the replay of an earlier release.
+    /// Whether a member that lost an election keeps a candidate's timeout. False only in the replay of a recording from
+    /// an earlier release.
     ranks_losers: bool,
 }
 
@@ -72,8 +75,9 @@ impl ElectionTimer {
 }
 
 impl Consensus {
-    /// raft-rs restarts the timer with each new term, and the Raft paper only with a granted vote. Without pre-votes, a candidate whose log is
-    /// too short would keep restarting the timers of those that can win.
+    /// Handles a vote request, and restarts the election timer only if the vote is granted, as the Raft paper says.
+    /// raft-rs restarts it with each new term. Without pre-votes, a candidate whose log is too short would then keep
+    /// restarting the timers of the members that can win.
     pub(super) fn step_vote(&mut self, request: Message) {
         let candidate = request.from;
         let waited = (self.raft.state != StateRole::Leader).then_some(self.raft.election_elapsed);
@@ -84,9 +88,11 @@ impl Consensus {
     }
 }
 
-/// Candidates that split the vote have begun at the same time. With equal timeouts they would split it again, and there are
-/// only as many timeouts as `min_timeout` has ticks. So all members put them into the same random order, and each takes the
-/// one at its rank among the voters.
+/// Picks a timeout that differs from those of the other candidates.
+///
+/// Candidates that split the vote started at the same time, and with equal timeouts they would split it again. Random
+/// timeouts can collide, because there are only `min_timeout` different ones. So all members shuffle the possible
+/// timeouts in the same way, and each takes the one at its rank among the voters.
 fn candidate_timeout(min_timeout: usize, term: u64, rank: usize) -> usize {
     let mut timeouts: Vec<_> = (min_timeout..2 * min_timeout).collect();
     timeouts.sort_by_key(|timeout| mix(mix(term) ^ *timeout as u64));

@@ -112,12 +112,13 @@ impl Log {
         self.conf_state = metadata.get_conf_state().clone();
     }
 
-    /// The index up to which to compact, so that at most `bytes_max` remain. Entries after `last`, and those that are not
-    /// applied, always remain. If there is nothing to compact, the result is not above the index before the first entry.
+    /// The index up to which to compact, so that at most `bytes_max` remain. Entries after `last`, and those that are
+    /// not applied, always remain. If there is nothing to compact, the result is not above the index before the first
+    /// entry.
     pub fn compactable_to(&self, bytes_max: u64, last: u64) -> u64 {
         let (mut bytes, mut index) = (self.bytes, self.before.0.min(self.applied.0));
-        // This runs often, so the loop must not pass entries that remain. There may be many: a follower may need them, or
-        // they are not applied yet after a restart.
+        // This runs often, so the loop must not visit the entries that stay. There may be many, because a follower may
+        // need them, or because they are not applied yet after a restart.
         let count = self.applied.0.min(last).saturating_sub(self.before.0) as usize;
         for slot in self.entries.iter().take(count) {
             if bytes <= bytes_max {
@@ -147,8 +148,8 @@ impl Log {
     }
 }
 
-/// An entry without its index, which follows from its position, and without fields that are never set. It takes half
-/// the memory of an `Entry`.
+/// A log entry as it is stored. It omits the index, which follows from its position, and the fields that are never set,
+/// so it takes half the memory of an `Entry`.
 #[derive(Debug, Clone)]
 struct Slot {
     term: u64,
@@ -219,7 +220,7 @@ impl Storage for Log {
         Ok(self.last())
     }
 
-    /// Metadata only. The data of a snapshot does not pass through raft-rs.
+    /// Returns only the metadata, because the data of a snapshot does not pass through raft-rs.
     fn snapshot(&self, _: u64, _: u64) -> Result<Snapshot> {
         if self.applied.0 == 0 {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
@@ -250,8 +251,8 @@ mod tests {
 
     fn log() -> Log {
         let mut log = Log::after((4, 2));
-        log.append(entries(5..=8, 2, 76)); // 100 bytes each
-        log.append(entries(7..=10, 3, 176)); // replaces two; 200 bytes each
+        log.append(entries(5..=8, 2, 76)); // These have 100 bytes each.
+        log.append(entries(7..=10, 3, 176)); // These replace two, and have 200 bytes each.
         log.applied = (9, 3);
         log
     }

@@ -1,4 +1,4 @@
-//! Conf changes as they are applied, and the choice of a transfer target.
+//! Applies conf changes to raft-rs, and chooses the target of a leader transfer.
 use raft::{
     ProgressState,
     eraftpb::{self, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState, MessageType},
@@ -69,14 +69,16 @@ impl Consensus {
         self.step_down_if_removed();
     }
 
-    /// To be called when a leader may have committed entries, because it may lose its role before it applies them.
+    /// Records a leader's commit index. To be called whenever it may have committed entries, because it may lose its
+    /// role before it applies them.
     pub(super) fn note_own_commit(&mut self) {
         if self.role() == Role::Leader {
             self.own_commit = self.committed();
         }
     }
 
-    /// Notes that a later leader knows this member's removal to be committed. That leader has it on its disk.
+    /// Records that a later leader knows that this member's removal is committed. That leader has the commit on its
+    /// disk.
     pub(super) fn confirm_removal(&mut self, message: &eraftpb::Message) {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_from_leader && message.term >= self.raft.term {
@@ -84,9 +86,9 @@ impl Consensus {
         }
     }
 
-    /// In raft-rs a leader that removed itself continues to lead and counts itself toward the quorum. It panics when
-    /// its next entry becomes durable. So it steps down here. The others receive what it committed and elect a new
-    /// leader.
+    /// In raft-rs a leader that removed itself continues to lead and counts itself toward the quorum. raft-rs then
+    /// panics when the leader's next entry becomes durable. So such a leader steps down here. The others receive what
+    /// it committed and elect a new leader.
     fn step_down_if_removed(&mut self) {
         if self.role() == Role::Leader && !self.is_voter() {
             self.step_down();

@@ -39,7 +39,7 @@ impl Message {
         Index(self.0.index)
     }
 
-    /// The sender's commit index, in a message that tells it.
+    /// The sender's commit index, if this kind of message carries one.
     pub fn commit(&self) -> Index {
         Index(self.0.commit)
     }
@@ -71,17 +71,17 @@ impl Message {
             && conf_state::configuration(state) == *configuration
     }
 
-    /// Whether it forwards proposals.
+    /// Whether this message forwards proposals to the leader.
     pub fn is_proposal(&self) -> bool {
         self.0.msg_type == MessageType::MsgPropose
     }
 
-    /// Whether it is an append without entries, as a leader sends to announce a commit.
+    /// Whether this is an append without entries, as a leader sends to announce a commit.
     pub fn is_empty_append(&self) -> bool {
         self.0.msg_type == MessageType::MsgAppend && self.0.entries.is_empty()
     }
 
-    /// If this is an acknowledgement, it also says that no client of its sender waits for a commit.
+    /// If this is an acknowledgement, marks it to tell the leader that no client of the sender is waiting for a commit.
     pub fn say_nobody_waits(&mut self) {
         if self.0.msg_type == MessageType::MsgAppendResponse && !self.0.reject {
             self.0.context = Bytes::from_static(NOBODY_WAITS);
@@ -92,7 +92,7 @@ impl Message {
         self.0.msg_type == MessageType::MsgAppendResponse && self.0.context == NOBODY_WAITS
     }
 
-    /// The message's type as events spell it.
+    /// The name that events use for this type of message.
     pub fn kind(&self) -> &'static str {
         match self.0.msg_type {
             MessageType::MsgHup => "hup",
@@ -117,13 +117,13 @@ impl Message {
         }
     }
 
-    /// The event with which its sender reports it.
+    /// The event that the sender reports for this message.
     pub fn sent(&self) -> NodeEvent {
         let (term, index, commit) = (self.term(), self.index(), self.commit());
         NodeEvent::Sent { to: self.to(), kind: self.kind(), term, index, commit, rejects: self.rejects() }
     }
 
-    /// The event with which its receiver reports it.
+    /// The event that the receiver reports for this message.
     pub fn received(&self) -> NodeEvent {
         let (term, index) = (self.term(), self.index());
         NodeEvent::Received { from: self.from(), kind: self.kind(), term, index, rejects: self.rejects() }
@@ -138,7 +138,7 @@ impl Message {
         self.0.compute_size() as usize
     }
 
-    /// The message's bytes in parts, one after another. The data of large entries is not copied.
+    /// Encodes the message as a sequence of parts, so that the data of large entries is not copied.
     pub fn encode_in_parts(&self) -> Vec<Bytes> {
         let mut parts = Parts { entries: self.0.get_entries(), parts: Vec::new() };
         self.0.write_to_writer(&mut parts).expect("a Vec grows, and every field is set");
@@ -174,13 +174,15 @@ impl Message {
     }
 }
 
-/// In the context of an acknowledgement, which neither raft-rs nor etcd sets or reads.
+/// The mark that `say_nobody_waits` puts into an acknowledgement's context. Neither raft-rs nor etcd sets or reads that
+/// field.
 const NOBODY_WAITS: &[u8] = b"n";
 
-/// Bytes of a message beside the data of its entries. Each of them may take 50 bytes of memory when it is decoded.
+/// The most bytes that a message may have apart from the data of its entries. Each such byte may take 50 bytes of
+/// memory once it is decoded.
 const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;
 
-/// Whether it is within [`STRUCTURE_BYTES_MAX`]. Allocates nothing.
+/// Whether an encoded message stays within [`STRUCTURE_BYTES_MAX`]. The check allocates nothing.
 fn has_little_structure(message: &[u8]) -> bool {
     let entries = wire::repeated(message, raftpb::Message::ENTRIES);
     let data_bytes =
@@ -188,7 +190,7 @@ fn has_little_structure(message: &[u8]) -> bool {
     message.len() - data_bytes <= STRUCTURE_BYTES_MAX
 }
 
-/// Collects what protobuf writes. Protobuf writes a large field from where it is, so its bytes can be shared.
+/// Collects what protobuf writes. Protobuf passes a large field without copying it, so its bytes can be shared.
 struct Parts<'a> {
     entries: &'a [eraftpb::Entry],
     parts: Vec<Bytes>,

@@ -1,27 +1,27 @@
 //! The raft algorithm: wraps raft-rs's `Raft`, and works around its defects in one place.
 //!
 //! [`Consensus`] takes messages, ticks and proposals. It returns [`Effect`]s, which the caller starts in order, and
-//! [`ReadyWork`] for the state machine. What raft-rs has decided since the last look is a "ready". `ready.rs` turns each
-//! ready into effects in a safe order.
+//! [`ReadyWork`] for the state machine. A "ready" is everything that raft-rs has decided since it was last asked.
+//! `ready.rs` turns each ready into effects in a safe order.
 //!
 //! Invariants:
 //! - A term, a vote and an entry are durable before a message that promises them is sent. A leader may send an entry
 //!   before its own disk has it, because an append does not promise that.
-//! - It is durable on the leader that a conf change is committed before another member learns this from the leader. A
-//!   member that learns of its removal may be shut down and wiped.
-//! - The log on disk holds at most one conf change that is not known there to be committed. With two of them, the
-//!   quorums of this member need not overlap with those of the others.
+//! - The leader makes the commit of a conf change durable before it tells another member of it, because a member that
+//!   learns of its removal may be shut down and wiped.
+//! - The log on disk holds at most one conf change that the disk does not record as committed. With two, this member's
+//!   quorums might not overlap with those of the others.
 //! - Heartbeat responses and forwarded requests depend on the durable term and vote only. They are sent while entries
 //!   are still being written.
 //! - Election timeouts depend only on the seed, the member, the term and the number of elections.
-//! - A member that waits for a snapshot to become durable starts no election. raft-rs could not read the log that it
-//!   needs for it.
+//! - A member that waits for a snapshot to become durable starts no election, because raft-rs could not read the log
+//!   that an election needs.
 //! - A message that no correct member sends never reaches raft-rs, which would panic (`validate.rs`).
 //! - A proposal that raft-rs would silently drop is deferred instead, up to a limit (`proposals.rs`).
 //!
 //! Not here: what an entry does (`state_machine`), and which client waits for it (`replica`).
 //!
-//! May use `format`, `state_machine` and the basic types.
+//! This module may use `format`, `state_machine` and the basic types.
 mod acknowledgements;
 mod algorithm;
 mod appends;
@@ -98,8 +98,8 @@ pub struct Start {
     pub removed: bool,
 }
 
-/// The leader's log contradicts what this member holds or has acknowledged. The member must stop: it would lack
-/// committed entries that it is trusted to have, or hold others in their place.
+/// The leader's log contradicts what this member holds or has acknowledged. The member must stop, because it would lack
+/// committed entries that the cluster trusts it to have, or hold different entries in their place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LogConflict {
     #[error(
@@ -138,7 +138,7 @@ pub struct Consensus {
     /// The term and vote as last written with a sync, and the batch that makes them durable.
     written_vote: (Term, MemberId),
     vote_batch: PersistId,
-    /// The batch that makes it durable that the newest committed conf change is committed.
+    /// The batch that durably records the commit of the newest committed conf change.
     conf_change_batch: PersistId,
     /// The batch that makes the last received snapshot durable. `None` once it is durable.
     snapshot_batch: Option<PersistId>,
@@ -147,7 +147,7 @@ pub struct Consensus {
     acknowledged: (u64, u64),
 
     soft_state: SoftState,
-    /// What the next ready reports.
+    /// The events that the next ready reports.
     pending_events: Vec<PendingEvent>,
     /// The commit index that was last reported as an event.
     noted_commit: Index,
@@ -163,11 +163,13 @@ pub struct Consensus {
     /// The last term in which this leader tried to transfer leadership before its own removal.
     transferred_in_term: Option<u64>,
 
-    /// The members that this leader heard from in the previous election timeout. raft-rs starts a new list after each.
+    /// The members that this leader heard from in the previous election timeout. raft-rs starts a new list after each
+    /// timeout.
     previously_active: BTreeSet<u64>,
-    /// The highest commit index that this member had at its start or as leader. Perhaps no other member knows it.
+    /// The highest commit index that this member had at its start or as leader. It is possible that no other member
+    /// knows it.
     own_commit: Index,
-    /// The index of this member's own removal, as long as no other member is known to know that it is committed.
+    /// The index of this member's own removal, until another member has shown that it knows the removal is committed.
     removal_unconfirmed: Option<Index>,
 }
 
@@ -258,7 +260,7 @@ impl Consensus {
         Term(self.raft.term)
     }
 
-    /// 0 if none is known.
+    /// The current leader, or 0 if none is known.
     pub fn leader(&self) -> MemberId {
         MemberId(self.raft.leader_id)
     }
@@ -287,12 +289,12 @@ impl Consensus {
         self.snapshot_batch
     }
 
-    /// Whether it is durable that all applied conf changes are committed.
+    /// Whether the disk records all applied conf changes as committed.
     pub fn conf_changes_are_durable(&self) -> bool {
         self.durable_batch >= self.conf_change_batch
     }
 
-    /// Whether this member was removed and no other member is known to know that the removal is committed.
+    /// Whether this member was removed, and no other member has yet shown that it knows the removal is committed.
     pub fn is_removal_unconfirmed(&self) -> bool {
         self.removal_unconfirmed.is_some()
     }
@@ -313,12 +315,12 @@ impl Consensus {
         self.pending_syncs.is_empty() && log.persisted == log.last_index()
     }
 
-    /// One raft tick.
+    /// Advances raft by one tick.
     pub fn tick(&mut self, effects: &mut Vec<Effect>) {
         self.ticks += 1;
         self.remember_active_members();
         if self.snapshot_batch.is_some() {
-            // No election while a snapshot is being written: see the head of this module.
+            // No election starts while a snapshot is being written: see the head of this module.
         } else if self.is_sole_voter() && self.role() != Role::Leader {
             // A sole voter need not wait for an election timeout. But raft-rs panics if it wins an election while some
             // of its entries are not durable.
@@ -344,11 +346,11 @@ impl Consensus {
         }
     }
 
-    /// A leader whose disk hangs gives up its role. Its followers commit without it for a while, but what its own disk
-    /// lacks piles up in memory, and conf changes need that disk.
+    /// Makes a leader give up its role if its disk hangs. Its followers can commit without that disk for a while, but
+    /// unwritten entries pile up in memory, and conf changes need the leader's disk.
     ///
-    /// It first transfers leadership, which clients hardly notice. If that has no success within an election timeout, it
-    /// steps down, because its heartbeats would keep the followers from electing another leader.
+    /// The leader first transfers leadership, which clients hardly notice. If that does not succeed within an election
+    /// timeout, it steps down, because its heartbeats would keep the followers from electing another leader.
     fn step_down_if_stalled(&mut self, effects: &mut Vec<Effect>) {
         let Some(oldest) = self.pending_syncs.front() else { return };
         let (stalled, timeout) = (self.ticks - oldest.since_tick, self.timer.min_timeout() as u64);
@@ -438,7 +440,8 @@ impl Consensus {
         Ok(())
     }
 
-    /// A message for another id was meant for the previous owner of this address.
+    /// Whether the message is valid and addressed to this member. One for another id was meant for the previous owner
+    /// of this address.
     fn accepts(&self, message: &eraftpb::Message) -> bool {
         message.to == self.raft.id && self.is_valid(message)
     }
@@ -448,7 +451,7 @@ impl Consensus {
     fn committed_conflict(&self, append: &eraftpb::Message) -> Option<LogConflict> {
         let raft = &self.raft;
         if append.term < raft.term {
-            return None; // from a former leader: raft-rs ignores it
+            return None; // raft-rs ignores an append from a former leader.
         }
         let entries = append.entries.iter().map(|entry| (entry.index, entry.term));
         let positions = std::iter::once((append.index, append.log_term)).chain(entries);
@@ -469,14 +472,14 @@ impl Consensus {
         if message.msg_type != MessageType::MsgSnapshot || !self.accepts(&message) {
             return false;
         }
-        let _ = self.raft.step(message); // an error means that raft-rs ignores the message
+        let _ = self.raft.step(message); // An error means that raft-rs ignores the message.
         self.update_soft_state();
         self.raft.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index)
     }
 
-    /// Whether this follower is being sent a snapshot, but has committed its entries already. It says so in its heartbeat
-    /// responses, also if the answer to the snapshot was lost. What it said earlier does not count, because it may have
-    /// crashed before the snapshot was durable.
+    /// Whether this follower is being sent a snapshot, although it has already committed the entries that the snapshot
+    /// covers. The follower says so in its heartbeat responses, even if the answer to the snapshot was lost. What it
+    /// said earlier does not count, because it may have crashed before the snapshot was durable.
     fn waits_for_snapshot_up_to(&self, follower: MemberId, commit: Index) -> bool {
         let progress = self.raft.prs().get(follower.0);
         progress
@@ -486,7 +489,8 @@ impl Consensus {
     /// Reports whether a snapshot reached this member. Until then raft-rs sends it no entries.
     pub fn report_snapshot(&mut self, to: MemberId, delivered: bool) {
         let report = eraftpb::Message { msg_type: MessageType::MsgSnapStatus, from: to.0, ..Default::default() };
-        let _ = self.raft.step(eraftpb::Message { reject: !delivered, ..report }); // only a leader needs it
+        // An error is harmless, because only a leader needs the report.
+        let _ = self.raft.step(eraftpb::Message { reject: !delivered, ..report });
     }
 
     /// Reports that messages to this member were lost.
@@ -494,13 +498,13 @@ impl Consensus {
         self.raft.tell(MessageType::MsgUnreachable, member);
     }
 
-    /// The first entry after `applied`, if it is committed. `None` also while a received snapshot is written that will
-    /// replace the state machine.
+    /// The first entry after `applied`, if it is committed. Also returns `None` while a received snapshot that will
+    /// replace the state machine is being written.
     ///
-    /// A quorum has the entry, but the disk of this member may still be writing it. So a slow disk delays no answer of a
-    /// leader whose followers are fast.
+    /// A quorum has the entry, but the disk of this member may still be writing it. So a leader's slow disk delays no
+    /// answer as long as its followers are fast.
     pub fn next_committed(&self, applied: Index) -> Option<Entry> {
-        // The commit index is that of the last ready, because the records that belong to it are being written since.
+        // Use the commit index of the last ready, because the WAL writes that belong to it have already been started.
         if applied < self.noted_commit { self.raft.store().entry(applied.0 + 1) } else { None }
     }
 
@@ -523,7 +527,7 @@ impl Consensus {
         self.report_applied();
     }
 
-    /// Tells raft-rs what is applied. It only accepts entries that are durable on this member, so the others follow
+    /// Tells raft-rs what is applied. It only accepts entries that are durable on this member, so the rest is reported
     /// later.
     fn report_applied(&mut self) {
         let log = &self.raft.raft_log;
@@ -567,7 +571,8 @@ impl Consensus {
         } else {
             u64::MAX
         };
-        // Entries are still read until raft-rs knows them to be applied, and `make_room` has counted them.
+        // Entries must stay until raft-rs knows that they are applied and `make_room` has counted them, because both
+        // read them.
         let reported = if self.newly_settled().is_some() { 0 } else { raft.raft_log.applied };
         let index = log.compactable_to(tail_bytes, last.min(reported));
         let index = index.max(log.compactable_to(tail_bytes_max, reported));

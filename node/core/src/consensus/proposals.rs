@@ -26,20 +26,20 @@ use crate::{
 
 /// What to do with a batch of proposed entries.
 enum Action {
-    /// Append it to this leader's log.
+    /// Append the batch to this leader's log.
     Append,
-    /// Send it to the leader.
+    /// Send the batch to the leader.
     Forward,
     Defer,
     /// Defer it until leadership was transferred to this member.
     TransferFirst(MemberId),
 }
 
-/// The data that a leader has appended, and that is not both committed and on its own disk.
+/// Counts the data that a leader has appended but that is not yet both committed and on its own disk.
 #[derive(Clone, Default)]
 pub(super) struct Uncommitted {
     term: u64,
-    /// It is in the entries after this one.
+    /// The counted data is in the entries after this index.
     after: u64,
     bytes: u64,
 }
@@ -80,7 +80,7 @@ impl Consensus {
         }
     }
 
-    /// The entries that a peer forwards with this proposal. None if the message is not valid.
+    /// The entries that a peer forwards in this proposal. The list is empty if the message is not valid.
     pub fn forwarded_entries(&self, Message(mut proposal): Message) -> Vec<Entry> {
         if self.accepts(&proposal) { proposal.take_entries().into_vec() } else { Vec::new() }
     }
@@ -97,8 +97,8 @@ impl Consensus {
         self.limit_deferred();
     }
 
-    /// Appends commands of this leader itself, which must be able to propose. A later leader never gets them by another way than
-    /// this log.
+    /// Appends commands that this leader itself made. It must be able to propose. The commands are never forwarded, so
+    /// a later leader can get them only through this log.
     pub fn append_own(&mut self, entries: Vec<Entry>) {
         assert!(self.role() == Role::Leader && self.can_propose(), "only a leader that can append has such commands");
         if !entries.is_empty() {
@@ -145,7 +145,7 @@ impl Consensus {
         if raft.has_pending_conf() {
             return Action::Defer;
         }
-        // One transfer a term. If it fails, this leader appends its own removal.
+        // The leader tries one transfer per term. If that fails, it appends its own removal.
         let removes_leader = removed_member(&batch[0]) == Some(raft.id);
         match self.transfer_target() {
             Some(target) if removes_leader && self.transferred_in_term != Some(raft.term) => {
@@ -171,7 +171,8 @@ impl Consensus {
     fn forward(&mut self, batch: Vec<Entry>) {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(MessageType::MsgPropose);
-        // Also if another member forwarded it here, because peers reject messages in the name of another member.
+        // This member is the sender even if another one forwarded the batch here, because peers reject messages sent in
+        // another member's name.
         message.from = self.raft.id;
         message.entries = batch.into();
         self.raft.step(message).expect("a follower that knows its leader forwards proposals");

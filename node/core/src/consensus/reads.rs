@@ -1,4 +1,4 @@
-//! Linearizable reads with raft's ReadIndex, whose contexts a leader never uses twice.
+//! Linearizable reads with raft's ReadIndex. A leader never uses the same request context twice.
 //!
 //! A follower sends a context with its request, and the leader repeats it in heartbeats. Answers with that context from
 //! a quorum confirm the leader for this request and for all earlier ones. The same context may arrive again after it
@@ -7,8 +7,9 @@
 //! leader may be deposed (etcd issue 20418). So a leader puts a sequence number before each context, and removes it
 //! from the response.
 //!
-//! A follower's request names its term. That proves as much as its answer to a heartbeat would: it had voted in no later term when its
-//! reads arrived. If the two members are a quorum, the leader answers at once. etcd neither sets nor reads that field.
+//! A follower's request includes its term. That proves as much as its answer to a heartbeat would: the follower had not
+//! voted in a later term when its reads arrived. If the two members are a quorum, the leader answers at once. etcd
+//! neither sets nor reads the field that holds this term.
 use std::mem::take;
 
 use bytes::Buf;
@@ -30,7 +31,7 @@ impl Consensus {
         let context = if self.role() == Role::Leader { self.add_sequence(&context) } else { context.to_vec() };
         let entries = vec![eraftpb::Entry { data: context.into(), ..Default::default() }].into();
         let request = eraftpb::Message { msg_type: MessageType::MsgReadIndex, entries, ..Default::default() };
-        let _ = self.raft.step(request); // an error means that raft-rs ignores the request
+        let _ = self.raft.step(request); // An error means that raft-rs ignores the request.
     }
 
     /// Handles a follower's request for a read index.
@@ -50,7 +51,7 @@ impl Consensus {
     /// Handles the requests that arrived before this leader's first commit.
     pub(super) fn step_pending_read_index(&mut self) {
         if self.role() != Role::Leader {
-            self.pending_read_index.clear(); // the senders retry
+            self.pending_read_index.clear(); // The senders will retry.
         } else if self.committed_in_term() {
             take(&mut self.pending_read_index).into_iter().for_each(|message| self.confirm_leadership(message));
         }
@@ -58,7 +59,7 @@ impl Consensus {
 
     /// Answers the request, or starts a round of heartbeats that confirms this leader for it.
     fn confirm_leadership(&mut self, mut message: eraftpb::Message) {
-        let context = &mut message.entries[0].data; // a valid request has exactly one entry
+        let context = &mut message.entries[0].data; // A valid request has exactly one entry.
         *context = self.add_sequence(context).into();
         let raft = &mut *self.raft;
         if message.log_term == raft.term && raft.prs().has_quorum(&[raft.id, message.from].into_iter().collect()) {
@@ -72,11 +73,12 @@ impl Consensus {
                 ..eraftpb::Message::default()
             });
         } else {
-            let _ = self.raft.step(message); // an error means that raft-rs ignores the request, and the sender retries
+            let _ = self.raft.step(message); // An error means that raft-rs ignores the request. The sender will retry.
         }
     }
 
-    /// Puts this member's term into its request. Not as `term`, at which a member of etcd would panic if it had to pass the request on.
+    /// Puts this member's term into the `log_term` of its read index request. It cannot go into `term`, because an etcd
+    /// member would panic if it had to forward such a request.
     pub(super) fn name_term(&self, message: &mut eraftpb::Message) {
         if message.msg_type == MessageType::MsgReadIndex {
             message.log_term = self.raft.term;

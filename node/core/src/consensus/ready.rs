@@ -22,7 +22,7 @@ use crate::{
 /// The messages of a ready that must not be sent before a batch is durable.
 #[derive(Clone)]
 pub(super) struct HeldReady {
-    /// The batch.
+    /// The batch that the messages wait for.
     until: PersistId,
     /// The index of the ready's snapshot, and the index and term of its last entry.
     snapshot: Option<u64>,
@@ -61,9 +61,9 @@ pub(super) enum PendingEvent {
 
 image!(enum PendingEvent { 0 => Changed(state), 1 => TransferStarted(to) });
 
-/// What one ready brings for the state machine. The rest of it comes as [`Effect`]s.
+/// The work that one ready brings for the state machine. The rest of the ready comes as [`Effect`]s.
 ///
-/// The replica takes the committed entries from [`Consensus::next_committed`] instead, at its own pace.
+/// Committed entries are not included. The replica takes them from [`Consensus::next_committed`] at its own pace.
 #[derive(Default)]
 pub struct ReadyWork {
     /// Confirmed read requests: the id that was passed to [`Consensus::read_index`], and the index that must be applied
@@ -167,7 +167,7 @@ impl Consensus {
         self.raft.store().has_conf_change(self.written_state.commit.0, self.committed().0)
     }
 
-    /// Separates snapshot messages from the others, and updates them to the present applied index. raft-rs wrote them a
+    /// Separates snapshot messages from the others, and updates them to the current applied index. raft-rs wrote them a
     /// little earlier.
     fn split_snapshots(&self, messages: Vec<eraftpb::Message>) -> (Vec<Message>, Vec<eraftpb::Message>) {
         let is_snapshot = |message: &eraftpb::Message| message.msg_type == MessageType::MsgSnapshot;
@@ -223,7 +223,7 @@ impl Consensus {
         }
     }
 
-    /// The position of the first conf change that must not be written before the disk knows the previous one to be
+    /// Finds the first conf change in `entries` that may be written only after the disk records the previous one as
     /// committed.
     ///
     /// A torn write must not leave a log with two conf changes that may be uncommitted. The member would start with a

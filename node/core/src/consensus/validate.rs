@@ -13,9 +13,9 @@ use crate::{
     rare::{self, Rare},
 };
 
-/// How far a sender's term may be ahead of this member's. No member misses so many elections, and the limit keeps terms
-/// from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to it, and then
-/// no leader could be elected any more.
+/// How far a sender's term may be ahead of this member's. No member misses that many elections, and the limit keeps
+/// terms from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to that
+/// limit, and then no leader could be elected any more.
 const TERM_LEAD_MAX: u64 = 1 << 32;
 
 impl Consensus {
@@ -30,13 +30,13 @@ impl Consensus {
         is_from_peer && has_valid_term(message, raft.term) && self.is_expected(message)
     }
 
-    /// Whether the message is possible in this member's present role and with its present log.
+    /// Whether the message is possible in this member's current role and with its current log.
     fn is_expected(&self, message: &Message) -> bool {
         let raft = &self.raft;
         match message.msg_type {
             MessageType::MsgAppend => is_valid_append(message),
-            // A follower cannot acknowledge entries that the leader does not have. Only raft-rs's followers can request
-            // a snapshot. Followers here and in etcd never do.
+            // A follower cannot acknowledge entries that the leader does not have. Requesting a snapshot is a feature
+            // of raft-rs that neither detcd's followers nor etcd's use.
             MessageType::MsgAppendResponse if raft.state == StateRole::Leader => {
                 let hint = if message.reject { message.reject_hint } else { 0 };
                 message.index <= raft.raft_log.last_index() && hint <= message.index && message.request_snapshot == 0
@@ -45,7 +45,8 @@ impl Consensus {
             MessageType::MsgRequestVoteResponse => {
                 raft.state != StateRole::Candidate || raft.raft_log.persisted == raft.raft_log.last_index()
             }
-            // A pre-vote that was granted for an earlier campaign says nothing about this one, but raft-rs would count it.
+            // A pre-vote that was granted for an earlier campaign says nothing about this one, but raft-rs would count
+            // it.
             MessageType::MsgRequestPreVoteResponse => message.reject || message.term == raft.term + 1,
             MessageType::MsgSnapshot => message.get_snapshot().get_metadata().term <= message.term,
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
@@ -77,8 +78,8 @@ fn has_valid_entries(message: &Message) -> bool {
 
 /// Whether the entries are contiguous, follow the position that the message names, and have terms that never decrease.
 ///
-/// Otherwise raft-rs would acknowledge entries that it never received. raft-rs also takes 0 for the term of an entry
-/// that it does not have, so only the position before the first entry may have term 0.
+/// Without this check raft-rs would acknowledge entries that it never received. raft-rs also takes 0 for the term of an
+/// entry that it does not have, so only the position before the first entry may have term 0.
 fn is_valid_append(message: &Message) -> bool {
     let mut term = message.log_term;
     let mut follows = |(entry, offset): (&Entry, u64)| {
@@ -108,12 +109,12 @@ mod tests {
         check((0, 0), &[], true);
         check((0, 0), &[(1, 1), (2, 1)], true);
         check((7, 3), &[(8, 3), (9, 5)], true);
-        check((7, 3), &[(9, 3)], false); // a gap
+        check((7, 3), &[(9, 3)], false); // There is a gap.
         check((7, 3), &[(8, 3), (8, 3)], false);
         check((u64::MAX, 3), &[(0, 3)], false);
         check((7, 3), &[(8, 2)], false);
         check((7, 3), &[(8, 5), (9, 4)], false);
-        check((7, 3), &[(8, 6)], false); // of a later term than the sender
+        check((7, 3), &[(8, 6)], false); // The entry has a later term than the sender.
         check((7, 6), &[], false);
         check((7, 0), &[(8, 1)], false);
         check((0, 1), &[], false);

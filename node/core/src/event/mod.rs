@@ -3,7 +3,7 @@
 //! Checkers, triggers, metrics and logs read them. A node reports each event when it happens, so their order is the
 //! order in which things happened.
 //!
-//! May use the basic types.
+//! This module may use the basic types.
 pub mod rare;
 
 use crate::{
@@ -29,7 +29,8 @@ pub struct Members {
     pub removed: Vec<MemberId>,
 }
 
-/// Large variants are boxed, because an output of the core is as large as the largest variant.
+/// Something that happened in a node. Large variants are boxed, because each output of the core is as large as the
+/// largest variant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum NodeEvent {
     /// The node recovered its state from disk and is about to take part in the cluster. The log holds the entries after
@@ -47,9 +48,10 @@ pub enum NodeEvent {
         digest: Digest,
         members: Box<Members>,
     },
-    /// Before a repair, the node has learned the hash of this member's data up to this revision.
+    /// Before a repair, the node received the hash of the data of member `from` up to this revision.
     HashReceived { from: MemberId, revision: Revision, hash: u32 },
-    /// Before it recovers, the node replaces its snapshot by a peer's of this position. If the log lacks that entry, it goes on from there.
+    /// Before recovery, the node replaces its snapshot with a peer's snapshot at this position. If the log lacks that
+    /// entry, the log restarts there.
     Repairing { index: Index, term: Term },
     /// The member's role, term or known leader changed. `leader` is 0 if no leader is known.
     RoleChanged { role: Role, term: Term, leader: MemberId },
@@ -83,7 +85,8 @@ pub enum NodeEvent {
     Committed { index: Index },
     /// The state machine applied an entry. `request` is 0 if the entry is not a client's request.
     Applied { index: Index, term: Term, request: RequestId, revision: Revision, digest: Digest },
-    /// The node began to apply a command on another thread, because it is much work. The state machine waits for it.
+    /// The node began to apply a command on another thread, because it takes a lot of work. The state machine waits for
+    /// it.
     LongCommandStarted { index: Index, work: usize },
     /// The state machine applied a conf change. `voters` and `learners` are the members from now on. An invalid change
     /// leaves them as they were.
@@ -132,7 +135,8 @@ pub enum NodeEvent {
     Serving,
     /// The node stopped for the given reason.
     Stopped { reason: String },
-    /// The preview of a long command includes an entry that the state machine has not applied yet. For clients it is applied from now on.
+    /// The preview of a long command includes an entry that the state machine has not applied yet. From now on, clients
+    /// see the entry as applied.
     Previewed { index: Index, term: Term, request: RequestId, revision: Revision },
 }
 

@@ -1,7 +1,7 @@
-//! Rare branches: those that only a limit, a crash or an unlucky order of events leads to.
+//! Counts rare branches, which only a limit, a crash or an unlucky order of events leads to.
 //!
-//! A branch reports itself with [`reached`]. A sweep of simulated runs names the branches that none of them has reached,
-//! because nothing is proved about them. The daemon logs those at which a peer has met a limit.
+//! A branch reports itself with [`reached`]. A sweep of simulated runs lists the branches that no run reached, because
+//! the sweep proves nothing about them. The daemon logs the branches that mean a peer has hit a limit.
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 macro_rules! rare {
@@ -22,11 +22,11 @@ rare! {
     CommandAppliedAside,
     /// An entry cannot be applied to the preview of a long command, so all later ones wait.
     PreviewEndsEarly,
-    /// A read needs more than the preview of a long command has.
+    /// A read needs data that the preview of a long command does not have.
     ReadWaitsForRecords,
     /// A long or large write waits until its member's earlier ones are answered.
     LongWriteWaits,
-    /// A proposal waits: there is no leader, or the leader takes none now.
+    /// A proposal waits, because there is no leader or the leader accepts none now.
     ProposalDeferred,
     /// A deferred proposal was dropped, because there were too many or no leader for long.
     ProposalDropped,
@@ -38,7 +38,7 @@ rare! {
     ReadRoundRepeated,
     /// A batch was split, so that no disk has two conf changes that may be uncommitted.
     ConfChangesSplit,
-    /// A snapshot was not sent, because the leader's own disk must come first.
+    /// A snapshot was not sent, because the leader must first sync its own disk.
     SnapshotWithheld,
     /// A received snapshot was not needed any more.
     SnapshotObsolete,
@@ -46,7 +46,7 @@ rare! {
     TransferBeforeRemoval,
     /// A watch fell behind, because too much waits on its stream.
     WatchFellBehind,
-    /// Watches fell behind together, because one step cannot send a change to so many.
+    /// A group of watches fell behind, because one step cannot send a change to that many.
     WatchGroupLeftBehind,
     /// A watch that is behind reads its history in several steps.
     WatchHistorySliced,
@@ -56,11 +56,12 @@ rare! {
     PeerMessageDropped,
     /// A checkpoint waits until a member has applied more of its log.
     CheckpointPostponed,
-    /// A range is read beside the event loop.
+    /// A range is read off the event loop.
     RangeReadAside,
     /// A read index request was dropped, because too many wait for the leader's first commit.
     ReadIndexDropped,
-    /// A message of a peer was dropped, because it or one of its entries is too large, or of a kind that etcd never writes.
+    /// A message of a peer was dropped, because it or one of its entries is too large, or of a kind that etcd never
+    /// writes.
     PeerMessageRefused,
     /// A message to a peer was dropped, because too many bytes wait for that peer.
     PeerQueueFull,
@@ -68,7 +69,7 @@ rare! {
     PeerStreamStuck,
     /// A peer's request about a lease was refused, because too many requests wait.
     PeerRequestRefused,
-    /// A peer that the log does not list is not dialled, because there are too many of them.
+    /// A peer that the log does not list is not dialled, because there are too many such peers.
     RemoteIgnored,
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Every later version begins its recordings with the same line. The parts after it are [images](crate::image).
 //!
-//! May use `consensus`, `replica` and the basic types.
+//! This module may use `consensus`, `replica` and the basic types.
 mod player;
 mod tape;
 #[cfg(test)]
@@ -27,7 +27,8 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// This version also opens formats 3 and 2, which lack the fields that are marked with a later one, and format 1, which also has no `Reach` and no previews.
+/// The format that this version writes. It also reads formats 3 and 2, which lack the fields marked with a later
+/// format, and format 1, which in addition has no `Reach` and no previews.
 pub const FORMAT: u64 = 4;
 const FIRST_WORDS: &str = "detcd recording";
 
@@ -37,9 +38,9 @@ pub struct Header {
     pub cause: Cause,
     /// Whether values were left out.
     pub is_masked: bool,
-    /// The inputs of the process before the first one of the recording.
+    /// The number of inputs that the process handled before the first one in the recording.
     pub inputs_before: u64,
-    /// The time since the Unix epoch at which the times of the inputs were 0.
+    /// The moment that the times of the inputs count from, as a duration since the Unix epoch.
     pub origin: Duration,
 }
 
@@ -48,24 +49,25 @@ image_by!(for Duration, |time, out| out.number(time.as_micros() as u64), |bytes|
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
-    /// An operator has asked for it. The member went on.
+    /// An operator asked for the recording. The member kept running.
     Request,
     /// The member stopped with this error.
     Failure(String),
-    /// The process panicked, in the step of the last input or elsewhere. If values are left out, the message is only its place.
+    /// The process panicked, in the step of the last input or elsewhere. If values are left out, the message holds only
+    /// the location in the source.
     Panic { message: String, is_in_step: bool },
 }
 
 image!(enum Cause { 0 => Request, 1 => Failure(error), 2 => Panic { message, is_in_step } });
 
-/// What shows that a replay is in the same state as the member was.
+/// A summary of a replica's state, used to check that a replay is in the same state as the member was.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Mark {
     pub term: Term,
     pub committed: Index,
     pub applied: Index,
     pub revision: Revision,
-    /// 0 if values were left out.
+    /// The digest of the state machine, or 0 if values were left out.
     pub digest: Digest,
 }
 
@@ -87,12 +89,12 @@ enum Item {
     Mark(Mark),
     /// The long command that ends at this index was applied. A replay applies it again.
     Applied(Index),
-    /// The same for its preview.
+    /// The preview of the long command that ends at this index was made. A replay makes it again.
     Previewed(Index),
     Input(Input),
 }
 
-/// The kinds of items and inputs, in one range of numbers.
+/// The tags of items and inputs, which share one range of numbers.
 mod kind {
     pub const TIME: u64 = 0;
     pub const MARK: u64 = 1;
@@ -114,7 +116,7 @@ mod kind {
     pub const PREVIEWED: u64 = 17;
 }
 
-/// Saves the number of a kind, and the fields.
+/// Saves the tag of a kind, and then the fields.
 macro_rules! save {
     ($out:ident, $kind:ident $(, $field:expr)*) => {{
         $out.number(kind::$kind);

@@ -33,13 +33,13 @@ pub struct Player<'a> {
     long_commands: Vec<LongCommand>,
     inputs: u64,
     time: Duration,
-    /// As the member was after the last input.
+    /// The member's state after the last input.
     mark: Mark,
 }
 
 /// An input of the recording.
 pub struct Played {
-    /// Counted from the start of the process, from 1.
+    /// The input's number, counted from 1 since the process started.
     pub number: u64,
     /// See [`Header::origin`].
     pub time: Duration,
@@ -121,7 +121,7 @@ impl<'a> Player<'a> {
     /// Steps the replica, and checks that it is then in the state in which the member was.
     ///
     /// # Panics
-    /// If the replica does.
+    /// Panics if the replica panics.
     pub fn step(&mut self, input: Input, out: &mut Vec<Output>) -> Result<(), RecordingError> {
         let before = out.len();
         self.replica.step(input, out);
@@ -146,7 +146,7 @@ impl<'a> Player<'a> {
     }
 }
 
-/// The format, the version, and what follows the line.
+/// Parses the first line of a recording. Returns the format, the version, and the bytes after the line.
 fn first_line(recording: &[u8]) -> Option<(u64, &str, &[u8])> {
     let end = recording.iter().take(100).position(|byte| *byte == b'\n')?;
     let (format, version) = str::from_utf8(&recording[..end]).ok()?.strip_prefix(FIRST_WORDS)?.split_once(" of ")?;

@@ -1,7 +1,8 @@
 //! Keeps the last inputs of a replica.
 //!
-//! The tape has two segments, each with a clone of the replica and the inputs since. When the newer one has reached half of the bounds,
-//! the older one goes. A clone shares its records with the replica, and becomes bytes only when a recording is written.
+//! The tape has two segments. Each holds a clone of the replica and the inputs that followed. When the newer segment
+//! reaches half of a bound, the older one is dropped. A clone shares its records with the replica, and is encoded only
+//! when a recording is written.
 use core::time::Duration;
 use std::{mem::take, sync::Arc};
 
@@ -12,16 +13,16 @@ use crate::{
     replica::{Input, Output, Replica, Snapshot},
 };
 
-/// Inputs are kept in buffers of this size, which an [`Excerpt`] shares. They are used again, because new memory costs more than all else
-/// that the tape does.
+/// Inputs are kept in buffers of this size, which an [`Excerpt`] shares. The buffers are reused, because allocating
+/// memory costs more than everything else that the tape does.
 const CHUNK_BYTES: usize = 64 << 10;
-/// A member with a larger bound may never reach it.
+/// The most memory that the tape reserves in advance, because a member with a larger bound may never need it all.
 const RESERVED_BYTES_MAX: usize = 128 << 20;
 
-/// The tape keeps at least half of one of these, once it has seen that much.
+/// How much history the tape holds. Once it has seen enough inputs, it keeps at least half of one of these bounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Of inputs.
+    /// The size of the encoded inputs.
     pub bytes: usize,
     pub time: Duration,
 }
@@ -31,13 +32,14 @@ pub struct Tape {
     mask: Option<Mask>,
     older: Option<Segment>,
     newer: Segment,
-    /// The end of `newer`.
+    /// The newest bytes of `newer`, which have not been moved into a buffer yet.
     chunk: Vec<u8>,
-    /// Buffers that no segment has.
+    /// Buffers that no segment is using.
     spare: Vec<Vec<u8>>,
     inputs: u64,
     mark: Mark,
-    /// Those that the replica has begun and not got back. No segment begins meanwhile, because a replay could not apply them.
+    /// The number of long commands that the replica has started and whose results have not come back. No new segment
+    /// begins while there is one, because a replay could not apply it.
     long_commands: usize,
     /// Whether the next input begins an iteration of the driver.
     is_between_iterations: bool,
@@ -47,7 +49,7 @@ pub struct Tape {
 pub struct Segment {
     start: Arc<Replica>,
     inputs_before: u64,
-    /// The time of its first input.
+    /// The time of the segment's first input.
     began: Option<Duration>,
     parts: Vec<Part>,
     bytes: usize,
@@ -56,7 +58,7 @@ pub struct Segment {
 #[derive(Clone)]
 enum Part {
     Items(Arc<Vec<u8>>),
-    /// An input whose state machine would take long to save.
+    /// A received snapshot. It is kept unencoded, because its state machine would take long to encode.
     Snapshot(Box<Message>, Snapshot),
 }
 
@@ -81,7 +83,7 @@ impl Segment {
 }
 
 impl Tape {
-    /// The replica must not have begun a long command.
+    /// Starts a tape. The replica must not have a long command in progress.
     pub fn new(replica: &Replica, bounds: Bounds, mask: Option<Mask>) -> Tape {
         Tape {
             bounds,
@@ -98,13 +100,14 @@ impl Tape {
         }
     }
 
-    /// Takes its memory now, so that no step waits for the kernel to provide it.
+    /// Allocates the tape's memory now, so that no step has to wait for the kernel to provide it.
     pub fn reserve(&mut self) {
-        // Zeros would not be written.
+        // Fill with ones, because zeroed memory would not be touched, and so not be backed by pages.
         self.spare.resize(self.bounds.bytes.min(RESERVED_BYTES_MAX) / CHUNK_BYTES, vec![1; CHUNK_BYTES]);
     }
 
-    /// To be called before each step. Returns what the tape has let go, which may take long to drop.
+    /// To be called before each step. Returns the segment that the tape has discarded, if any, because dropping it may
+    /// take long.
     pub fn before_step(&mut self, replica: &Replica, input: &Input, now: impl FnOnce() -> Duration) -> Option<Segment> {
         let is_full = self.newer.bytes + self.chunk.len() >= self.bounds.bytes / 2;
         let may_cut = self.long_commands == 0;
@@ -143,7 +146,7 @@ impl Tape {
     /// To be called after each step, with its outputs.
     pub fn after_step(&mut self, replica: &Replica, outputs: &[Output]) {
         self.is_in_step = false;
-        // No other step begins one.
+        // Only the last step of an iteration can start a long command.
         if self.is_between_iterations {
             self.long_commands += outputs.iter().filter(|output| matches!(output, Output::Apply(_))).count();
         }
@@ -162,7 +165,7 @@ impl Tape {
         self.keep(self.chunk.len());
     }
 
-    /// Moves so many bytes from the chunk to the newer segment.
+    /// Moves this many bytes from the chunk to the newer segment.
     fn keep(&mut self, bytes: usize) {
         for piece in self.chunk[..bytes].chunks(CHUNK_BYTES) {
             let mut buffer = self.spare.pop_if(|_| piece.len() == CHUNK_BYTES).unwrap_or_default();
@@ -172,9 +175,9 @@ impl Tape {
         self.chunk.drain(..bytes);
     }
 
-    /// Takes the full buffers that no excerpt shares.
+    /// Recycles the full buffers of a discarded segment, unless an excerpt shares them.
     fn take_buffers(&mut self, dropped: &mut Segment) {
-        // A segment is longer than its half if it could not end in time.
+        // Take at most half of the bound. A segment can be longer than that if it could not end in time.
         for part in dropped.parts.iter_mut().take(self.bounds.bytes / 2 / CHUNK_BYTES) {
             if let Part::Items(items) = part {
                 self.spare.extend(Arc::get_mut(items).filter(|items| items.len() == CHUNK_BYTES).map(take));
@@ -182,12 +185,12 @@ impl Tape {
         }
     }
 
-    /// Whether the step of the last input has not ended.
+    /// Whether the step for the last input is still running.
     pub fn is_in_step(&self) -> bool {
         self.is_in_step
     }
 
-    /// All that the tape has now. This is fast. `origin` is as in [`Header`].
+    /// Captures everything that the tape holds now. This is fast. For `origin`, see [`Header`].
     pub fn excerpt(&self, cause: Cause, origin: Duration) -> Excerpt {
         let first = self.older.as_ref().unwrap_or(&self.newer);
         let parts = self.older.iter().chain([&self.newer]).flat_map(|segment| segment.parts.iter().cloned());
@@ -209,7 +212,7 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// About the size of the recording.
+    /// The approximate size of the recording.
     pub fn bytes(&self) -> u64 {
         self.start.status().bytes + self.parts.iter().map(Part::bytes).sum::<usize>() as u64
     }

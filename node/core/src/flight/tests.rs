@@ -31,7 +31,7 @@ impl Recorded {
             heartbeat_ms: limits::HEARTBEAT_MS,
             election_ms: limits::ELECTION_MS,
             request_bytes_max: limits::REQUEST_BYTES_MAX,
-            // Each put is a long command.
+            // This limit makes each put a long command.
             limits: Limits { step_work_max: 1, ..Limits::DEFAULT },
             watch_progress_ms: limits::WATCH_PROGRESS_MS,
             lease_checkpoint_ms: None,
@@ -86,7 +86,7 @@ impl Recorded {
     }
 }
 
-/// The replica at the end, the time that the inputs span, and the number of puts among them.
+/// Replays a recording. Returns the final replica, the time that the inputs span, and the number of puts among them.
 fn replay(recording: &[u8]) -> (Replica, Duration, usize) {
     let mut player = Player::new(recording).unwrap();
     let (mut times, mut puts) = (Vec::new(), 0);

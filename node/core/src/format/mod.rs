@@ -1,11 +1,12 @@
 //! etcd's file formats: encoders and decoders for the bytes of its files. They do no I/O.
 //!
-//! May use the basic types.
+//! This module may use the basic types.
 pub mod bbolt;
 pub mod snap;
 pub mod wal;
 
-/// No cluster ever reaches a higher index or term. Counting on from one could overflow.
+/// The highest index or term that a file may contain. No cluster ever gets that far, and counting on from a higher one
+/// could overflow.
 const POSITION_MAX: u64 = 1 << 63;
 
 /// A file has an index or a term above 2^63.

@@ -1,4 +1,5 @@
 //! etcd's snapshot files, named `TERM-INDEX.snap`. Each has the voters and the members of the cluster as of its index.
+//! etcd reads and writes them in `server/etcdserver/api/snap/snapshotter.go`.
 //!
 //! ```text
 //! file:     crc = 1: CRC-32C of data | data = 2: raftpb.Snapshot

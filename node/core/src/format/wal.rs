@@ -1,4 +1,5 @@
-//! etcd's write-ahead log: the encoding of its records in a segment.
+//! etcd's write-ahead log (WAL): the encoding of its records in a segment. etcd's own code is in
+//! `server/storage/wal/encoder.go` and `server/storage/wal/decoder.go`.
 //!
 //! A segment is a sequence of frames, followed by zeros. Every frame starts at a multiple of 8 bytes.
 //!
@@ -82,7 +83,8 @@ const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// Bytes of an entry's fields before its data, at most: three numbers, and the length of the data, with their keys.
+/// The most bytes that an encoded entry has before its data: three numbers and the length of the data, each with its
+/// protobuf tag.
 const ENTRY_HEAD_BYTES_MAX: usize = 4 * (1 + 10);
 
 /// The file name of a segment: its sequence number and the first index that it may hold.
@@ -103,7 +105,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `crc` is the value of the chain so far; 0 in a new log.
+    /// Creates a writer. `crc` is the value of the checksum chain so far, which is 0 in a new log.
     pub fn new(crc: u32) -> Writer {
         Writer { crc }
     }
@@ -155,8 +157,8 @@ impl Writer {
         self.frame(out, SNAPSHOT, &[&record.encode_to_vec()]);
     }
 
-    /// Appends a frame. Its data is given in parts, so that a large entry is copied only once. There are no parts if the
-    /// record has no data.
+    /// Appends a frame. Its data is given in parts, so that a large entry is copied only once. There are no parts if
+    /// the record has no data.
     fn frame(&mut self, out: &mut Vec<u8>, kind: i64, data: &[&[u8]]) {
         self.crc = data.iter().fold(self.crc, |crc, part| crc32c::crc32c_append(crc, part));
         let size = data.iter().map(|part| part.len()).sum::<usize>();
@@ -201,7 +203,8 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// `crc` is the value of the chain at the end of the previous segment, or `None` if reading begins with this one.
+    /// Creates a reader. `crc` is the value of the checksum chain at the end of the previous segment, or `None` if
+    /// reading begins with this one.
     pub fn new(segment: &'a Bytes, crc: Option<u32>) -> Reader<'a> {
         Reader { segment, offset: 0, crc }
     }
@@ -282,7 +285,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Describes a damaged frame of `size` bytes. It counts as torn if one of its sectors is all zero. The sector that
-    /// holds the length was written, because the length is not zero.
+    /// holds the length was written, because the length is not zero. etcd's test is `isTornEntry` in
+    /// `server/storage/wal/decoder.go`.
     fn damage(&self, size: usize, reason: String) -> Damage {
         let end = (self.offset + size).min(self.segment.len());
         let mut at = (self.offset + LENGTH_BYTES).min(end);
@@ -296,7 +300,8 @@ impl<'a> Reader<'a> {
         Damage { offset: self.offset, torn, reason }
     }
 
-    /// Whether these bytes begin with a record that continues the checksum chain, if its own fields tell its length.
+    /// Whether these bytes begin with a record that continues the checksum chain. The record's length is taken from its
+    /// own fields, not from the frame.
     fn begins_with_valid_record(&self, bytes: &[u8]) -> bool {
         let Some((kind, stored, data)) = split_record(bytes) else { return false };
         match self.crc {
@@ -458,7 +463,7 @@ mod tests {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             let (read, end) = read_all(&bad);
-            let without_effect = end.is_ok() && read == records; // the bit is in the padding
+            let without_effect = end.is_ok() && read == records; // A flip has no effect if the bit is in the padding.
             assert!(end.is_err() || without_effect || read.len() < records.len(), "bit {bit}");
         }
     }

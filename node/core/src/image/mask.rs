@@ -1,16 +1,17 @@
-//! Leaves secrets out of an image. No image has tokens or passwords. With a [`Mask`] it also lacks values and the hashes of passwords.
+//! Leaves secrets out of an image. No image contains tokens or passwords. With a [`Mask`], values and password hashes
+//! are left out too.
 //!
-//! Other bytes of the same length take their place, so all limits are reached at the same moments. Equal values stay equal, so most
-//! compares have the same result. Those that ask for the greater value do not.
+//! Other bytes of the same length take their place, so a replay reaches every limit at the same moment. Equal values
+//! stay equal, so most compares give the same result. Compares for a greater or smaller value may not.
 use prost::Message;
 use sha1::{Digest, Sha1};
 
 use crate::proto::{etcdserverpb as pb, wire};
 
-/// No member applies a command with more levels of protobuf.
+/// No member applies a command whose protobuf messages are nested deeper than this.
 const DEPTH_MAX: usize = 100;
 
-/// A secret, without which a guess of a value cannot be confirmed.
+/// The secret key that masks values. Without it, a guess of a value cannot be confirmed.
 #[derive(Clone)]
 pub struct Mask(pub [u8; 32]);
 
@@ -18,7 +19,7 @@ pub struct Mask(pub [u8; 32]);
 #[derive(Clone, Copy)]
 enum Part {
     Request,
-    /// A write to a key of etcd's old API.
+    /// A write to a key through etcd's v2 API.
     OldRequest,
     Put,
     Txn,
@@ -70,7 +71,8 @@ pub(super) fn command(mask: Option<&Mask>, data: &mut [u8]) {
     hide(mask, if is_old { Part::OldRequest } else { Part::Request }, data, 0);
 }
 
-/// The members and the cluster version are below `/0/`.
+/// Whether the data is a v2 request for a user's key. Paths below `/0/` do not count, because they hold the members and
+/// the cluster version.
 fn is_old_request(data: &[u8]) -> bool {
     let has_key =
         pb::Request::decode(data).is_ok_and(|old| old.path().starts_with('/') && !old.path().starts_with("/0/"));
@@ -81,7 +83,7 @@ fn hide(mask: Option<&Mask>, part: Part, mut bytes: &mut [u8], depth: usize) {
     match (part, mask) {
         (Part::OldRequest | Part::Put | Part::Txn | Part::PasswordHash, None) => {}
         (Part::Value, Some(mask)) => mask.value(bytes),
-        // Base64 stays valid.
+        // Keep the padding, so that the base64 stays valid.
         (Part::PasswordHash, _) => bytes.iter_mut().filter(|byte| **byte != b'=').for_each(|byte| *byte = b'A'),
         (Part::Credential, _) => bytes.fill(b'A'),
         _ if depth > DEPTH_MAX => bytes.fill(0),
@@ -97,7 +99,8 @@ fn hide(mask: Option<&Mask>, part: Part, mut bytes: &mut [u8], depth: usize) {
     }
 }
 
-/// Its number, the bytes before its content, and the bytes of its content. Only a field with a length has content.
+/// Parses the first field of a message. Returns its number, the size of its head, and the size of its content. Only a
+/// length-delimited field has content.
 fn first_field(message: &[u8]) -> Option<(u32, usize, usize)> {
     let mut rest = message;
     let (number, value) = wire::take(&mut rest)?;
@@ -110,7 +113,7 @@ mod tests {
     use super::*;
     use crate::proto::etcdserverpb::{compare::TargetUnion, request_op::Request};
 
-    /// A request that has these wherever they can be.
+    /// A request that contains this value, password and hash in every place where they can occur.
     fn request(value: &[u8], password: &str, hash: &str) -> Vec<u8> {
         let put = pb::PutRequest { key: "key".into(), value: value.to_vec().into(), lease: 7, ..Default::default() };
         let target_union = Some(TargetUnion::Value(put.value.clone()));

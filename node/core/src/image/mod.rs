@@ -1,11 +1,13 @@
 //! Images: the state of a replica and its inputs as bytes, for [flight recordings](crate::flight).
 //!
-//! A replica that is loaded from its image gives the same outputs as the original, apart from the secrets of tokens. Equal states have equal images.
+//! A replica that is loaded from its image gives the same outputs as the original, apart from the secrets of tokens.
+//! Equal states have equal images.
 //!
-//! An image has no names and no types: numbers are varints, a struct is its fields in order, a list begins with its length. So each
-//! change of a field needs a new [`FORMAT`](crate::flight::FORMAT). No file that a member needs is an image.
+//! An image has no names and no types: numbers are varints, a struct is its fields in order, a list begins with its
+//! length. So each change of a field needs a new [`FORMAT`](crate::flight::FORMAT). A member never depends on a file in
+//! this format.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod mask;
 
 use std::{
@@ -20,7 +22,7 @@ pub use self::mask::Mask;
 
 /// Bytes that a [`Writer`] collects before it passes them on.
 const SPILL_BYTES: usize = 1 << 20;
-/// Boxes within boxes. The trees of a replica are balanced, so they never have more.
+/// The deepest nesting of boxes that an image may have. The trees of a replica are balanced, so they are never deeper.
 const DEPTH_MAX: usize = 100;
 
 pub trait Image: Sized {
@@ -32,7 +34,7 @@ pub trait Image: Sized {
 #[error("{0}")]
 pub struct ImageError(pub &'static str);
 
-/// Takes the bytes of an image, part by part.
+/// A function that receives the bytes of an image, part by part.
 pub type Sink<'a> = &'a mut dyn FnMut(&[u8]);
 
 pub struct Writer<'a> {
@@ -42,12 +44,13 @@ pub struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// Appends to `bytes`.
+    /// Creates a writer that appends to `bytes`.
     pub fn new(bytes: &'a mut Vec<u8>, mask: Option<&'a Mask>) -> Writer<'a> {
         Writer { bytes, mask, sink: None }
     }
 
-    /// Now and then the bytes are moved to `sink`, so that a large image needs little memory. The last ones stay.
+    /// Makes the writer move its bytes to `sink` from time to time, so that a large image needs little memory. The last
+    /// bytes stay in the buffer.
     pub fn spilling(self, sink: Sink<'a>) -> Writer<'a> {
         Writer { sink: Some(sink), ..self }
     }
@@ -68,12 +71,12 @@ impl<'a> Writer<'a> {
         self.masked(bytes, |_, _| {});
     }
 
-    /// The value of a key.
+    /// Writes the value of a key, masked if there is a mask.
     pub fn value(&mut self, value: &[u8]) {
         self.masked(value, |mask, value| mask.into_iter().for_each(|mask| mask.value(value)));
     }
 
-    /// The data of a normal entry.
+    /// Writes the data of a normal entry, with its secrets hidden.
     pub fn command(&mut self, data: &[u8]) {
         self.masked(data, mask::command);
     }
@@ -106,12 +109,12 @@ impl<'a> Reader<'a> {
         Reader::of_format(bytes, u64::MAX)
     }
 
-    /// For an image that lacks the fields of later formats.
+    /// Creates a reader for an image in this format, which lacks the fields of later formats.
     pub fn of_format(bytes: &'a [u8], format: u64) -> Reader<'a> {
         Reader { rest: bytes, depth: 0, format }
     }
 
-    /// A field that images have since this format. In earlier ones it is `before`.
+    /// Reads a field that was added in `format`. For an image of an earlier format it returns `before`.
     pub fn load_since<T: Image>(&mut self, format: u64, before: T) -> Result<T, ImageError> {
         if self.format < format { Ok(before) } else { self.load() }
     }
@@ -133,20 +136,21 @@ impl<'a> Reader<'a> {
         self.rest.split_off(..len).ok_or(ImageError("bytes are cut off"))
     }
 
-    /// The list grows with each item that is read, so a damaged length allocates nothing.
+    /// Reads a list. It grows with each item that is read, so a damaged length allocates nothing.
     pub fn list<T: Image, L: FromIterator<T>>(&mut self) -> Result<L, ImageError> {
         (0..self.number()?).map(|_| self.load()).collect()
     }
 }
 
-/// The image of a value, with all values of keys.
+/// Encodes `value` without a mask, so the image contains the values of all keys.
 pub fn to_bytes(value: &impl Image) -> Vec<u8> {
     let mut bytes = Vec::new();
     value.save(&mut Writer::new(&mut bytes, None));
     bytes
 }
 
-/// Implements [`Image`] for a struct, or for an enum whose variants have these numbers. It does not compile if a field is missing.
+/// Implements [`Image`] for a struct, or for an enum whose variants have these numbers. It does not compile if a field
+/// is missing.
 ///
 /// `since 3 { field: value }` adds fields that came with format 3, each with its value in earlier images.
 #[macro_export]
@@ -238,7 +242,7 @@ image_by!(for bool, |flag, out| out.number((*flag).into()), |bytes| Ok(bytes.num
 image_by!(for Bytes, |data, out| out.bytes(data), |bytes| bytes.bytes().map(Bytes::copy_from_slice));
 image_by!(for Arc<[u8]>, |data, out| out.bytes(data), |bytes| bytes.bytes().map(Arc::from));
 image_by!(for Arc<str>, |text, out| out.bytes(text.as_bytes()), |bytes| bytes.load::<String>().map(Arc::from));
-// Such texts are few and short.
+// Leaking these strings is acceptable, because they are few and short.
 image_by!(for &'static str, |text, out| out.bytes(text.as_bytes()), |bytes| Ok(bytes.load::<String>()?.leak()));
 image_by!(for String, |text, out| out.bytes(text.as_bytes()), |bytes| {
     str::from_utf8(bytes.bytes()?).map(str::to_owned).map_err(|_| ImageError("a text is not UTF-8"))
@@ -285,7 +289,7 @@ impl<T: Image, E: Image> Image for Result<T, E> {
     }
 }
 
-/// As a list of pairs.
+/// Saves a map as a list of pairs.
 pub(crate) fn save_map<'a, K: Image + 'a, V: Image + 'a>(
     len: usize,
     pairs: impl IntoIterator<Item = (&'a K, &'a V)>,

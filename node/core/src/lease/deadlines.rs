@@ -1,11 +1,13 @@
-//! When leases expire. Only the leader decides that, by its own monotonic clock.
+//! Tracks when leases expire. Only the leader decides that, by its own monotonic clock. etcd does this in
+//! `server/lease/lessor.go`.
 //!
-//! A lease lives for at least its time to live after each renewal:
-//! - A new leader does not know when leases were renewed. So it restarts every lease, from its last checkpoint if it has one. It adds
-//!   one election timeout, because the old leader may have renewed leases until then.
-//! - Time is only read once a tick. A deadline that is set between two ticks assumes the latest time at which the next one may
-//!   come.
-//! - A pause of the process does not count. Clients could not renew their leases meanwhile, and have the same time left after it.
+//! A lease lives for at least its TTL after each renewal:
+//! - A new leader does not know when leases were renewed. So it restarts every lease, from its last checkpoint if it
+//!   has one. It adds one election timeout, because the old leader may have renewed leases until then.
+//! - Time is only read once a tick. A deadline that is set between two ticks assumes the latest time at which the next
+//!   one may come.
+//! - A pause of the process does not count, because clients could not renew their leases during it. Each lease has the
+//!   same time left afterwards.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Lease, Leases};
@@ -18,7 +20,7 @@ use crate::{
 /// What the leader knows of a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseTime {
-    /// Milliseconds that the lease has at least.
+    /// The lease has at least this many milliseconds left.
     Left(u64),
     Missing,
     /// The lease has expired, and its revocation is being replicated.
@@ -27,14 +29,14 @@ pub enum LeaseTime {
 
 #[derive(Debug, Clone)]
 pub struct Deadlines {
-    /// Two ticks that are further apart mean that the process was paused.
+    /// A longer gap between two ticks means that the process was paused.
     tick_gap_max_ms: u64,
-    /// Time between two checkpoints of a lease. `None`: there are none.
+    /// The time between two checkpoints of a lease. `None` if checkpoints are off.
     checkpoint_ms: Option<u64>,
     last_tick: Millis,
     /// The sum of all times between ticks, without pauses. All deadlines are on this clock.
     now: u64,
-    /// `None` if this member does not lead.
+    /// The state that only a leader has. `None` if this member does not lead.
     leading: Option<Leading>,
 }
 
@@ -42,16 +44,16 @@ image!(Deadlines { tick_gap_max_ms, checkpoint_ms, last_tick, now, leading });
 
 #[derive(Debug, Clone)]
 struct Leading {
-    /// Leases that were not renewed under this leader run from this time.
+    /// The time from which the TTL of a lease counts if it has not been renewed under this leader.
     old_leases_start: u64,
-    /// Where to go on giving deadlines to them. `None` once all have one.
+    /// Where to resume giving deadlines to the leases that this leader inherited. `None` once all have one.
     next: Option<Next>,
     deadlines: BTreeMap<LeaseId, u64>,
-    /// The same, by deadline.
+    /// The entries of `deadlines`, ordered by deadline.
     queue: BTreeSet<(u64, LeaseId)>,
     /// Expired leases, each with the request that revokes it. That request is in the log, and was not applied yet.
     being_revoked: BTreeMap<LeaseId, RequestId>,
-    /// When the next checkpoints are due, and where to go on with the present ones.
+    /// When the next round of checkpoints is due, and where to resume the current round.
     checkpoints: (u64, Next),
 }
 
@@ -80,7 +82,7 @@ impl Deadlines {
         Deadlines { tick_gap_max_ms, checkpoint_ms, last_tick: Millis(0), now: 0, leading: None }
     }
 
-    /// The time is `now`.
+    /// Advances the clock to `now`, unless the gap was a pause of the process.
     pub fn tick(&mut self, now: Millis) {
         let gap = now.0.saturating_sub(self.last_tick.0);
         self.now += if gap <= self.tick_gap_max_ms { gap } else { 0 };
@@ -91,7 +93,8 @@ impl Deadlines {
         self.last_tick
     }
 
-    /// This member leads from now on. Leases that exist already last `extension_ms` longer than their time to live.
+    /// To be called when this member becomes leader. Existing leases last `extension_ms` longer than their TTL. etcd's
+    /// counterpart is `Promote` in `server/lease/lessor.go`.
     pub fn lead(&mut self, extension_ms: u64) {
         self.leading = Some(Leading {
             old_leases_start: self.now + self.tick_gap_max_ms + extension_ms,
@@ -112,7 +115,7 @@ impl Deadlines {
         self.leading.as_ref().is_some_and(|leading| leading.next.is_some())
     }
 
-    /// Gives deadlines to at most `max` of these leases.
+    /// Gives deadlines to at most `max` of the leases that existed when this member became leader.
     pub fn add_missing_deadlines(&mut self, leases: &Leases, max: usize) {
         let Some(leading) = &mut self.leading else { return };
         let Some(next) = leading.next else { return };
@@ -139,7 +142,7 @@ impl Deadlines {
         Some(LeaseTime::Left(deadline.saturating_sub(self.now + self.tick_gap_max_ms)))
     }
 
-    /// The lease lasts for its whole time to live again. It must exist and not have expired.
+    /// Restarts the lease's full TTL. The lease must exist and must not have expired.
     pub fn renew(&mut self, id: LeaseId, lease: &Lease) {
         let from = self.now + self.tick_gap_max_ms;
         if let Some(leading) = &mut self.leading {
@@ -147,8 +150,8 @@ impl Deadlines {
         }
     }
 
-    /// To be called after each entry that may have granted or revoked the lease, with the request of that entry. `granted` tells
-    /// whether it granted the lease.
+    /// To be called after each entry that may have granted or revoked the lease, with the request of that entry.
+    /// `granted` tells whether it granted the lease.
     pub fn applied(&mut self, id: LeaseId, request: RequestId, granted: bool, leases: &Leases) {
         let Some(leading) = &mut self.leading else { return };
         // Other entries about the lease may come between its expiry and its revocation. It stays expired meanwhile.
@@ -158,7 +161,7 @@ impl Deadlines {
         }
         let begins = (granted || is_revocation) && !leading.being_revoked.contains_key(&id);
         match leases.get(id) {
-            // If an alarm forbade its revocation, the lease gets its whole time to live again.
+            // If an alarm prevented the revocation, the lease gets its full TTL again.
             Some(lease) if begins => self.renew(id, lease),
             Some(_) => {}
             None => leading.forget(id),
@@ -170,8 +173,8 @@ impl Deadlines {
         first.is_some_and(|(deadline, _)| *deadline <= self.now)
     }
 
-    /// Takes up to `max` leases that have expired. The caller revokes each with the request that it gets from `next_request`. Those that
-    /// are `spared` expire again at the next tick.
+    /// Takes up to `max` leases that have expired. The caller revokes each with the request that it gets from
+    /// `next_request`. Leases in `spared` are skipped, and expire again at the next tick.
     pub fn take_expired(
         &mut self,
         max: usize,
@@ -196,8 +199,8 @@ impl Deadlines {
         taken
     }
 
-    /// If checkpoints are due, returns how many seconds leases have left. Looks at up to `max` leases, and goes on with the others in
-    /// the next call. As in etcd, a lease that ends before the next checkpoint needs none.
+    /// If checkpoints are due, returns how many seconds leases have left. Looks at up to `max` leases, and goes on with
+    /// the others in the next call. As in etcd, a lease that ends before the next checkpoint needs none.
     pub fn take_checkpoints(&mut self, leases: &Leases, max: usize) -> Vec<(LeaseId, i64)> {
         let (Some(leading), Some(interval)) = (&mut self.leading, self.checkpoint_ms) else { return Vec::new() };
         let (due, next) = leading.checkpoints;
@@ -244,7 +247,7 @@ fn lifetime_ms(lease: &Lease) -> u64 {
     to_ms(if lease.remaining > 0 { lease.remaining.min(lease.ttl) } else { lease.ttl })
 }
 
-/// The seconds may come from a damaged file.
+/// Converts a TTL to milliseconds. It is clamped, because it may come from a damaged file.
 pub fn to_ms(seconds: i64) -> u64 {
     seconds.clamp(0, LEASE_TTL_MAX) as u64 * 1_000
 }
@@ -266,7 +269,7 @@ mod tests {
     }
 
     impl Leader {
-        /// A new leader. These leases with these times to live existed before.
+        /// Creates a new leader that inherits these leases, each given as id and TTL.
         fn new(old: &[(i64, i64)]) -> Leader {
             let mut leases = Leases::default();
             for (id, ttl) in old {
@@ -283,7 +286,7 @@ mod tests {
             self.deadlines.applied(LeaseId(id), RequestId(0), true, &self.leases);
         }
 
-        /// Ticks until a lease expires. Returns the leases that do, and the time since the start in milliseconds.
+        /// Ticks until a lease expires. Returns the expired leases, and the time since the start in milliseconds.
         fn wait(&mut self) -> (Vec<i64>, u64) {
             loop {
                 self.now += TICK;
@@ -346,7 +349,7 @@ mod tests {
         assert_eq!(leader.deadlines.being_revoked(), 0);
     }
 
-    /// A client may try to grant it again, or remove its checkpoint.
+    /// Before the revocation, a client may try to grant the lease again, or to remove its checkpoint.
     #[test]
     fn an_expired_lease_stays_expired_until_its_revocation_is_applied() {
         let mut leader = Leader::new(&[]);
@@ -356,7 +359,8 @@ mod tests {
         assert_eq!(leader.deadlines.left(LeaseId(1), &leader.leases), Some(LeaseTime::Expired));
     }
 
-    /// A checkpoint is rounded up, and includes what a new leader adds. So each leader would make the lease longer.
+    /// A checkpoint is rounded up, and includes the extension that a new leader adds. Without a cap, each leader would
+    /// make the lease longer.
     #[test]
     fn a_checkpoint_gives_no_lease_more_than_its_time_to_live() {
         let with = |remaining| lifetime_ms(&Lease { ttl: 5, remaining, ..Lease::default() });
@@ -380,7 +384,7 @@ mod tests {
         wait(&mut leader, CHECKPOINT - TICK);
         assert_eq!(take(&mut leader), []);
         wait(&mut leader, TICK);
-        // A second and a half more than the time to live, as the leader is new.
+        // The leases have a second and a half more than their TTL, because the leader is new.
         assert_eq!(take(&mut leader), [(1, 92)], "the others end before the next checkpoint, or come in the next call");
         assert_eq!(take(&mut leader), [(4, 192)]);
         assert_eq!(take(&mut leader), []);

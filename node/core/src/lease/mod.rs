@@ -1,6 +1,6 @@
-//! Leases and the keys attached to them: the replicated part.
+//! Leases and the keys attached to them: the replicated part. The rules follow etcd's `server/lease/lessor.go`.
 //!
-//! May use `mvcc` and the basic types.
+//! This module may use `mvcc` and the basic types.
 mod deadlines;
 
 use std::ops::Bound;
@@ -22,7 +22,7 @@ pub const LEASE_BYTES: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// The time to live that was granted, in seconds.
+    /// The TTL that was granted, in seconds.
     pub ttl: i64,
     /// The seconds that were left at the last checkpoint. 0 if there was none since the last renewal.
     pub remaining: i64,
@@ -37,7 +37,7 @@ image_by!(for OrdSet<Key>, |keys, out| out.list(keys.len(), keys), |bytes| bytes
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
-    /// The shortest time to live that this member grants, in seconds.
+    /// The shortest TTL that this member grants, in seconds.
     ttl_min: i64,
 }
 
@@ -79,15 +79,15 @@ impl Leases {
         if id == LeaseId(0) || self.by_id.contains_key(&id) { Ok(()) } else { Err(RequestError::LeaseNotFound) }
     }
 
-    /// Sets the shortest time to live, in seconds. It follows from the election timeout, so all members have the same.
+    /// Sets the shortest TTL, in seconds. It follows from the election timeout, so it is the same on all members.
     pub fn set_ttl_min(&mut self, ttl_min: i64) {
         self.ttl_min = ttl_min;
     }
 
-    /// Creates a lease. Returns its time to live, which is longer than `ttl` if that is too short.
+    /// Creates a lease. Returns its TTL, which is longer than `ttl` if that is below the minimum.
     pub fn grant(&mut self, id: LeaseId, ttl: i64) -> Result<i64, RequestError> {
         if id == LeaseId(0) {
-            // As in etcd, whose server replaces 0 by an id before it replicates the grant.
+            // etcd refuses 0 here too. Its server replaces 0 by a new id before it replicates the grant.
             return Err(RequestError::LeaseNotFound);
         }
         if ttl > LEASE_TTL_MAX {
@@ -125,7 +125,8 @@ impl Leases {
         }
     }
 
-    /// Detaches these keys, which never descend, from these leases. A key that etcd has left may name a lease without being attached.
+    /// Detaches each key from the lease that it is paired with. The keys must be in ascending order. In data that etcd
+    /// wrote, a key may name a lease without being attached to it.
     pub fn detach<'a>(&mut self, keys: impl Iterator<Item = (LeaseId, &'a [u8])>) {
         let mut keys: Vec<_> = keys.filter(|(id, _)| *id != LeaseId(0)).collect();
         keys.sort_by_key(|(id, _)| *id);
@@ -186,7 +187,7 @@ mod tests {
         for (at, id) in ids.iter().enumerate() {
             assert_eq!(after(Some(*id)), ids[at + 1..]);
         }
-        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // a lease that does not exist
+        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // This lease does not exist.
         assert_eq!(after(Some(LeaseId(-9))), ids[4..]);
         assert!(ids.is_sorted_by_key(|id| id.0.to_be_bytes()));
     }

@@ -4,11 +4,12 @@
 //! is back, the state machine applies no further entries, and clients are answered from a preview.
 //! Heartbeats, votes and appends go on.
 //!
-//! The way to the other thread and back takes time, too. So the thread also applies the commands that were committed after the long
-//! one, as many as fit into a step. The more have gathered, the more go together, and a member catches up however slow the way is.
+//! Handing work to the other thread and back takes time too. So that thread also applies the commands that were
+//! committed after the long one, as many as fit into a step. The more commands have piled up, the more are handed over
+//! together, so a member catches up however slow the handover is.
 //!
-//! The result is the same as if the replica had applied the commands itself. A member that crashes in between applies them
-//! again after the restart.
+//! The result is the same as if the replica had applied the commands itself. A member that crashes in between applies
+//! them again after the restart.
 use bytes::Bytes;
 use raft::eraftpb::Entry;
 
@@ -36,14 +37,15 @@ pub(crate) struct CommittedCommand {
     pub content: Content,
     /// Whether a client of this member waits for the result.
     pub serving: bool,
-    /// See [`Content::work`].
+    /// The work on records alone: see [`Content::work`].
     pub record_work: usize,
-    /// The same with the bytes of the entry.
+    /// `record_work` plus the work for the bytes of the entry.
     pub work: usize,
 }
 
 impl CommittedCommand {
-    /// Reads a normal entry, and estimates its work on `state`. `is_waiting` tells whether a client of this member waits for a request.
+    /// Reads a normal entry, and estimates its work on `state`. `is_waiting` tells whether a client of this member
+    /// waits for a request.
     pub fn read(
         entry: Entry,
         state: &StateMachine,
@@ -62,7 +64,8 @@ impl CommittedCommand {
     }
 }
 
-/// The other thread decodes a large transaction. If the driver did, the followers would learn of the commit only afterwards.
+/// A command, decoded or still encoded. A large transaction is decoded on the other thread, because the followers would
+/// not learn of the commit until the driver had finished decoding.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Content {
     Decoded(LoggedCommand),
@@ -70,7 +73,8 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// A transaction stays encoded if the number of its operations alone makes it long for every limit.
+    /// Decodes a command. A transaction stays encoded if the number of its operations alone makes it long under every
+    /// limit.
     pub fn read(data: Bytes) -> Result<Content, CommandError> {
         match LargeTxn::of(&data) {
             Some(txn) if estimate::of_operations(txn.operations) > PARALLEL_WRITE_WORK_MAX => Ok(Content::Encoded(txn)),
@@ -113,7 +117,7 @@ pub struct AppliedLongCommand {
 pub struct PreviewedLongCommand {
     pub preview: Preview,
     pub(crate) request: RequestId,
-    /// See [`LongCommand::last`].
+    /// The index of the last command: see [`LongCommand::last`].
     pub(crate) last: Index,
 }
 
@@ -125,7 +129,8 @@ impl AppliedLongCommand {
 }
 
 impl LongCommand {
-    /// `after` returns the committed command after an index. The replica itself applies a compaction, because it needs the state right after it.
+    /// Gathers `first` and the commands that follow it. `after` returns the committed command after an index. Gathering
+    /// stops at a compaction, which the replica applies itself because it needs the state right after it.
     pub(crate) fn gather(
         state: &StateMachine,
         first: CommittedCommand,
@@ -133,7 +138,8 @@ impl LongCommand {
     ) -> LongCommand {
         let mut long = LongCommand { state_machine: Snapshot(Box::new(state.clone())), commands: vec![first] };
         let mut work = 0;
-        // Not the configured limit: with a small one each command would go alone, and the member could fall behind for good.
+        // This uses the default limit, not the configured one. With a small limit each command would be handed over
+        // alone, and the member might never catch up.
         while let Some(next) = after(long.last())
             && !next.is_compaction()
             && work + next.work < STEP_WORK_MAX
@@ -156,7 +162,8 @@ impl LongCommand {
         }
     }
 
-    /// This decides the command's compares and sorts its keys, so it is work for another thread, too.
+    /// Makes the preview of the first command, if it can have one. This evaluates the command's compares and sorts its
+    /// keys, so it also belongs on another thread.
     pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
         let last = self.last();
         let CommittedCommand { term, content, .. } = &mut self.commands[0];
@@ -178,7 +185,8 @@ impl LongCommand {
             let command = content.into_decoded();
             let leases = command.leases();
             let mut applied = state_machine.0.apply(index, term, command, serving);
-            // Watches read the changes from the store's history. This thread drops the list, because that may take long.
+            // Watches read the changes from the store's history. This thread drops the list, because that may take
+            // long.
             applied.changes = Vec::new();
             (index, term, leases, applied)
         };

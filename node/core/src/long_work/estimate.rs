@@ -1,7 +1,7 @@
 //! Estimates the work of a command before it runs.
 //!
-//! The unit is one record that is read. A write counts as two. An estimate takes a few searches for each operation, and reads a few
-//! thousand records at the most.
+//! The unit of work is reading one record. Writing one counts as two. An estimate takes a few searches for each
+//! operation, and reads a few thousand records at the most.
 use crate::{
     limits::{APPLIED_RANGE_WORK_MAX, PARALLEL_WRITE_WORK_MAX, STEP_WORK_MAX, WORK_BYTES, WRITE_WORK},
     mvcc::{KeyRange, RangeEnd},
@@ -11,24 +11,25 @@ use crate::{
     },
 };
 
-/// The work of so many operations, if each writes one key.
+/// The work of this many operations, if each writes one key.
 pub(super) fn of_operations(operations: usize) -> usize {
     WRITE_WORK * operations
 }
 
-/// The work of copying and hashing so many bytes.
+/// The work of copying and hashing this many bytes.
 pub(super) fn of_bytes(bytes: usize) -> usize {
     bytes / WORK_BYTES
 }
 
 impl Command {
-    /// For a caller that would have to ask for the state. `None` if only [`StateMachine::work`] can tell whether the work exceeds `limit`.
+    /// Estimates the work without a state machine, for a caller that would first have to ask for one. Returns `None` if
+    /// only [`StateMachine::work`] can tell whether the work exceeds `limit`.
     pub fn work_without_state(&self, limit: usize) -> Option<usize> {
         let work = of_operations(self.operations());
         (work > limit || !self.depends_on_data()).then_some(work)
     }
 
-    /// Whether its work may be large because of what is stored.
+    /// Whether the stored data can make this command's work large.
     fn depends_on_data(&self) -> bool {
         match self {
             Command::Put(put) => put.ignore_value,
@@ -53,16 +54,18 @@ impl Txn {
 }
 
 impl StateMachine {
-    /// The work of a command, at the most, unless that exceeds [`PARALLEL_WRITE_WORK_MAX`]. `serving` is as in [`StateMachine::apply`].
+    /// An upper bound for the work of a command. A result above [`PARALLEL_WRITE_WORK_MAX`] only means that the command
+    /// is long. For `serving`, see [`StateMachine::apply`].
     pub fn work(&self, command: &Command, serving: bool) -> usize {
         match self.record_work(command, serving) {
             work @ ..=PARALLEL_WRITE_WORK_MAX => work + of_bytes(self.deleted_bytes(command)),
-            // It is long in any case.
+            // The command is long whatever it deletes.
             work => work,
         }
     }
 
-    /// The bytes of long keys that the command may delete without naming them. A tombstone has a copy of its key.
+    /// The bytes of long keys that the command may delete without naming them. They count because each tombstone holds
+    /// a copy of its key.
     fn deleted_bytes(&self, command: &Command) -> usize {
         let mut ranges = Vec::new();
         match command {
@@ -91,7 +94,7 @@ impl StateMachine {
             Command::Delete(delete) => self.delete_work(delete),
             Command::Txn(txn) => match txn.operations() {
                 ..=STEP_WORK_MAX => self.compare_work(txn) + self.branch_work(txn, read_max),
-                // So many searches would take too long themselves.
+                // With this many operations, a search for each would itself take too long.
                 operations if command.depends_on_data() => of_operations(operations) + self.work_of_all_keys(),
                 operations => of_operations(operations),
             },
@@ -120,7 +123,8 @@ impl StateMachine {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
 
-    /// The compares of ranges read each key once, and its value as far as the longest operand goes.
+    /// The work of the compares over ranges. They read each key once, and as much of its value as the longest operand
+    /// has.
     fn compare_work(&self, txn: &Txn) -> usize {
         let compares = txn.range_compares();
         let operand_bytes = compares.iter().map(|compare| match &compare.target {
@@ -152,7 +156,8 @@ impl StateMachine {
         if read_max == 0 { 0 } else { self.store.range_cost(&range.range, &range.options).min(read_max) }
     }
 
-    /// A value that is kept goes into the digest, although the request does not have it.
+    /// The work of a put. A value that the put keeps counts too, because it is hashed into the digest even though the
+    /// request does not contain it.
     fn put_work(&self, put: &Put) -> usize {
         let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
         WRITE_WORK + kept.map_or(0, |record| of_bytes(record.value().len()))
@@ -171,7 +176,7 @@ fn several_keys(delete: &Delete) -> Option<&KeyRange> {
     Some(&delete.range).filter(|range| range.end != RangeEnd::Single)
 }
 
-/// The work of a record includes a short key.
+/// The bytes of a key that cost extra work. The work of a record already covers a short key.
 fn long_bytes(key: &[u8]) -> usize {
     key.len().saturating_sub(WORK_BYTES)
 }

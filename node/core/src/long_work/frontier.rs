@@ -1,4 +1,4 @@
-//! How far a member has come for its clients. During a long command, its previews are ahead of its state machine.
+//! A member's progress as its clients see it. During a long command, the previews are ahead of the state machine.
 use crate::{
     image,
     state_machine::StateMachine,
@@ -6,12 +6,12 @@ use crate::{
     watch::{Payload, Request, WatchUpdate},
 };
 
-/// How far a state machine or a preview has come.
+/// The position that a state machine or a preview has reached.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Frontier {
     pub index: Index,
     pub revision: Revision,
-    /// Of all records and leases.
+    /// The size of all records and leases.
     pub bytes: u64,
 }
 
@@ -23,7 +23,8 @@ impl Frontier {
         Frontier { index: state.applied(), revision: state.store.revision(), bytes }
     }
 
-    /// A watch from now on must not get the events that only the state machine still lacks.
+    /// Makes a watch that starts "now" start after the frontier. It must not get events that clients already see as
+    /// past but that the state machine has yet to apply.
     pub fn adjust_request(self, request: &mut Request) {
         if let Request::Create(create) = request
             && create.start == Revision(0)
@@ -32,7 +33,8 @@ impl Frontier {
         }
     }
 
-    /// While the state machine lacks revisions, all watches are behind: they get the newest revision in their headers, and no progress notifications.
+    /// Adjusts an update while the state machine is behind the frontier. All watches are then behind too, so they get
+    /// the newest revision in their headers, and no progress notifications.
     pub fn adjust_update(self, update: WatchUpdate) -> Option<WatchUpdate> {
         let is_outdated = matches!(update.payload, Payload::Progress) && update.revision < self.revision;
         (!is_outdated).then_some(WatchUpdate { revision: self.revision, ..update })

@@ -1,10 +1,12 @@
 //! The leader appends one long write at a time, so that a write of another client waits for one at most.
 //!
-//! Each member proposes only one long write at a time, so few wait here. If a tick passed while the leader applied one, it pauses
-//! for as long, up to a limit. It never goes faster than a slow member would. Otherwise such a member would apply the log later and later.
+//! Each member proposes only one long write at a time, so few wait here. If applying one took a tick or more, the
+//! leader then pauses for as long, up to a limit. It also never goes faster than a slow member can apply, or that
+//! member would fall further and further behind.
 //!
-//! Writes that wait here are like deferred ones: they are dropped if they are too many or too old, and they go on to the next leader.
-//! The new leader appends them at once, because their members would soon consider them lost.
+//! Writes that wait here are treated like deferred proposals: they are dropped if there are too many or they are too
+//! old, and they are forwarded to the next leader. The new leader appends them at once, because their members would
+//! soon consider them lost.
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
@@ -19,10 +21,10 @@ use crate::{
     types::{Index, Term},
 };
 
-/// All times are ticks.
+/// The long writes that wait on the leader. All times are in ticks.
 #[derive(Clone, Default)]
 pub struct LeaderQueue {
-    /// Each with the time at which its client has given up.
+    /// The waiting entries, each with the time by which its client will have given up.
     waiting: VecDeque<(Entry, u64)>,
     in_flight: Option<InFlight>,
     pause_until: u64,
@@ -41,7 +43,7 @@ struct InFlight {
 image!(InFlight { index, term, committed_at });
 
 impl LeaderQueue {
-    /// Drops the entry if the queue is full.
+    /// Queues an entry, or drops it if the queue is full.
     pub fn push(&mut self, entry: Entry, deadline: u64, len_max: usize) {
         let bytes: usize = self.waiting.iter().map(|(entry, _)| entry.data.len()).sum();
         if self.waiting.len() < len_max && (bytes as u64) < DEFERRED_PROPOSALS_BYTES_MAX {
@@ -82,7 +84,7 @@ impl LeaderQueue {
         let Some(write) = self.in_flight.as_mut().filter(|write| write.index <= consensus.committed()) else { return };
         let took = now - *write.committed_at.get_or_insert(now);
         if applied >= write.index {
-            // The present tick has begun already, so it does not count.
+            // The current tick has begun already, so it does not count.
             let pause = if took == 0 { 0 } else { (took + 1).min(LONG_WRITE_PAUSE_TICKS_MAX) };
             self.pause_until = self.pause_until.max(now + pause);
             self.in_flight = None;

@@ -1,4 +1,5 @@
-//! Keeps a command that takes long from stalling the others. `docs/internals/large-requests.md` says what clients see of this.
+//! Keeps a command that takes long from stalling the others. `docs/internals/large-requests.md` says what clients see
+//! of this.
 //!
 //! | file | job |
 //! |---|---|
@@ -6,7 +7,7 @@
 //! | `leader_queue.rs` | the leader appends one long write at a time |
 //! | `command.rs` | another thread applies a long command to a clone of the state machine |
 //! | `preview/` | meanwhile, answers the calls that need none of its keys |
-//! | `frontier.rs` | how far these answers have come |
+//! | `frontier.rs` | the index and revision that these answers have reached |
 //!
 //! Invariant: nothing here changes what a command does. Every member applies it with `StateMachine::apply`.
 //!

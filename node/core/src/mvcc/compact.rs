@@ -1,30 +1,31 @@
-//! Compaction, and the hash over the remaining history.
+//! Compaction, and the hash over the remaining history. The hash matches etcd's `server/storage/mvcc/hash.go`, and
+//! compaction keeps the same versions as `compact` in `server/storage/mvcc/key_index.go`.
 use std::{collections::BTreeSet, ops::Bound};
 
 use super::{Position, Record, Store};
 use crate::{error::RequestError, image, limits::WORK_BYTES, types::Revision};
 
-/// The name of the rows' bucket.
+/// The name of the bucket that holds the rows, which is hashed before them.
 const HASHED_FIRST: &[u8] = b"key";
 
-/// etcd's HashKV: the CRC-32C over the rows of the history. Two members with the same data have the same hash, if the revisions are
-/// equal, too.
+/// etcd's HashKV: the CRC-32C over the rows of the history. Two members with the same data have the same hash, provided
+/// that both revisions below are equal too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryHash {
     pub hash: u32,
-    /// If no key is left at `revision`, etcd hashes other rows during a compaction there than on request. So a member with the same data
-    /// may tell this hash instead.
+    /// Another hash that a member with the same data may report. If no key is left at `revision`, etcd hashes different
+    /// rows when it compacts there than when it is asked for the hash.
     pub alternative: Option<u32>,
-    /// The compaction before which only the rows that it left were hashed.
+    /// The compacted revision. Up to it, only the rows that the compaction kept were hashed.
     pub compacted: Revision,
     /// The last revision that was hashed.
     pub revision: Revision,
 }
 
-/// The removal of obsolete records, underway.
+/// A removal of obsolete records that is in progress.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Cleaning {
-    /// The compacted revision when it began.
+    /// The compacted revision at the time when the removal began.
     to: Revision,
     next: Position,
 }
@@ -49,14 +50,15 @@ impl Store {
         self.cleaned < self.compacted
     }
 
-    /// Continues to remove the records that no read at the compacted revision or later can see. Of each key, only the newest version
-    /// up to that revision stays. If it is a tombstone from before that revision, it goes too. A tombstone at the compacted
-    /// revision itself stays, so that a watch that starts there sees the deletion.
+    /// Continues to remove the records that no read at the compacted revision or later can see. Of each key, only the
+    /// newest version up to that revision stays. If it is a tombstone from before that revision, it goes too. A
+    /// tombstone at the compacted revision itself stays, so that a watch that starts there sees the deletion.
     ///
-    /// Looks at up to `max` records, which must be at least 1. A long key counts as several. Reads return the same at every stage.
+    /// Looks at up to `max` records, which must be at least 1. A long key counts as several. Reads return the same at
+    /// every stage.
     ///
-    /// The cost of a compaction depends on the number of changes since the last one, not on the size of the store, because only
-    /// these changes can make a record obsolete.
+    /// The cost of a compaction depends on the number of changes since the last one, not on the size of the store,
+    /// because only these changes can make a record obsolete.
     pub fn remove_obsolete(&mut self, max: usize) {
         if !self.has_obsolete() {
             return;
@@ -97,8 +99,8 @@ impl Store {
         }
     }
 
-    /// Hashes the history up to `revision`; 0 is the present one. Of the records up to the last compaction, it includes only those
-    /// that would remain after a compaction at `revision`.
+    /// Hashes the history up to `revision`; 0 is the current one. Of the records up to the last compaction, it includes
+    /// only those that would remain after a compaction at `revision`.
     pub fn hash(&self, revision: Revision) -> Result<HistoryHash, RequestError> {
         self.check_revision(revision)?;
         let revision = if revision.0 == 0 { self.revision } else { revision };
@@ -109,9 +111,10 @@ impl Store {
         Ok(self.hash_both_ways(self.compacted, revision, false))
     }
 
-    /// Hashes what the last compaction found. The one before it was at `previous`. To be called before [`Store::remove_obsolete`].
+    /// Hashes the history that the last compaction covered. `previous` is the revision of the compaction before it.
+    /// Must be called before [`Store::remove_obsolete`].
     ///
-    /// etcd keeps this hash, and so members can compare their data even after they have removed it.
+    /// etcd stores this hash too, so that members can compare their data even after they have removed it.
     pub fn hash_compaction(&self, previous: Revision) -> HistoryHash {
         self.hash_both_ways(previous, self.compacted, true)
     }
@@ -122,10 +125,11 @@ impl Store {
         HistoryHash { hash, alternative, compacted, revision }
     }
 
-    /// A compaction keeps tombstones at its own revision, `last`.
+    /// Hashes the rows up to revision `last`. Set `keeps_tombstones` for the hash of a compaction, which keeps the
+    /// tombstones at its own revision.
     fn hash_rows(&self, compacted: Revision, last: Revision, keeps_tombstones: bool) -> u32 {
         let first = Position::start_of(Revision(compacted.0 + 1));
-        // Positions, up to the last compaction, that a record in this range replaced.
+        // Finds the positions up to the last compaction that were replaced by a record in the given range.
         let replaced = |from, to| -> BTreeSet<_> {
             let records = self.log.range(Bound::Included(from), to);
             records.map(|record| record.previous()).filter(|old| *old < first).collect()

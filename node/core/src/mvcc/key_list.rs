@@ -1,4 +1,4 @@
-//! Many keys in one buffer, which takes a small part of the memory and of the processor's cache that one allocation for each would.
+//! Stores many keys in one buffer. That takes a fraction of the memory and CPU cache that one allocation per key would.
 use std::hint::black_box;
 
 use super::key_order::sort_keys;
@@ -14,20 +14,20 @@ impl KeyList {
         KeyList { bytes: Vec::new(), ends: Vec::with_capacity(keys) }
     }
 
-    /// Returns its place.
+    /// Adds a key and returns its index.
     pub fn push(&mut self, key: &[u8]) -> u32 {
         self.bytes.extend_from_slice(key);
         self.ends.push(self.bytes.len().try_into().expect("the keys are those of one request, which is below 4 GiB"));
         self.ends.len() as u32 - 1
     }
 
-    /// Pushes the least key that is greater than this one.
+    /// Adds the smallest key that is greater than `key`, and returns its index.
     pub fn push_next_after(&mut self, key: &[u8]) -> u32 {
         self.bytes.extend_from_slice(key);
         self.push(&[0])
     }
 
-    /// The place that the next key gets.
+    /// The number of keys, which is also the index that the next key gets.
     pub fn count(&self) -> u32 {
         self.ends.len() as u32
     }
@@ -37,13 +37,13 @@ impl KeyList {
         &self.bytes[start as usize..self.ends[at as usize] as usize]
     }
 
-    /// Brings these keys into the processor's cache. It waits for all of them at once, and not for one after another.
+    /// Loads these keys into the CPU cache together, so that the cache misses overlap.
     pub fn prefetch(&self, places: &[u32]) {
         black_box(places.iter().fold(0, |all, at| all | self.ends[*at as usize]));
         black_box(places.iter().fold(0, |all, at| all | self.get(*at).first().unwrap_or(&0)));
     }
 
-    /// The places in the order of their keys. Equal keys keep their order.
+    /// The indexes of the keys, sorted by key. Equal keys keep their order.
     pub fn order(&self) -> Vec<u32> {
         sort_keys(self.ends.len(), |at| self.get(at as u32))
     }
@@ -56,7 +56,7 @@ impl KeyList {
     }
 }
 
-/// The keys also ascend in memory, so a pass over them does not wait for it.
+/// Keys in ascending order. They also ascend in memory, so a pass over them has few cache misses.
 #[derive(Debug, Default)]
 pub struct SortedKeys {
     keys: KeyList,
@@ -70,19 +70,19 @@ struct Place {
 }
 
 impl SortedKeys {
-    /// Each key with its place before the sorting.
+    /// Each key, with the index that it had before sorting.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], u32)> {
         self.places.iter().map(|place| (self.keys.get(place.sorted), place.before))
     }
 
-    /// Each key with the value that `values` has at its place before the sorting.
+    /// Each key, with the item of `values` at the index that the key had before sorting.
     pub fn with<T: Copy>(&self, values: &[T]) -> impl Iterator<Item = (&[u8], T)> {
-        // In such a short loop the processor waits for many values at once.
+        // Fetch the values in a short loop of their own, so that the CPU overlaps their cache misses.
         let values: Vec<_> = self.places.iter().map(|place| values[place.before as usize]).collect();
         self.iter().map(|(key, _)| key).zip(values)
     }
 
-    /// The least key that is not below this one.
+    /// The smallest key that is at or above `key`.
     pub fn first_from(&self, key: &[u8]) -> Option<&[u8]> {
         let below = self.places.partition_point(|place| self.keys.get(place.sorted) < key);
         self.places.get(below).map(|place| self.keys.get(place.sorted))

@@ -1,18 +1,18 @@
-//! Sorts many keys that are scattered in memory, and seldom reads them for that.
+//! Sorts many keys that are scattered in memory, while reading them as rarely as possible.
 
 #[derive(Debug, Clone, Copy)]
 struct Ranked {
-    /// The first eight bytes in which the keys differ. Mostly they decide.
+    /// The eight bytes after the prefix that all keys share. They usually decide the order.
     number: u64,
-    /// The place of the key before the sorting.
+    /// The key's index before sorting.
     at: u32,
-    /// The bytes from the first of `number` to the end of the key.
+    /// The length of the key without the shared prefix.
     len: u32,
 }
 
 pub const HEAD_BYTES: usize = size_of::<u64>();
 
-/// The first bytes as a number, filled up with zeros. Different heads have the order of their bytes.
+/// The first eight bytes as a number, padded with zeros. Numbers that differ are ordered as their bytes are.
 #[inline]
 pub fn head_of(bytes: &[u8]) -> u64 {
     match bytes.first_chunk() {
@@ -21,7 +21,7 @@ pub fn head_of(bytes: &[u8]) -> u64 {
     }
 }
 
-/// The places below `count` in the order of their keys. Equal keys keep their order.
+/// Returns the indexes below `count`, sorted by their keys. Equal keys keep their order.
 pub fn sort_keys<'a>(count: usize, key: impl Fn(usize) -> &'a [u8]) -> Vec<u32> {
     let keys = (0..count).map(&key);
     let first = keys.clone().next().unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Builds a store from the rows of etcd's bucket `key`. The result equals a store that applied the log behind these
-//! rows.
+//! Builds a store from the rows of etcd's bucket `key`. The result equals a store that applied the log entries which
+//! produced these rows.
 //!
 //! The rows do not say which version of a key each version replaced. So the loader sorts them by key, which puts the
 //! versions of each key next to each other, and then links them. Sorting is as cheap as looking up each key. It also
@@ -28,8 +28,8 @@ const PREFIX_MAX: usize = 1 << 11;
 pub struct Loader {
     /// The records, in the order of history.
     records: Vec<Record>,
-    /// For each record a copy of the fields that linking needs. By the time of linking the records themselves are no
-    /// longer in the processor's cache.
+    /// A copy of the fields that linking needs, for each record. By the time of linking, the records themselves are no
+    /// longer in the CPU cache.
     versions: Vec<Version>,
     entries: Vec<SortEntry>,
     /// The size of all records, as [`Record::stored_bytes`] counts it.
@@ -62,7 +62,8 @@ impl Loader {
         Ok(())
     }
 
-    /// Returns the store that had these rows after a compaction at `compacted`, or [`NEVER_COMPACTED`](super::NEVER_COMPACTED).
+    /// Returns the store that had these rows after a compaction at `compacted`, or
+    /// [`NEVER_COMPACTED`](super::NEVER_COMPACTED).
     pub fn finish(self, compacted: Revision) -> Result<Store, InvalidRow> {
         let Loader { records, versions, mut entries, bytes } = self;
         let last = versions.last().map_or(1, |version| version.position.main);
@@ -94,7 +95,7 @@ impl Loader {
 /// Links the versions of each key and builds the tree of newest records.
 struct Linker {
     records: Vec<Record>,
-    /// This and the next field have an item for each record, in the same order.
+    /// `versions` and `obsolete` each have one item per record, in the same order.
     versions: Vec<Version>,
     /// Whether the compaction removed the record.
     obsolete: Vec<bool>,
@@ -179,7 +180,7 @@ impl Linker {
 struct Version {
     position: Position,
     created: Revision,
-    /// 0 for a tombstone.
+    /// The version number, which is 0 for a tombstone.
     number: i64,
 }
 
@@ -303,7 +304,7 @@ mod tests {
         check(&[(2, "a", 2, 1), (3, "a", 3, 1)], 0, Err("continue"));
         check(&[(2, "a", 2, 1), (3, "a", 0, 0), (4, "a", 2, 2)], 0, Err("continue"));
         check(&[(3, "a", 2, 2)], 2, Err("continue"));
-        check(&[(3, "a", 2, 2)], 3, Ok(1)); // the versions before are compacted
+        check(&[(3, "a", 2, 2)], 3, Ok(1)); // The earlier versions are compacted.
         check(&[(3, "a", 0, 0)], 2, Err("does not exist"));
         check(&[(3, "a", 0, 0)], 3, Ok(1));
         check(&[(3, "a", 0, 0)], 4, Ok(0));

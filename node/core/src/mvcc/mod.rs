@@ -19,7 +19,7 @@
 //! - `keys` has the newest record of every key in `log`, and no others.
 //! - `cleaned <= compacted <= revision`. Each key has at most one record up to the revision `cleaned`.
 //!
-//! May use the basic types.
+//! This module may use the basic types.
 mod btree;
 mod compact;
 mod image;
@@ -136,7 +136,7 @@ impl Store {
     /// The version of the key before the transaction that wrote `record`. `None` if it was compacted, was a tombstone
     /// or never existed. Also `None` if `record` creates the key anew, although the transaction had to delete it first.
     pub fn before(&self, record: &Record) -> Option<&Record> {
-        // It is the version at the revision before.
+        // The result is the version at the previous revision, which must not be compacted.
         if record.modified() <= self.compacted || record.created() == record.modified() {
             return None;
         }

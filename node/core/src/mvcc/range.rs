@@ -126,12 +126,13 @@ impl Store {
         records(range, || self.get(&range.start), several)
     }
 
-    /// The same for many ranges in ascending order.
+    /// A cursor that reads what [`Store::live`] does, for many ranges in ascending order.
     pub fn cursor(&self) -> Cursor<'_> {
         self.keys.cursor()
     }
 
-    /// Returns a function like [`Store::get`] for keys that never descend. For many keys it is faster.
+    /// Returns a function like [`Store::get`] for keys that are looked up in ascending order. For many keys it is
+    /// faster.
     pub fn get_ascending<'a>(&'a self) -> impl FnMut(&[u8]) -> Option<&'a Record> {
         let mut newest = self.keys.get_ascending();
         move |key| newest(key).filter(|record| !record.is_tombstone())
@@ -180,10 +181,11 @@ impl Store {
         Some(record)
     }
 
-    /// The most work of [`Store::range`] for these arguments, in records that are read.
+    /// An upper bound for the work of [`Store::range`] with these arguments, in records read.
     pub fn range_cost(&self, range: &KeyRange, options: &RangeOptions) -> usize {
         let compares_values = options.target == SortTarget::Value && range.end != RangeEnd::Single;
-        // Any of the store's bytes may be in these values. Few clients sort by them, so a closer bound is not worth its time.
+        // In the worst case these values hold all of the store's bytes. Few clients sort by value, so a tighter bound
+        // is not worth computing.
         let bytes = if compares_values { self.bytes as usize } else { 0 };
         self.records_read(range, options) + bytes / WORK_BYTES
     }
@@ -192,8 +194,8 @@ impl Store {
         let is_single = range.end == RangeEnd::Single;
         if !options.is_current() {
             let keys = self.keys_at_most(range);
-            // `version_at` takes up to two steps for each later version. About half of these may be tombstones, which are not
-            // counted.
+            // `version_at` takes up to two steps for each later version. About half of the versions may be tombstones,
+            // which `count_live` leaves out, so the factor is 4.
             let later = Bound::Excluded(Position { main: options.revision.0, sub: u32::MAX });
             let cost = keys + 4 * self.log.count_live(later, Bound::Unbounded);
             // `version_at` also ends after two steps for each version of the key since its creation.
@@ -207,7 +209,8 @@ impl Store {
         }
     }
 
-    /// The range has at most this many keys at any revision that can be read. Keys without a live version count wherever they lie.
+    /// An upper bound for the number of keys in the range at any readable revision. It counts all deleted keys, even
+    /// those outside the range.
     fn keys_at_most(&self, range: &KeyRange) -> usize {
         match range.end {
             RangeEnd::Single => 1,
@@ -229,7 +232,7 @@ impl Store {
         self.check_revision(options.revision)?;
         let is_current = options.is_current();
         Ok(match options.kept() {
-            // What is left out need not be looked at, because the number of keys is known.
+            // The records beyond the limit need not be read, because the tree knows how many keys there are.
             Some(kept) if is_current => {
                 let records = self.live(range).take(kept).cloned().collect();
                 options.finish(RangeResult { records, count: self.count(range) as i64, more: false })
@@ -262,8 +265,8 @@ fn records<'a, I: Iterator<Item = &'a Record>>(
 }
 
 impl RangeOptions {
-    /// Whether the newest versions are read. A read at the store's own revision differs from that: in a transaction it does not see
-    /// the transaction's writes.
+    /// Whether the newest versions are read. A read at the store's own revision differs from that: in a transaction it
+    /// does not see the transaction's writes.
     fn is_current(&self) -> bool {
         self.revision.0 <= 0
     }
@@ -282,7 +285,7 @@ impl RangeOptions {
         (!needs_all).then(|| self.limit() + 1)
     }
 
-    /// Reads all records to count them.
+    /// Builds the result by reading all records, which is needed to count them.
     fn collect<'a>(&self, live: impl Iterator<Item = &'a Record>) -> RangeResult {
         let (mut result, kept) = (RangeResult::default(), self.kept().unwrap_or(usize::MAX));
         for record in live {
@@ -308,9 +311,9 @@ impl RangeOptions {
     }
 }
 
-/// Sorts the records, which are in ascending order of keys. If a sort target is given without an order, etcd sorts
-/// only the records that it has read: without filters, the first `limit` + 1. Clients can see this, so it is the same
-/// here.
+/// Sorts the records, which are in ascending order of keys. If a sort target is given without an order, etcd sorts only
+/// the records that it has read: without filters, the first `limit` + 1. Clients can see this, so it is the same here.
+/// See `executeRange` in `server/etcdserver/txn/txn.go`.
 fn sort(records: &mut [Record], options: &RangeOptions) {
     let compare = |a: &Record, b: &Record| -> Ordering {
         match options.target {

@@ -7,7 +7,8 @@
 //! The last three numbers are varints. The revision of creation is stored as the distance to the record's own revision.
 //! So these numbers take three bytes in most records. A record shares no memory with the request that wrote it.
 //!
-//! A put may keep the value of its key, so a small transaction can write gigabytes. Its records refer to those that have the values.
+//! A put may keep the value of its key, so a small transaction can write gigabytes. To avoid the copies, such a record
+//! refers to the record that owns the value.
 use std::fmt;
 
 use bytes::Bytes;
@@ -23,7 +24,7 @@ pub struct Record(ThinArc<Head, u8>);
 
 enum Head {
     OwnValue(Place),
-    /// The other record has the value as its own. Boxed, so that the head is no larger.
+    /// The value belongs to this other record. The pair is boxed so that it does not make the head larger.
     KeptValue(Box<(Place, Record)>),
 }
 
@@ -51,7 +52,7 @@ pub struct Fields<'a> {
 
 /// The largest size of three varints.
 const NUMBERS_BYTES_MAX: usize = 30;
-/// A kept value up to this length is copied, which takes no more memory than the reference.
+/// A kept value of up to this length is copied, because the copy takes no more memory than a reference.
 const COPIED_BYTES_MAX: usize = 48;
 
 impl Record {
@@ -59,7 +60,7 @@ impl Record {
         Record::with_head(fields, Head::OwnValue)
     }
 
-    /// A record of `fields`, whose value must be that of this record.
+    /// Makes a record from `fields`, whose value must equal this record's value. A long value is shared, not copied.
     pub(super) fn with_same_value(&self, fields: &Fields<'_>) -> Record {
         let owner = match &self.0.header.header {
             _ if fields.value.len() <= COPIED_BYTES_MAX => return Record::new(fields),
@@ -92,14 +93,14 @@ impl Record {
         Fields { key, value, position, created, version, lease: LeaseId(lease), previous }
     }
 
-    /// Not inlined, so that [`Record::fields`] can be.
+    /// This is not inlined, so that [`Record::fields`] can be.
     #[cold]
     #[inline(never)]
     fn owned_value(&self) -> &[u8] {
         self.fields().value
     }
 
-    /// Brings records into the processor's cache. It waits for all of them at once, and not for one after another.
+    /// Loads records into the CPU cache together, so that the cache misses overlap.
     pub(super) fn prefetch<'a>(records: impl IntoIterator<Item = &'a Record>) {
         std::hint::black_box(records.into_iter().fold(0, |all, record| all | record.place().key_bytes));
     }
@@ -183,7 +184,8 @@ impl Record {
     }
 }
 
-/// Returns the length. This and [`take_varint`] are much faster than prost's, which must expect any bytes in any buffer.
+/// Writes a varint and returns its length. This and [`take_varint`] are much faster than prost's functions, which must
+/// handle invalid bytes and any kind of buffer.
 fn put_varint(mut number: u64, out: &mut [u8]) -> usize {
     let mut len = 0;
     while number >= 0x80 {

@@ -1,4 +1,5 @@
-//! Encodes a record as etcd's backend stores it: as one row of the bucket `key`.
+//! Encodes a record as etcd's backend stores it: as one row of the bucket `key`. etcd encodes the key in
+//! `server/storage/mvcc/revision.go`.
 //!
 //! ```text
 //! key:   main: i64 BE | '_' | sub: i64 BE | 't' for a tombstone
@@ -21,7 +22,7 @@ use crate::{
     types::{LeaseId, Revision},
 };
 
-/// Leaves room for more writes than a cluster can ever make.
+/// The highest revision that a row may have. It leaves room for more writes than a cluster can ever make.
 const REVISION_MAX: i64 = i64::MAX - (1 << 48);
 const KEY_BYTES: usize = 17;
 const TOMBSTONE_KEY_BYTES: usize = 18;
@@ -64,7 +65,8 @@ impl RowKey {
         }
     }
 
-    /// The revision of a compaction, which the bucket `meta` has in this form. A client may have asked for revision 0.
+    /// Parses the revision of a compaction, which the bucket `meta` stores in the form of a row key. It may be 0,
+    /// because a client can compact at revision 0.
     pub fn parse_compaction(value: &[u8]) -> Result<Revision, String> {
         if *value == *RowKey::new(Position::default(), false) {
             return Ok(Revision(0));
@@ -100,15 +102,15 @@ impl Record {
     }
 }
 
-/// As a `mvccpb.KeyValue`.
+/// Encodes the fields as a `mvccpb.KeyValue`.
 impl Fields<'_> {
-    /// The number of bytes.
+    /// The size of the encoding, in bytes.
     pub fn proto_len(&self) -> usize {
         let numbers = self.numbers().iter().map(|(field, number)| wire::number_len(*field, *number)).sum::<usize>();
         numbers + wire::bytes_len(KeyValue::KEY, self.key) + wire::bytes_len(KeyValue::VALUE, self.value)
     }
 
-    /// Appends the bytes.
+    /// Appends the encoding to `out`.
     pub fn put_proto(&self, out: &mut Vec<u8>) {
         wire::put_bytes(KeyValue::KEY, self.key, out);
         let [created, modified, version, lease] = self.numbers();
@@ -118,7 +120,7 @@ impl Fields<'_> {
     }
 
     fn numbers(&self) -> [(u32, u64); 4] {
-        // The row of a bump record is empty. Only its key is.
+        // A bump record's row has an empty value, so its revision appears only in the row's key.
         let modified = if self.key.is_empty() { 0 } else { self.position.main };
         [
             (KeyValue::CREATE_REVISION, self.created.0),
@@ -233,7 +235,8 @@ mod tests {
         check(b"\0\0\0\0\0\0\0\x05-\0\0\0\0\0\0\0\x02", None);
         check(b"\0\0\0\0\0\0\0\0_\0\0\0\0\0\0\0\x02", None);
         check(b"\xff\0\0\0\0\0\0\0_\0\0\0\0\0\0\0\x02", None);
-        check(b"\0\0\0\0\0\0\0\x05_\0\0\0\x01\0\0\0\0", None); // more changes than a transaction can have
+        // This key counts more changes than a transaction can have.
+        check(b"\0\0\0\0\0\0\0\x05_\0\0\0\x01\0\0\0\0", None);
         check(b"\0\0\0\0\0\0\0\x05_\0\0\0\0\0\0\0", None);
         check(b"", None);
     }

@@ -84,7 +84,7 @@ fn run(changes: &[Change]) -> (Store, Model) {
                 model.compacted = revision.0;
             }
         }
-        // A compaction may take longer than until the next one.
+        // A compaction may still be running when the next one begins.
         store.remove_obsolete(2);
         store.check();
     }
@@ -167,7 +167,7 @@ fn limits_sorting_and_filters_combine_as_in_etcd() {
     check(&store, RangeOptions { revision: Revision(2), ..options }, "a", 1, false);
 }
 
-/// The store has the revision of the transaction before until the writer is finished.
+/// The store keeps the previous transaction's revision until the writer is finished.
 #[test]
 fn a_read_at_a_revision_does_not_see_the_transaction_in_which_it_is() {
     let mut store = three_keys();
@@ -200,7 +200,7 @@ fn the_cost_of_an_old_revision_includes_the_versions_since_then() {
     }
     let unchanged = KeyRange { start: "a".into(), end: RangeEnd::Single };
     assert!(store.range_cost(&unchanged, &RangeOptions { revision: old, ..RangeOptions::default() }) <= 3);
-    // The key has many versions, but none since then.
+    // The key has many versions, but none after the revision that is read.
     let newest = RangeOptions { revision: store.revision(), ..RangeOptions::default() };
     assert!(store.range_cost(&range(RangeEnd::Single), &newest) <= 3);
     // Keys outside of the range do not count.
@@ -239,13 +239,13 @@ fn a_tombstone_at_the_compacted_revision_stays_until_the_next_compaction() {
     let mut store = three_keys();
     let mut writer = store.write();
     writer.delete(&KeyRange { start: Bytes::from_static(b"b"), end: RangeEnd::Single });
-    let _ = writer.finish(); // revision 5
+    let _ = writer.finish(); // This is revision 5.
     store.compact_at_once(Revision(5));
     assert!(store.holds(Position { main: 5, sub: 0 }));
     assert!(!store.holds(Position { main: 3, sub: 0 }));
     let mut writer = store.write();
     writer.put(b"d", b"4", LeaseId(0));
-    let _ = writer.finish(); // revision 6
+    let _ = writer.finish(); // This is revision 6.
     store.compact_at_once(Revision(6));
     assert!(!store.holds(Position { main: 5, sub: 0 }));
     store.check();
@@ -260,7 +260,7 @@ fn model_hash(store: &Store, revision: Revision) -> u32 {
     let newest =
         |row: &Record| rows.iter().rev().find(|other| other.key() == row.key()).unwrap().position() == row.position();
     let keep: Vec<_> = rows.iter().filter(|row| newest(row) && !row.is_tombstone()).collect();
-    // If the last transaction deleted a key and created it again, etcd takes it for deleted here.
+    // If the last transaction deleted a key and created it again, etcd treats it as deleted here.
     let is_deleted = |row: &Record| {
         let last = rows.iter().filter(|row| row.modified() == revision && row.is_tombstone());
         row.modified() == revision && last.clone().any(|tombstone| tombstone.key() == row.key())
@@ -320,12 +320,12 @@ fn the_version_before_a_transaction_is_not_one_of_its_own_changes() {
 }
 
 proptest! {
-    /// Whether the compaction has removed that version yet makes no difference.
+    /// It makes no difference whether the compaction has already removed that version.
     #[test]
     fn the_version_before_a_change_is_that_of_the_revision_before_unless_that_is_compacted(changes in changes()) {
         let (mut store, model) = run(&changes);
         for compacted in model.compacted.max(1)..=store.revision().0 {
-            let _ = store.compact(Revision(compacted)); // the first may have been made before
+            let _ = store.compact(Revision(compacted)); // The first of these compactions may already have been made.
             for record in store.history(Revision(compacted)) {
                 let revision = record.modified().0;
                 let is_known = revision > compacted && record.created() != record.modified();

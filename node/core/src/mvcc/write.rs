@@ -13,7 +13,7 @@ pub struct Writer<'a> {
 }
 
 impl Record {
-    /// The record of a put. `before` is the newest one of its key, and must exist if the put keeps the value.
+    /// Makes the record of a put. `before` is the key's newest record, which must exist if the put keeps the value.
     fn after(before: Option<&Record>, key: &[u8], value: Option<&[u8]>, lease: LeaseId, position: Position) -> Record {
         assert!(!key.is_empty(), "an empty key must be rejected before");
         let old = before.map(Record::fields).unwrap_or_default();
@@ -43,7 +43,7 @@ impl Store {
         Writer { store: self, changes: Vec::new() }
     }
 
-    /// For a preview: goes on to the next revision without its records.
+    /// Advances to the next revision without writing its records. Only a preview does this.
     pub(crate) fn skip_revision(&mut self) {
         self.revision.0 += 1;
     }
@@ -64,7 +64,8 @@ impl Writer<'_> {
         self.add(Record::after(self.store.keys.get(key), key, Some(value), lease, self.next()))
     }
 
-    /// The same with the key and the value of `old`, which must be the newest record of its key. A long value is not copied.
+    /// Like [`Writer::put`], but with the key and value of `old`, which must be the newest record of its key. A long
+    /// value is not copied.
     pub fn put_again(&mut self, old: &Record, lease: LeaseId) -> Option<Record> {
         self.add(Record::after(Some(old), old.key(), None, lease, self.next()))
     }
@@ -82,7 +83,7 @@ impl Writer<'_> {
         self.delete_chosen(range, |_| true)
     }
 
-    /// The same for the keys that `chooses` accepts. It sees the records in the order of their keys.
+    /// Like [`Writer::delete`], but only for the keys that `chooses` accepts. It sees the records in key order.
     pub fn delete_chosen(&mut self, range: &KeyRange, mut chooses: impl FnMut(&Record) -> bool) -> usize {
         let first = self.changes.len();
         let mut bytes = 0;

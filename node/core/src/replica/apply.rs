@@ -42,7 +42,7 @@ impl Replica {
         self.long_command.is_none() && self.consensus.has_committed_after(self.state_machine.applied())
     }
 
-    /// Applies an entry, or begins to. Returns the work.
+    /// Applies an entry, or starts applying it on another thread. Returns the work done.
     fn apply_entry(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<usize, String> {
         match entry.entry_type {
             EntryType::EntryNormal => self.apply_command(entry, out),
@@ -119,7 +119,7 @@ impl Replica {
         if self.state_machine.membership.voters().next().is_none() {
             return Err("no voter was added before it".to_owned());
         }
-        // A change that the state machine rejects has no effect on raft either, on every member alike.
+        // A change that the state machine rejects has no effect on raft either. Every member rejects the same changes.
         let valid = result.is_ok();
         self.consensus.apply_conf_change(index, valid.then_some(&change));
         let (revision, digest) = (self.state_machine.store.revision(), self.state_machine.digest());

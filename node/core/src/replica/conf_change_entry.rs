@@ -15,7 +15,7 @@ struct Context {
     member: Member,
     #[serde(default, rename = "isPromote", skip_serializing_if = "std::ops::Not::not")]
     promote: bool,
-    /// Only detcd writes and reads it.
+    /// The proposing member's limit on learners. Only detcd writes and reads this field.
     #[serde(default, rename = "maxLearners", skip_serializing_if = "Option::is_none")]
     learners_max: Option<usize>,
 }
@@ -24,8 +24,9 @@ pub fn encode(change: ConfChange, request: RequestId) -> Entry {
     encode_within(change, request, None)
 }
 
-/// The addition of a learner also has the limit of the member that proposes it. So all members decide alike, also while an operator changes
-/// `--max-learners`, and when they read their logs again after that.
+/// Encodes a conf change. The addition of a learner includes `learners_max`, the proposing member's limit. So all
+/// members reach the same decision, even while an operator changes `--max-learners`, and when they replay their logs
+/// afterwards.
 pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Option<usize>) -> Entry {
     let member_with = |id, peer_urls| Member { peer_urls, ..Member::undescribed(id) };
     let json = |member: Member, promote| {
@@ -56,7 +57,8 @@ pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Optio
     entry
 }
 
-/// Gives this member's limit to etcd's addition of a learner, so that another `--max-learners` does not change the decision later.
+/// Writes this member's limit into a learner addition that comes from etcd, so that a different `--max-learners` cannot
+/// change the decision later.
 pub fn add_missing_limit(entry: &mut Entry, limit: usize) {
     if entry.entry_type == EntryType::EntryConfChange
         && learners_max(&entry.data).is_none()
@@ -67,7 +69,7 @@ pub fn add_missing_limit(entry: &mut Entry, limit: usize) {
     }
 }
 
-/// The limit in the data of an entry. etcd writes none.
+/// The limit on learners in an entry's data. etcd writes none.
 pub fn learners_max(data: &Bytes) -> Option<usize> {
     let change = <raftpb::ConfChange as prost::Message>::decode(data.clone()).ok()?;
     serde_json::from_slice::<Context>(change.context()).ok()?.learners_max

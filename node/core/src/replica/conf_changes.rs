@@ -1,8 +1,9 @@
 //! Conf changes: the checks before one is proposed, and the answer after it was applied.
 //!
-//! The checks protect the quorum, as etcd's do. They depend on which members are connected to the one that receives the
-//! request. Other members cannot know that, so the state machine cannot repeat the checks. Whether a conf change is valid
-//! (the id exists, the URL is free) is decided by the state machine when it is applied, in the same way on every member.
+//! The checks protect the quorum, as etcd's do (`mayAddMember`, `mayRemoveMember` and `mayPromoteMember` in
+//! `server/etcdserver/server.go`). They depend on which members are connected to the one that receives the request.
+//! Other members cannot know that, so the state machine cannot repeat the checks. Whether a conf change is valid (the
+//! id exists, the URL is free) is decided by the state machine when it is applied, in the same way on every member.
 use std::sync::Arc;
 
 use super::{
@@ -22,8 +23,8 @@ use crate::{
 
 /// A conf change that was applied and whose caller has no answer yet.
 ///
-/// The caller learns of it once it is durable that the change is committed, and from a member that stays in the
-/// cluster. After a removal the caller may wipe the removed member, which must not be needed any more.
+/// The caller is answered only once the commit of the change is durable, and known to a member that stays in the
+/// cluster. After a removal the caller may wipe the removed member, so the cluster must no longer need it.
 #[derive(Clone)]
 pub(super) struct AppliedConfChange {
     pub request: RequestId,
@@ -92,8 +93,8 @@ impl Replica {
         let is_safe = if id == self.config.id || peers.connected.contains(&id) {
             self.healthy_voters(peers) > quorum
         } else {
-            // A member that is down is no part of the quorum. But it may only just have lost its connection, and its vote
-            // must not be what commits its removal. So the others must be a quorum.
+            // A member that is down is not part of the quorum. But it may only just have lost its connection, and its
+            // removal must not depend on its own vote. So the other members must be a quorum.
             self.voters_in(&peers.connected) >= quorum
         };
         if is_safe { Ok(()) } else { Err(RequestError::UnhealthyCluster) }

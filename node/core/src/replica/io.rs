@@ -5,7 +5,7 @@
 //!
 //! 1. Pass each new event to [`Replica::step`](super::Replica::step) as an [`Input`], and then [`Input::InboxEmpty`].
 //! 2. Start every [`Output`] in order. Do not wait for any of them to finish.
-//! 3. Wait for the next event, or continue if [`Replica::unfinished`](super::Replica::unfinished) returns some.
+//! 3. Wait for the next event, or continue if [`Replica::unfinished`](super::Replica::unfinished) returns work.
 //!
 //! # What the replica guarantees
 //! - No output promises anything that a power failure could undo. The replica withholds an output until
@@ -27,7 +27,8 @@
 //!   outputs decides about the file. [`Output::Persist`] with a [`Persist::snapshot`] of this index makes it the
 //!   member's own snapshot. [`Output::DropSnapshot`] means that it is not needed. Until then, reject other snapshots of
 //!   the same index.
-//! - **Previews.** A driver need not make any. If it does, no reader may get a state from before the last [`Output::Preview`].
+//! - **Previews.** A driver need not make any. If it does, no reader may get a state from before the last
+//!   [`Output::Preview`].
 //! - **End.** After [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`] never step the replica again.
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ image!(LeaseRequest { ticket, id, renews, received });
 /// An event that concerns the replica.
 #[derive(Debug, Clone)]
 pub enum Input {
-    /// The time is `now`. Each of these is one raft tick, however much time has passed. Otherwise a member that was
+    /// The time is `now`. Each such input is one raft tick, however much time has passed. Otherwise a member that was
     /// paused would conclude that its leader had been silent all that time.
     Tick { now: Millis },
     /// A message from a peer arrived.
@@ -84,7 +85,8 @@ pub enum Input {
     Read { ticket: Ticket },
     /// This batch and all earlier ones are durable.
     Persisted(PersistId),
-    /// The command of an [`Output::Apply`] has this preview. It comes before [`Input::Applied`], or not at all.
+    /// The preview of the command of an [`Output::Apply`] is ready. This input comes before [`Input::Applied`], or not
+    /// at all.
     Previewed(PreviewedLongCommand),
     /// The command of an [`Output::Apply`] was applied.
     Applied(AppliedLongCommand),
@@ -135,18 +137,20 @@ pub enum Output {
     Discard(Snapshot),
     /// Write this batch to the log on disk.
     Persist(Persist),
-    /// Apply this command on another thread, and pass the result back as [`Input::Applied`]. There is one at a time.
+    /// Apply this command on another thread, and pass the result back as [`Input::Applied`]. At most one is in progress
+    /// at a time.
     Apply(LongCommand),
-    /// Serve reads from this preview until the state machine has applied its index. Reads that need more must wait for that.
+    /// Serve reads from this preview until the state machine has applied its index. Reads that the preview cannot
+    /// answer must wait for the state machine.
     Preview(Preview),
-    /// The store was compacted. Its compacted revision was `previous` before. Hash what the compaction found on another thread, with
-    /// [`Store::hash_compaction`](crate::mvcc::Store::hash_compaction).
+    /// The store was compacted, and `previous` is the revision of the compaction before. On another thread, hash the
+    /// history that this compaction covers with [`Store::hash_compaction`](crate::mvcc::Store::hash_compaction).
     Compacted { state_machine: Snapshot, previous: Revision },
     /// Accept this simple token from now on.
     LoggedIn(Arc<Login>),
     /// Answer the proposal, conf change, leader transfer or request about a lease with this ticket.
     Respond { ticket: Ticket, answer: Answer },
-    /// Answer the read with this ticket. If the result is `Ok`, serve it from this member's present state.
+    /// Answer the read with this ticket. If the result is `Ok`, serve it from this member's current state.
     ReadReady { ticket: Ticket, result: Result<(), RequestError> },
     /// Send this update to its watch stream.
     Notify(watch::WatchUpdate),
@@ -154,8 +158,8 @@ pub enum Output {
     Note(NodeEvent),
     /// This member cannot continue.
     Halt(Halt),
-    /// This member was removed from the cluster for good, and the others no longer need it. It stays until another
-    /// member is known to know of the removal, but at most
+    /// This member was removed from the cluster for good, and the others no longer need it. Before this output it kept
+    /// running until another member showed that it knows of the removal, but for at most
     /// [`REMOVED_MEMBER_LINGER_MS`](crate::limits::REMOVED_MEMBER_LINGER_MS).
     Removed,
     /// This member has stopped, as [`Input::Stop`] requested.
@@ -166,7 +170,7 @@ pub enum Output {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     pub result: Result<Response, RequestError>,
-    /// The store's revision right after the command was applied. The present revision if no command was applied.
+    /// The store's revision right after the command was applied. The current revision if no command was applied.
     pub revision: Revision,
     pub term: Term,
 }
@@ -183,22 +187,23 @@ pub enum Halt {
 /// Work that a step left for the next one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Work {
-    /// To propose, replicate or apply entries. Calls wait for that.
+    /// Entries remain to be proposed, replicated or applied. Calls wait for this work.
     Entries,
-    /// To serve watches, to remove what a compaction made obsolete, or to give deadlines to leases. No call waits for that.
+    /// Watches remain to be served, obsolete records to be removed, or leases to be given deadlines. No call waits for
+    /// this work.
     Background,
 }
 
-/// The present status of a replica, for clients, operators and metrics.
+/// The current status of a replica, for clients, operators and metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Status {
     pub term: Term,
-    /// 0 if none is known.
+    /// The current leader, or 0 if none is known.
     pub leader: MemberId,
     pub committed: Index,
-    /// This, `revision` and `bytes` are those of a preview if that is ahead of the state machine.
+    /// The last applied index. This field, `revision` and `bytes` come from a preview if that is ahead of the state
+    /// machine.
     pub applied: Index,
-    /// The store's revision.
     pub revision: Revision,
     /// The last compaction of which all obsolete records were removed.
     pub cleaned: Revision,
@@ -210,9 +215,9 @@ pub struct Status {
     pub written: WriteCounts,
     /// Whether this member is a learner, as far as it has applied the log.
     pub is_learner: bool,
-    /// Whether it is durable that all applied conf changes are committed. Until then no other node may learn of them
-    /// from this member. A removed member could be wiped, although the removal might still be undone.
+    /// Whether the disk records all applied conf changes as committed. Until it does, no other node may learn of them
+    /// from this member, because a removed member could be wiped while its removal can still be undone.
     pub conf_changes_are_durable: bool,
-    /// Whether this member was removed and no other member is known to know that the removal is committed.
+    /// Whether this member was removed, and no other member has yet shown that it knows the removal is committed.
     pub is_removal_unconfirmed: bool,
 }

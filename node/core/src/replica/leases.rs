@@ -1,17 +1,19 @@
 //! Leases on the leader: clients renew them here, and the leader revokes those that have expired.
 //!
-//! A lease lives for at least its time to live after a client has sent a renewal that succeeds. Three rules keep this true when the
-//! leader changes:
-//! - A leader renews a lease only if a quorum has confirmed its leadership at most one election timeout before the request. The
-//!   next leader lets all leases live one election timeout longer than their time to live.
-//! - A new leader decides about leases once it has applied everything that its predecessors may have committed. Otherwise it could
-//!   renew a lease whose revocation is already in the log.
+//! A lease lives for at least its TTL after a client has sent a renewal that succeeds. Three rules keep this true when
+//! the leader changes:
+//! - A leader renews a lease only if a quorum has confirmed its leadership at most one election timeout before the
+//!   request. The next leader lets all leases live one election timeout longer than their TTL.
+//! - A new leader decides about leases once it has applied everything that its predecessors may have committed.
+//!   Otherwise it could renew a lease whose revocation is already in the log.
 //! - Revocations enter the log only through the leader that found the leases expired. They are never forwarded.
 //!
-//! A revocation or a checkpoint names only an id. So the leader writes neither while its log has entries that may give the id to a new lease.
+//! A revocation or a checkpoint names its lease only by id. So the leader writes neither while its log has entries that
+//! may give that id to a new lease.
 //!
-//! A request waits until this member has applied what was committed when the request came. So it sees every grant and revocation that
-//! was acknowledged before. An old leader that does not know of its successor may miss those of the last election timeout.
+//! A request waits until this member has applied what was committed when the request came. So it sees every grant and
+//! revocation that was acknowledged before. An old leader that does not know of its successor may miss those of the
+//! last election timeout.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
@@ -35,8 +37,8 @@ use crate::{
     types::{Index, LeaseId, Millis, RequestId, Term, Ticket},
 };
 
-/// Rounds of reads that confirm the leadership are started twice in an election timeout. An answer to an older one than these is not
-/// awaited any more.
+/// The most leadership confirmation rounds that may be outstanding. The leader starts two per election timeout, and
+/// stops waiting for the answers to older ones.
 const ROUNDS_MAX: usize = 16;
 
 /// What only the leader knows about leases.
@@ -45,17 +47,19 @@ pub(super) struct LeaseLeader {
     deadlines: Deadlines,
     /// The term in which this member leads, as far as `deadlines` knows.
     term: Option<Term>,
-    /// The last time at which this leader certainly led.
+    /// The last time at which this member is certain to have been leader.
     confirmed: Option<Millis>,
-    /// The rounds of reads that will confirm it again, the oldest first, each with the time at which it began.
+    /// The outstanding read index rounds that will confirm the leadership again, oldest first, each with its start
+    /// time.
     rounds: VecDeque<(u64, Millis)>,
-    /// The leases in the last checkpoint that this leader has written, until it is applied, and the request that wrote it.
+    /// The leases in this leader's last checkpoint, each with the request that wrote it. They are removed when it is
+    /// applied.
     in_checkpoint: BTreeMap<LeaseId, RequestId>,
-    /// Requests that wait until this index is applied, in its order.
+    /// Requests that wait for an index to be applied, in order of that index.
     unapplied: VecDeque<(Index, Waiting)>,
     /// Requests that wait for a round, or for an entry about their lease.
     waiting: BTreeMap<(LeaseId, Ticket), Waiting>,
-    /// A request waits for an entry that could not be proposed so far.
+    /// Whether a request waits for an entry that could not be proposed yet.
     waits_for_room: bool,
 }
 
@@ -72,7 +76,7 @@ image!(Waiting { request, deadline });
 
 impl LeaseLeader {
     pub fn new(config: &Config) -> LeaseLeader {
-        // A member that was away for longer may have lost its leadership.
+        // A member that was paused for longer than this may have lost its leadership.
         let tick_gap_max_ms = (config.election_ms / 2).max(config.heartbeat_ms);
         LeaseLeader {
             deadlines: Deadlines::new(tick_gap_max_ms, config.lease_checkpoint_ms),
@@ -121,8 +125,8 @@ impl Replica {
         }
     }
 
-    /// Whether this member leads, and has applied what its predecessors have committed. An earlier input of this step may have ended
-    /// its leadership.
+    /// Whether this member leads, and has applied what its predecessors have committed. An earlier input of this step
+    /// may have ended its leadership.
     fn decides_about_leases(&self) -> bool {
         self.consensus.role() == Role::Leader && self.lease_leader.term == Some(self.consensus.term())
     }
@@ -144,7 +148,7 @@ impl Replica {
         }
     }
 
-    /// `None` if the request must wait.
+    /// The answer to a request, or `None` if the request must wait.
     fn lease_answer(&mut self, request: &LeaseRequest) -> Option<Result<Response, RequestError>> {
         if !self.decides_about_leases() {
             return Some(Err(RequestError::NotLeader));
@@ -159,7 +163,7 @@ impl Replica {
         let left_ms = match time {
             LeaseTime::Left(left_ms) => left_ms,
             LeaseTime::Missing => return Some(Err(RequestError::LeaseNotFound)),
-            // It may live on if this member loses its leadership before the revocation is committed.
+            // The lease may live on if this member loses its leadership before the revocation is committed.
             LeaseTime::Expired => return None,
         };
         let lease = leases.get(id).expect("it has time left");
@@ -172,8 +176,8 @@ impl Replica {
             return None;
         }
         if lease.remaining > 0 {
-            // A new leader would give the lease only the time of this checkpoint, so remove it first. Only the first of the requests
-            // that wait for it proposes that.
+            // A new leader would give the lease only the time in its last checkpoint, so remove that checkpoint first.
+            // Only the first waiting request proposes the removal.
             if self.lease_leader.waiting.range(about(id)).next().is_some() {
                 return None;
             }
@@ -208,14 +212,14 @@ impl Replica {
         }
     }
 
-    /// Stops to decide about leases, and rejects all requests.
+    /// Stops deciding about leases, and rejects all waiting requests.
     pub(super) fn stop_leading_leases(&mut self, error: RequestError, out: &mut Vec<Output>) {
         for request in self.lease_leader.stop_leading() {
             self.respond_lease(request.ticket, Err(error), out);
         }
     }
 
-    /// Starts or stops to decide about leases if this member's leadership has changed. Revokes those that have expired.
+    /// Starts or stops deciding about leases if this member's leadership has changed, and revokes expired leases.
     pub(super) fn lead_leases(&mut self, out: &mut Vec<Output>) {
         let term = self.consensus.term();
         let leads = self.consensus.role() == Role::Leader && self.state_machine.applied_term() == term;
@@ -240,7 +244,7 @@ impl Replica {
         self.write_checkpoints();
     }
 
-    /// Notes in the log how long the leases have left. The next leader then does not let them begin anew.
+    /// Records in the log how long the leases have left, so that the next leader does not restart their full TTL.
     fn write_checkpoints(&mut self) {
         if !self.consensus.can_propose() || !self.lease_leader.in_checkpoint.is_empty() {
             return;
@@ -256,8 +260,8 @@ impl Replica {
         }
     }
 
-    /// Asks a quorum whether this member still leads, twice in an election timeout. Not needed while there are no leases and no
-    /// requests.
+    /// Asks a quorum whether this member still leads, twice in an election timeout. This is skipped while there are no
+    /// leases and no requests.
     fn confirm_leadership(&mut self) {
         let (now, half) = (self.lease_leader.deadlines.last_tick(), self.config.election_ms / 2);
         let last_round = self.lease_leader.rounds.back().map(|(_, began)| *began);
@@ -273,7 +277,8 @@ impl Replica {
         }
     }
 
-    /// A quorum confirmed the leader for this round of reads. The answer may take longer than the time between two rounds.
+    /// A quorum confirmed the leader for this round of reads. The answer may take longer than the time between two
+    /// rounds.
     pub(super) fn leadership_confirmed(&mut self, round: u64, out: &mut Vec<Output>) {
         let Some(at) = self.lease_leader.rounds.iter().position(|(id, _)| *id == round) else { return };
         self.lease_leader.confirmed = self.lease_leader.rounds.drain(..=at).next_back().map(|(_, began)| began);
@@ -298,14 +303,14 @@ impl Replica {
         }
     }
 
-    /// Whether renewals that came in time may still wait, because a long command is being applied.
+    /// Whether a long command may be holding up renewals that arrived in time.
     fn renewals_wait_for_long(&self) -> bool {
         let LeaseLeader { deadlines, unapplied, .. } = &self.lease_leader;
         let oldest = unapplied.front().map(|(_, waiting)| waiting.request.received);
         oldest.is_some_and(|received| received.0 + self.config.election_ms / 2 < deadlines.last_tick().0)
     }
 
-    /// The ids that entries which are not applied yet revoke and then grant.
+    /// The ids of the leases that unapplied entries revoke and then grant again.
     fn granted_again(&self) -> BTreeSet<LeaseId> {
         let mut revoked = BTreeSet::new();
         let mut granted = BTreeSet::new();

@@ -1,7 +1,9 @@
-//! Connects the replica with `long_work`: queues long writes, hands long commands to the driver, and answers clients from their previews.
+//! Connects the replica with `long_work`: queues long writes, hands long commands to the driver, and answers clients
+//! from their previews.
 //!
-//! The committed entries after the long command are applied to its preview, in order, until one needs its records. When the long command is
-//! done, the state machine applies the same entries. Only then do watches get their events, and leases their deadlines.
+//! The committed entries after the long command are applied to its preview, in order, until one needs its records. When
+//! the long command is done, the state machine applies the same entries. Only then do watches get their events, and
+//! leases their deadlines.
 //!
 //! Invariant: once a preview has included an entry, no later request sees this member in a state before that entry.
 use raft::eraftpb::{Entry, EntryType};
@@ -21,21 +23,23 @@ use crate::{
 pub(super) struct Previews {
     /// The preview of the current long command, while it can take more entries.
     pub open: Option<Preview>,
-    /// The farthest point that any preview has reached.
+    /// The furthest point that any preview has reached.
     pub frontier: Frontier,
 }
 
-// No recording begins during a long command. A recording has `frontier` by itself, because those of format 1 lack it.
+// No recording begins during a long command, so there is no open preview to save. `frontier` is saved separately,
+// because recordings of format 1 lack it.
 image_by!(for Previews, |_, _out| (), |_bytes| Ok(Previews::default()));
 
 impl Replica {
-    /// Passes on what a peer forwards, except for entries that members cannot apply. Such entries would halt every member for good.
+    /// Proposes the entries that a peer forwards. Drops those that members cannot apply, because they would halt every
+    /// member for good.
     pub(super) fn pass_forwarded(&mut self, mut entries: Vec<Entry>) {
         entries.retain(|entry| self.entry_work(entry).is_some_and(|work| !self.queue_if_long(entry, work)));
         self.consensus.propose(entries);
     }
 
-    /// Passes on what this member proposes.
+    /// Proposes this member's own entries. On a leader, long writes go to its queue first.
     pub(super) fn pass_own(&mut self, mut entries: Vec<Entry>) {
         if self.consensus.role() == Role::Leader {
             entries.retain(|entry| !self.queue_if_long(entry, self.entry_work(entry).unwrap_or(0)));
@@ -52,7 +56,7 @@ impl Replica {
         }
     }
 
-    /// Returns whether the entry went to the leader's queue.
+    /// Puts the entry into the leader's queue if it is a long write that must wait. Returns whether it did.
     fn queue_if_long(&mut self, entry: &Entry, work: usize) -> bool {
         let limits = &self.config.limits;
         let has_led_long = self.consensus.role() == Role::Leader && self.ticks > self.leader_since + FORWARDING_TICKS;
@@ -73,7 +77,7 @@ impl Replica {
         out.push(Output::Apply(command));
     }
 
-    /// The next entry with its work on `state`, if it is committed and no conf change.
+    /// The command after `index`, with its work on `state`. `None` if that entry is not committed, or is a conf change.
     fn command_after(&self, index: Index, state: &StateMachine) -> Option<CommittedCommand> {
         let entry = self.committed_after(index).filter(|entry| entry.entry_type == EntryType::EntryNormal)?;
         CommittedCommand::read(entry, state, |request| self.proposals.is_waiting(request)).ok()
@@ -100,20 +104,20 @@ impl Replica {
         out.push(Output::Discard(Snapshot(Box::new(old))));
     }
 
-    /// How far this member has come for its clients.
+    /// This member's progress as its clients see it, which includes previews.
     pub(crate) fn frontier(&self) -> Frontier {
         let is_ahead = self.previews.frontier.index > self.state_machine.applied();
         if is_ahead { self.previews.frontier } else { Frontier::of(&self.state_machine) }
     }
 
-    /// For a replica that was loaded from its image.
+    /// Sets the frontier of a replica that was loaded from its image.
     pub(crate) fn restore_frontier(&mut self, frontier: Frontier) {
         self.previews.frontier = frontier;
     }
 
     pub(super) fn long_command_previewed(&mut self, done: PreviewedLongCommand, out: &mut Vec<Output>) {
         let PreviewedLongCommand { preview, request, last } = done;
-        // It is of no use if a snapshot has replaced the state machine.
+        // The preview is of no use if a snapshot has replaced the state machine.
         if self.long_command == Some(last) {
             if self.extend_frontier(&preview, request, out) {
                 out.push(Output::Preview(preview.clone()));
@@ -148,9 +152,10 @@ impl Replica {
         self.previews.open = is_open.then_some(preview);
     }
 
-    /// Returns the work, or `None` if the entry must wait for the state machine.
+    /// Applies the next entry to the preview. Returns the work done, or `None` if the entry must wait for the state
+    /// machine.
     fn preview_next(&mut self, preview: &mut Preview, out: &mut Vec<Output>) -> Option<usize> {
-        // Not the configured limit, for the same reason as in `LongCommand::gather`.
+        // This uses the default limit, not the configured one, for the same reason as `LongCommand::gather`.
         let next =
             self.command_after(preview.index(), preview.state()).filter(|next| next.record_work <= STEP_WORK_MAX)?;
         let applied = preview.apply(next.index, next.term, next.content.into_decoded(), next.serving)?;
@@ -161,7 +166,8 @@ impl Replica {
         Some(next.work)
     }
 
-    /// Notes the last entry of the preview. Returns false if the preview of an earlier long command has included it.
+    /// Moves the frontier to the preview's last entry. Returns false if the preview of an earlier long command already
+    /// included that entry.
     fn extend_frontier(&mut self, preview: &Preview, request: RequestId, out: &mut Vec<Output>) -> bool {
         let frontier @ Frontier { index, revision, .. } = Frontier::of(preview.state());
         let is_new = index > self.previews.frontier.index;

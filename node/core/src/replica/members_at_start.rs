@@ -1,8 +1,9 @@
-//! Who the members were at the index of a state machine that was loaded from disk.
+//! Works out the membership at the index of a state machine that was loaded from disk.
 //!
-//! Raft's own state decides: the configuration of the snapshot after which the log goes on, and the conf changes of the log
-//! since then. The rows of the backend's bucket `members` do not, because etcd 3.5 did not keep them right: there, learners that were
-//! promoted may still be learners, members that were removed may still be members, and peer URLs may be old.
+//! The source of truth is raft's own state: the configuration of the snapshot that the log follows, and the conf
+//! changes in the log since then. The rows of the backend's bucket `members` are not trusted, because etcd 3.5 did not
+//! keep them up to date. They may still list promoted members as learners, removed members as members, and old peer
+//! URLs.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -22,13 +23,13 @@ use crate::{
     types::{Index, MemberId, Term},
 };
 
-/// The snapshot after which a log goes on, and its members. The default is the start of a whole log.
+/// The snapshot that a log follows, and its members. The default is the start of a log that begins at its first entry.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogStart {
     pub index: Index,
     pub term: Term,
     configuration: Configuration,
-    /// Names and URLs of the members, and which were removed. `None` if no snapshot file says it.
+    /// The names and URLs of the members, and the ids of removed ones. `None` if no snapshot file has them.
     described: Option<Membership>,
     /// A key that a client wrote with etcd's old v2 API, if there is any.
     client_key: Option<String>,
@@ -43,13 +44,13 @@ pub enum SnapshotFileError {
     Members(#[from] V2StoreError),
 }
 
-/// The files do not tell who the members are.
+/// The reason why the membership cannot be worked out from the files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
-    /// No file has its URLs.
+    /// No file has this member's URLs.
     #[error("member {0} takes part in the cluster, but neither the snapshot nor the log describes it")]
     Undescribed(MemberId),
-    /// Such keys would be lost, because this version does not have that API.
+    /// The store has a key of etcd's v2 API. It would be lost, because detcd does not have that API.
     #[error(
         "there are keys of etcd's old v2 API, such as {0:?}, which would be lost; move and delete them with etcd 3.5 (--enable-v2), and let \
          it write a snapshot after that (--snapshot-count=1)"
@@ -76,7 +77,7 @@ impl LogStart {
         Ok(start)
     }
 
-    /// `None` if the record does not say who the members were, as in etcd 3.4.
+    /// The start that a WAL snapshot record describes. `None` if the record does not list the members, as in etcd 3.4.
     pub fn of_record(record: &WalSnapshot) -> Option<LogStart> {
         if record.index == Index(0) {
             return Some(LogStart::default());
@@ -104,10 +105,11 @@ impl LogStart {
         self.client_key.as_deref()
     }
 
-    /// Gives the state machine the members of its index. `entries` is the log after this start. Returns whether the backend had others.
+    /// Sets the state machine's membership to what it was at its applied index. `entries` is the log after this start.
+    /// Returns whether the backend's membership was different.
     ///
     /// # Errors
-    /// The state machine is as it was.
+    /// On an error the state machine is left unchanged.
     pub fn restore_members(self, state_machine: &mut StateMachine, entries: &[Entry]) -> Result<bool, MembersError> {
         if let Some(key) = self.client_key {
             return Err(MembersError::V2Key(key));
@@ -132,8 +134,9 @@ impl LogStart {
         Ok(differs)
     }
 
-    /// The membership at this start. A member that no file describes has no URLs. `later` is that of the backend, which may be outdated in
-    /// parts. Also returns the ids of described members that are neither voters nor learners here. They were removed, unless the log adds them.
+    /// The membership at this start. A member that no file describes has no URLs. `later` is the backend's membership,
+    /// which may be partly out of date. Also returns the ids of described members that are neither voters nor learners
+    /// here. They were removed, unless the log adds them.
     fn membership(self, later: &Membership) -> Result<(Membership, Vec<MemberId>), MembersError> {
         let is_whole_log = self.index == Index(0);
         let described =
@@ -153,8 +156,9 @@ impl LogStart {
     }
 }
 
-/// Applies what an entry did to the members. An invalid conf change had no effect. etcd's limits may have been others than ours, so
-/// whether an addition was valid shows in the backend: it has a row of each member that was ever added.
+/// Applies an entry's effect on the membership. An invalid conf change had none. etcd may have run with other limits
+/// than detcd's, so the backend decides whether an addition was valid: it has a row for each member that was ever
+/// added.
 fn apply(entry: &Entry, membership: &mut Membership, backend: &Membership) {
     match entry.entry_type {
         EntryType::EntryConfChange => match conf_change_entry::decode(&entry.data) {
@@ -207,7 +211,7 @@ mod tests {
         entries.map(entry).collect()
     }
 
-    /// A state machine that has applied so many entries, with these rows of members.
+    /// A state machine that has applied this many entries, with these rows of members.
     fn loaded(applied: u64, rows: Membership) -> StateMachine {
         let mut state_machine = StateMachine::default();
         for index in 1..=applied {
@@ -237,7 +241,7 @@ mod tests {
             ConfChange::Add(member(3, true)),
             ConfChange::UpdatePeers(MemberId(3), moved.clone()),
             ConfChange::Remove(MemberId(1)),
-            ConfChange::Promote(MemberId(3)), // not applied yet
+            ConfChange::Promote(MemberId(3)), // This change is not applied yet.
         ]);
         let mut state_machine = loaded(6, membership(&[(1, false), (2, true), (3, true)], &[]));
         assert_eq!(LogStart::default().restore_members(&mut state_machine, &entries), Ok(true));
@@ -284,7 +288,7 @@ mod tests {
         assert_eq!(error, MembersError::V2Key("mine".to_owned()));
     }
 
-    /// Only the log has a record of the snapshot, and the rows of members are newer.
+    /// The snapshot is known only from its WAL record, and the backend's member rows are newer.
     #[test]
     fn members_may_come_and_go_between_the_snapshot_and_the_backend() {
         let changes = [ConfChange::Add(member(3, true)), ConfChange::Remove(MemberId(2))];

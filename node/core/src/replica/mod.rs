@@ -9,7 +9,7 @@
 //!
 //! Only `replica` creates [`Output`]s. `consensus` and `watch` return types of their own and do not depend on it.
 //!
-//! May use `consensus`, `format`, `lease`, `long_work`, `state_machine`, `watch` and the basic types.
+//! This module may use `consensus`, `format`, `lease`, `long_work`, `state_machine`, `watch` and the basic types.
 mod apply;
 mod conf_change_entry;
 mod conf_changes;
@@ -92,7 +92,7 @@ pub struct Replica {
     last_progress: Millis,
     /// Whether the last step left readies of consensus to the next one.
     has_readies: bool,
-    /// Whether the last output was given. The replica must not be stepped again.
+    /// Whether the replica has given its last output. It must not be stepped again.
     has_ended: bool,
     buffers: Buffers,
 }
@@ -123,7 +123,7 @@ image!(Replica {
     buffers,
 });
 
-/// For the results of `consensus` and `watch_hub`. Empty between steps.
+/// Reusable buffers for the results of `consensus` and `watch_hub`. They are empty between steps.
 #[derive(Clone, Default)]
 struct Buffers {
     effects: Vec<Effect>,
@@ -178,7 +178,7 @@ impl Replica {
     /// Handles one input and appends what the driver must do to `out`. `io.rs` says in which order to call this.
     ///
     /// # Panics
-    /// If an earlier step gave [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`].
+    /// Panics if an earlier step gave [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`].
     pub fn step(&mut self, input: Input, out: &mut Vec<Output>) {
         assert!(!self.has_ended, "a replica that has ended must not be stepped");
         match input {
@@ -220,7 +220,7 @@ impl Replica {
         self.consensus.next_committed(index)
     }
 
-    /// A small part of [`Replica::status`], which is faster to get.
+    /// The term and the commit index, which are cheaper to get than the whole [`Replica::status`].
     pub fn term_and_commit(&self) -> (Term, Index) {
         (self.consensus.term(), self.consensus.committed())
     }
@@ -229,7 +229,7 @@ impl Replica {
         &self.config
     }
 
-    /// The events with which a member would begin that started in this state.
+    /// The events that a member would report first if it started in this state.
     pub fn introduce(&self) -> [NodeEvent; 2] {
         let (hard_state, before, entries) = self.consensus.log();
         let snapshot = Snapshot(Box::new(self.state_machine.clone()));
@@ -299,7 +299,7 @@ impl Replica {
     }
 
     fn message(&mut self, mut message: Message, out: &mut Vec<Output>) {
-        // A removed member may not know of its removal yet.
+        // Ignore messages from a removed member, which may not know of its removal yet.
         if self.state_machine.membership.is_removed(message.from()) {
             return;
         }
@@ -379,7 +379,7 @@ impl Replica {
         self.answer_applied_lease_requests(out);
         self.watch_hub.catch_up(&self.state_machine.store, &mut self.buffers.watch_updates);
         self.emit_watch_updates(out);
-        // The result of a long command replaces the store, so the work would be lost.
+        // Skip this during a long command, because its result replaces the store and the work would be lost.
         if self.long_command.is_none() {
             self.state_machine.store.remove_obsolete(self.config.limits.step_work_max.div_ceil(OBSOLETE_WORK));
         }
@@ -392,7 +392,7 @@ impl Replica {
     /// Proposes what this member and its clients want to write.
     fn propose_own(&mut self, out: &mut Vec<Output>) {
         self.publish_attributes();
-        // Before the clients' requests, which could leave no room.
+        // Handle leases before the clients' requests, which could leave no room in the log.
         self.lead_leases(out);
         self.leader_queue.release(&mut self.consensus, self.ticks, self.config.heartbeat_ms);
         if self.can_propose() {
@@ -402,8 +402,8 @@ impl Replica {
         }
     }
 
-    /// Processes the readies of consensus, up to a limit. The first one is always processed, so everything that raft had to
-    /// write before this call is being written after it.
+    /// Processes the readies of consensus, up to a limit. The first one is always processed, so all writes that raft
+    /// needed before this call have been started when it returns.
     fn process_readies(&mut self, out: &mut Vec<Output>) {
         for _ in 0..limits::READIES_MAX {
             let was_congested = self.consensus.is_congested();
@@ -423,8 +423,9 @@ impl Replica {
                 self.reads.confirm(round, index, self.consensus.term(), out);
                 self.leadership_confirmed(round, out);
             }
-            // Only a ready makes room, and the next one gives it to what followers have forwarded. If they forward enough,
-            // this is the only moment at which leases can expire and the leader's own clients get into the queue.
+            // Only a ready makes room in the log, and the next ready gives that room to what followers have forwarded.
+            // If they forward enough, this is the only chance to expire leases and to propose for the leader's own
+            // clients.
             if was_congested && self.consensus.can_propose() {
                 self.propose_own(out);
             }
@@ -447,7 +448,7 @@ impl Replica {
         }
     }
 
-    /// Notes a new leader. It may not know of the read index requests that went to the previous one.
+    /// Handles a change of leader. The new one may not know of the read index requests that went to the previous one.
     fn note_leader(&mut self, out: &mut Vec<Output>) {
         let leader = self.consensus.leader();
         if leader != MemberId(0) && leader != self.leader {
@@ -462,8 +463,8 @@ impl Replica {
     /// version of a new cluster.
     fn publish_attributes(&mut self) {
         let is_due = self.published_at.is_none_or(|at| self.ticks >= at + self.config.election_ticks());
-        // A new leader waits until it can propose its attributes and the cluster version together. Otherwise the version of a new
-        // cluster would be decided a second later.
+        // A new leader waits until it can propose its attributes and the cluster version together. Otherwise the
+        // version of a new cluster would be decided a second later.
         if !is_due || !self.consensus.can_propose() || !self.can_read_index() {
             return;
         }
@@ -485,8 +486,8 @@ impl Replica {
         }
     }
 
-    /// Whether answers to clients have this member's name and client URLs, as etcd's first ones do. A member that joins waits until
-    /// it knows that it was added.
+    /// Whether the membership that clients see has this member's name and client URLs, as it does in etcd from the
+    /// first answer on. For a joining member this is false until it knows that it was added.
     fn is_published(&self) -> bool {
         let (membership, id) = (&self.state_machine.membership, self.config.id);
         (membership.get(id).is_some() || membership.is_removed(id)) && self.unpublished_attributes().is_none()

@@ -1,5 +1,5 @@
-//! Requests that change something: queued, then passed to consensus, then applied. Keeps the ticket of each until its
-//! answer is known.
+//! Tracks the requests that change something, as they are queued, passed to consensus, and applied. Keeps each
+//! request's ticket until its answer is known.
 use std::{
     collections::{BTreeMap, VecDeque},
     mem::take,
@@ -31,7 +31,7 @@ pub struct Proposals {
     waiting: BTreeMap<RequestId, Waiting>,
     deadlines: VecDeque<(u64, RequestId)>,
     conf_change_deadlines: VecDeque<(u64, RequestId)>,
-    /// Requests proposed before this term, and not applied by this tick, are lost.
+    /// A term and a tick. Requests proposed before that term, and not applied by that tick, are considered lost.
     losses: Option<(Term, u64)>,
 }
 
@@ -49,8 +49,8 @@ struct Waiting {
 image!(Waiting { ticket, since_tick, proposed_in, is_conf_change });
 
 impl Proposals {
-    /// Ids have etcd's format: 16 bits of the member's id, then a counter. The counter starts at random, so that a
-    /// delayed entry of an earlier run is not mistaken for one of this run.
+    /// Ids have etcd's format (`pkg/idutil/id.go`): 16 bits of the member's id, then a counter. The counter starts at
+    /// random, so that a delayed entry of an earlier run is not mistaken for one of this run.
     pub fn new(id: MemberId, seed: u64, limits: Limits) -> Proposals {
         let start = crate::state_machine::hash_bytes(&seed.to_le_bytes()) & COUNTER_BITS;
         Proposals {
@@ -83,7 +83,8 @@ impl Proposals {
         self.deadlines.push_back((deadline, request));
     }
 
-    /// The same for a conf change. All conf changes must have the same timeout, which is longer than that of commands.
+    /// Like [`Proposals::await_command`], but for a conf change. All conf changes must have the same timeout, which is
+    /// longer than the timeout of commands.
     pub fn await_conf_change(&mut self, request: RequestId, ticket: Ticket, now: u64, deadline: u64) {
         let waiting = Waiting { ticket, since_tick: now, proposed_in: None, is_conf_change: true };
         self.waiting.insert(request, waiting);
@@ -126,16 +127,17 @@ impl Proposals {
         self.waiting.remove(&request).map(|waiting| waiting.ticket)
     }
 
-    /// To be called when the first entry of `term` was applied. Requests of earlier terms that were not applied are probably lost with
-    /// their leader. But a leader that was asked to stop forwards them to the next one, so they have a little time left.
+    /// To be called when the first entry of `term` was applied. Requests of earlier terms that were not applied are
+    /// probably lost with their leader. But a leader that was asked to stop forwards them to the next one, so they have
+    /// a little time left.
     pub fn expect_losses(&mut self, term: Term, now: u64) {
         self.losses = Some((term, now + FORWARDING_TICKS));
     }
 
     /// Returns the requests that are probably lost. A delayed message may still bring them.
     ///
-    /// Conf changes wait until the tick `conf_change_deadline` at most, because a leader often forwards them to the next one. This tick
-    /// must not be earlier than any other deadline so far.
+    /// Conf changes wait until the tick `conf_change_deadline` at most, because a leader often forwards them to the
+    /// next one. This tick must not be earlier than any other deadline so far.
     pub fn take_lost(&mut self, now: u64, conf_change_deadline: u64) -> Vec<(Ticket, RequestId)> {
         let Some((term, _)) = self.losses.take_if(|(_, at)| *at <= now) else { return Vec::new() };
         let is_older = |waiting: &Waiting| waiting.proposed_in.is_some_and(|proposed| proposed < term);
@@ -147,7 +149,7 @@ impl Proposals {
 
     /// Takes the requests whose deadline has passed at tick `now`, with the error for each.
     ///
-    /// `leader_since` is the tick at which the present leader became known. A request that began less than `failover`
+    /// `leader_since` is the tick at which the current leader became known. A request that began less than `failover`
     /// ticks before that probably failed because of the leader change.
     pub fn expire(&mut self, now: u64, leader_since: u64, failover: u64) -> Vec<(Ticket, RequestId, RequestError)> {
         let mut expired = Vec::new();
@@ -158,7 +160,7 @@ impl Proposals {
             let Some(Waiting { ticket, since_tick, proposed_in, .. }) = self.waiting.remove(&request) else { continue };
             let error = if proposed_in.is_none() {
                 self.remove_queued(request);
-                RequestError::NoLeader // the request never left this member, so it certainly has no effect
+                RequestError::NoLeader // The request never left this member, so it certainly has no effect.
             } else if since_tick < leader_since && since_tick + failover > leader_since {
                 RequestError::TimeoutLeaderFailed
             } else {
@@ -169,7 +171,7 @@ impl Proposals {
         expired
     }
 
-    /// Fast although it searches the queue, because requests expire mostly in the order of the queue.
+    /// Removes a request from the queue. The search is fast, because requests mostly expire in queue order.
     fn remove_queued(&mut self, request: RequestId) {
         let at = self.queued.iter().position(|(queued, _)| *queued == request);
         let (_, entry) = at.and_then(|at| self.queued.remove(at)).expect("a request that was not proposed is queued");

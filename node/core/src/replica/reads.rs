@@ -2,8 +2,8 @@
 //! has applied everything that was committed by then.
 //!
 //! Reads are confirmed in rounds. A round covers all reads that wait when it begins. Reads that arrive during a round
-//! wait for the next one. That begins when the round is confirmed, or after a while without an answer, because the
-//! request may be lost or the leader far away.
+//! wait for the next one. The next round begins when the current one is confirmed, or after a while without an answer,
+//! because the request may be lost or the leader far away.
 //!
 //! Invariant: when a round begins, all its reads and those of earlier rounds have arrived. So its answer confirms the
 //! earlier rounds, too.
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone)]
 struct PendingRead {
     ticket: Ticket,
-    /// A tick.
+    /// The tick at which the read times out.
     deadline: u64,
 }
 
@@ -30,7 +30,7 @@ image!(PendingRead { ticket, deadline });
 #[derive(Clone)]
 struct Round {
     id: u64,
-    /// A tick.
+    /// The tick at which the round began.
     began_at: u64,
     reads: Vec<PendingRead>,
 }
@@ -41,7 +41,7 @@ image!(Round { id, began_at, reads });
 pub struct Reads {
     /// The number of reads that may wait.
     reads_max: usize,
-    /// After so many ticks without an answer the next round begins.
+    /// After this many ticks without an answer the next round begins.
     retry_ticks: u64,
     last_id: u64,
     /// Reads that belong to no round yet.
@@ -70,7 +70,7 @@ impl Reads {
         self.waiting.push(PendingRead { ticket, deadline });
     }
 
-    /// An id for a round that is not one of these.
+    /// Takes a fresh round id. The lease leader also uses this for its own rounds.
     pub fn next_id(&mut self) -> u64 {
         self.last_id = self.last_id.wrapping_add(1);
         self.last_id
@@ -186,7 +186,7 @@ mod tests {
         }
     }
 
-    /// This happens if the leader is on another continent.
+    /// Answers take that long if the leader is on another continent.
     #[test]
     fn an_answer_that_takes_longer_than_the_retry_interval_serves_the_reads_before_its_round() {
         let mut client = Client::new();

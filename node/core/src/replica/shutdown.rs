@@ -13,11 +13,10 @@ use crate::{
 pub(super) struct Shutdown {
     /// The tick at which a requested stop takes place at the latest. `None` if no stop was requested.
     stop_by: Option<u64>,
-    /// Whether this member is still transferring leadership, or waits for the new leader because that may need its
-    /// vote.
+    /// Whether this member is still transferring leadership, or is waiting for the new leader, which may need its vote.
     is_transferring: bool,
-    /// The tick until which a former leader stays, to forward requests that still arrive to the new one. `None` before leadership was
-    /// transferred.
+    /// The tick until which a former leader stays, to forward requests that still arrive to the new one. `None` before
+    /// leadership was transferred.
     forwards_until: Option<u64>,
     /// The tick at which this member learned of its removal.
     removed_at: Option<u64>,
@@ -26,7 +25,7 @@ pub(super) struct Shutdown {
 image!(Shutdown { stop_by, is_transferring, forwards_until, removed_at });
 
 impl Shutdown {
-    /// `removed` says whether this member learned of its removal in an earlier run.
+    /// Creates the state. `removed` says whether this member learned of its removal in an earlier run.
     pub fn new(removed: bool) -> Shutdown {
         Shutdown { removed_at: removed.then_some(0), ..Shutdown::default() }
     }

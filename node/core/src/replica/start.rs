@@ -31,13 +31,14 @@ pub struct Config {
     pub limits: Limits,
     /// The interval of progress notifications, in milliseconds.
     pub watch_progress_ms: u64,
-    /// Time between two checkpoints of leases. `None`: the leader writes none.
+    /// The time between two lease checkpoints. `None` if the leader writes none.
     pub lease_checkpoint_ms: Option<u64>,
     /// Whether a conf change is rejected if it could cost the quorum.
     pub strict_reconfig_check: bool,
     /// Whether this member asks for pre-votes before it begins an election.
     pub pre_vote: bool,
-    /// The most learners that an addition through this member may lead to. It also holds for entries that name no limit.
+    /// The most learners that the cluster may have after an addition through this member. The limit also applies to
+    /// entries that carry no limit of their own.
     pub learners_max: usize,
     /// The source of all randomness. It must differ at every start.
     pub seed: u64,
@@ -63,7 +64,7 @@ impl Config {
         (self.election_ms / self.heartbeat_ms).max(2)
     }
 
-    /// The shortest time to live of a lease, in seconds: one and a half election timeouts, as in etcd.
+    /// The shortest TTL of a lease, in seconds: one and a half election timeouts, as in etcd's `NewServer`.
     pub(super) fn lease_ttl_min(&self) -> i64 {
         (3 * self.election_ticks() / 2 * self.heartbeat_ms).div_ceil(1_000) as i64
     }
@@ -77,7 +78,7 @@ impl Config {
         self.limits.conf_change_timeout_ms / self.heartbeat_ms
     }
 
-    /// The timeout of a request: as in etcd, 5 s and two election timeouts.
+    /// The timeout of a request: as in etcd's `ReqTimeout`, 5 s and two election timeouts.
     pub(super) fn request_ticks(&self) -> u64 {
         (self.limits.request_timeout_ms + 2 * self.election_ms) / self.heartbeat_ms
     }
@@ -89,7 +90,7 @@ pub struct Recovered {
     pub hard_state: HardState,
     /// The position right before the first entry.
     pub before: (Index, Term),
-    /// Contiguous.
+    /// The entries of the log, without gaps.
     pub entries: Vec<Entry>,
     /// A snapshot as of one of the entries, or as of `before`.
     pub snapshot: Snapshot,
@@ -119,22 +120,24 @@ impl Recovered {
                 && let Ok((_, change)) = conf_change_entry::decode(&entry.data)
             {
                 let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(learners_max);
-                let _ = membership.apply_within(change, learners_max); // an invalid change has no effect
+                let _ = membership.apply_within(change, learners_max); // An invalid change has no effect.
             }
         }
         membership
     }
 
-    /// Makes this member the only one of its cluster, for etcd's `--force-new-cluster`. Returns what must become durable, in this order;
-    /// nothing if the member is alone already.
+    /// Makes this member the only one of its cluster, for etcd's `--force-new-cluster`. Returns the batches that must
+    /// become durable, in order. There are none if the member is already alone.
     ///
-    /// All entries of the log count as committed. A client may have got an answer for an entry before this member learnt that it was
-    /// committed. etcd drops such entries.
+    /// All entries in the log count as committed, because a client may have been answered for an entry before this
+    /// member learned of its commit. etcd drops such entries. Its counterpart is `CreateConfigChangeEnts` in
+    /// `server/storage/util.go`.
     ///
-    /// Each conf change is committed before the next one is written. So after a crash at any point, at most one is not.
+    /// Each conf change is committed before the next one is written. So after a crash at any point, at most one is
+    /// uncommitted.
     ///
     /// # Errors
-    /// The member was removed from its cluster, or never added.
+    /// Fails if the member was removed from its cluster, or was never added.
     pub fn remove_others(&mut self, id: MemberId, learners_max: usize) -> Result<Vec<Persist>, ConfChangeError> {
         let (applied, commit) = (self.snapshot.0.applied().0, self.hard_state.commit.0);
         let mut membership = (*self.snapshot.0.membership).clone();
@@ -146,12 +149,12 @@ impl Recovered {
                 && let Ok((_, change)) = conf_change_entry::decode(&entry.data)
             {
                 if change == ConfChange::Remove(id) && entry.index > commit {
-                    // The members that wanted to remove this one are lost.
+                    // Drop this member's uncommitted removal, because the members that wanted it are lost.
                     self.entries.truncate(at);
                     break;
                 }
                 let learners_max = conf_change_entry::learners_max(&entry.data).unwrap_or(learners_max);
-                let _ = membership.apply_within(change, learners_max); // an invalid change has no effect
+                let _ = membership.apply_within(change, learners_max); // An invalid change has no effect.
             }
             if entry.index == commit {
                 is_alone = is_only_member(&membership, id);

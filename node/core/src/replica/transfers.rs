@@ -13,7 +13,7 @@ use crate::{
 pub(super) struct PendingTransfer {
     ticket: Ticket,
     to: MemberId,
-    /// A tick.
+    /// The tick at which the transfer times out.
     deadline: u64,
 }
 
@@ -48,7 +48,8 @@ impl Replica {
             } else if self.ticks < deadline && (transferee == Some(to) || leader == MemberId(0)) {
                 self.transfers.push(transfer);
             } else {
-                // Another member leads. raft gave up after an election timeout, or a later transfer replaced this one.
+                // The target did not become leader. Either raft gave up after an election timeout, or a later transfer
+                // replaced this one.
                 self.answer_transfer(ticket, Err(RequestError::Timeout), out);
             }
         }

@@ -1,5 +1,6 @@
-//! Alarms: a member reports that it has no space left, or that its data differs from the others'. From then on all members
-//! reject some requests, until an operator disarms the alarm.
+//! Alarms: a member reports that it has no space left, or that its data differs from the others'. From then on all
+//! members reject some requests, until an operator disarms the alarm. etcd keeps alarms in
+//! `server/etcdserver/api/v3alarm/alarms.go`.
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{image, types::MemberId};
@@ -11,7 +12,7 @@ pub struct AlarmKind(pub i32);
 image!(AlarmKind(number));
 
 impl AlarmKind {
-    /// No alarm is of this kind. In a request for a list it means all kinds.
+    /// The kind that no alarm has. In a request for a list it means all kinds.
     pub const NONE: AlarmKind = AlarmKind(0);
     pub const NO_SPACE: AlarmKind = AlarmKind(1);
     pub const CORRUPT: AlarmKind = AlarmKind(2);
@@ -41,7 +42,7 @@ pub struct Alarms(Arc<BTreeSet<Alarm>>);
 image!(Alarms(alarms));
 
 impl Alarms {
-    /// In the order of their kinds, and then of their members.
+    /// The alarms, sorted by kind and then by member.
     pub fn iter(&self) -> impl Iterator<Item = Alarm> {
         self.0.iter().copied()
     }
@@ -51,7 +52,7 @@ impl Alarms {
         self.0.range(first..).next().is_some_and(|alarm| alarm.kind == kind)
     }
 
-    /// Raises an alarm. Returns the alarms of etcd's answer: this one, even if it was raised before.
+    /// Raises an alarm. Returns the list that etcd answers with: this alarm, even if it was already raised.
     pub fn raise(&mut self, alarm: Alarm) -> Vec<Alarm> {
         if alarm.kind == AlarmKind::NONE {
             return Vec::new();
@@ -60,7 +61,7 @@ impl Alarms {
         vec![alarm]
     }
 
-    /// Disarms an alarm. Returns the alarms of etcd's answer: this one, if it was raised.
+    /// Disarms an alarm. Returns the list that etcd answers with: this alarm if it was raised, and otherwise nothing.
     pub fn disarm(&mut self, alarm: Alarm) -> Vec<Alarm> {
         if Arc::make_mut(&mut self.0).remove(&alarm) { vec![alarm] } else { Vec::new() }
     }

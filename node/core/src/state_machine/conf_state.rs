@@ -27,7 +27,7 @@ impl From<&raftpb::ConfState> for Configuration {
     }
 }
 
-/// Encodes it as the JSON that etcd stores in its backend. Empty lists are left out.
+/// Encodes a `ConfState` as the JSON that etcd stores in its backend. Empty lists are left out.
 pub fn to_json(state: &raftpb::ConfState) -> Vec<u8> {
     #[derive(serde::Serialize)]
     struct Json<'a> {

@@ -1,18 +1,19 @@
 //! A range in a replicated command that is read after the command was applied.
 //!
-//! Only the member that answers needs the result, and nothing in the state depends on it. So later entries do not wait for it.
+//! Only the member that answers needs the result, and nothing in the state depends on it. So later entries do not wait
+//! for it.
 use super::command::Range;
 use crate::mvcc::{RangeResult, Store};
 
 #[derive(Debug, Clone)]
 pub struct DeferredRange {
-    /// As it was at the range's place in its transaction.
+    /// The store as it was at the range's place in its transaction.
     store: Store,
     range: Range,
 }
 
 impl DeferredRange {
-    /// The store must have the range's revision.
+    /// Defers a range. The store must be able to read the range's revision.
     pub(super) fn new(store: &Store, range: &Range) -> DeferredRange {
         DeferredRange { store: store.clone(), range: range.clone() }
     }
@@ -21,12 +22,12 @@ impl DeferredRange {
         self.range.keys_only
     }
 
-    /// The number of records that [`DeferredRange::read`] looks at, at the most.
+    /// An upper bound for the number of records that [`DeferredRange::read`] looks at.
     pub fn work(&self) -> usize {
         self.store.range_cost(&self.range.range, &self.range.options)
     }
 
-    /// The number of records in the result, at the most.
+    /// An upper bound for the number of records in the result.
     pub fn returned(&self) -> usize {
         self.store.range_len_max(&self.range.range, &self.range.options)
     }

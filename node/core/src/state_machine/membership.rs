@@ -1,4 +1,6 @@
-//! The members of the cluster. While a member runs, only applied entries modify them.
+//! The members of the cluster. While a member runs, only applied entries modify them. The rules and the ids follow
+//! etcd's `server/etcdserver/api/membership/cluster.go`, and `computeMemberID` in
+//! `server/etcdserver/api/membership/member.go`.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -72,7 +74,8 @@ impl Member {
         !self.name.is_empty()
     }
 
-    /// Whether the member has ever run in this cluster. An initial member has its name from the beginning, but no client URLs.
+    /// Whether the member has ever run in this cluster. An initial member has its name from the beginning, but no
+    /// client URLs.
     pub fn has_run(&self) -> bool {
         !self.client_urls.is_empty()
     }
@@ -94,7 +97,7 @@ impl Member {
     }
 }
 
-/// Computes the id of a cluster from the ids of its initial members.
+/// Computes the id of a cluster from the ids of its initial members, as etcd's `genID` does.
 pub fn cluster_id(initial_members: &[Member]) -> ClusterId {
     let ids: BTreeSet<_> = initial_members.iter().map(|member| member.id).collect();
     let mut hash = Sha1::new();
@@ -226,26 +229,29 @@ impl Membership {
     }
 
     /// Whether the started voters still form a quorum after a new voter is added, which has not started yet. A cluster
-    /// with one voter may always grow, because there is no other way to get a second one.
+    /// with one voter may always grow, because there is no other way to get a second one. etcd's check is
+    /// `IsReadyToAddVotingMember`.
     pub fn could_gain_voter(&self) -> bool {
         let (voters, started) = (self.voters().count(), self.voters().filter(|member| member.is_started()).count());
         (voters, started) == (1, 1) || started > voters.div_ceil(2)
     }
 
-    /// Like [`Membership::could_gain_voter`] for the promotion of a learner, which counts as started.
+    /// Like [`Membership::could_gain_voter`] for the promotion of a learner, which counts as started. etcd's check is
+    /// `IsReadyToPromoteMember`.
     pub fn could_promote(&self) -> bool {
         let (voters, started) = (self.voters().count(), self.voters().filter(|member| member.is_started()).count());
         started + 1 > voters.div_ceil(2)
     }
 
-    /// Whether the started voters still form a quorum without this member. It is false for the last voter.
+    /// Whether the started voters still form a quorum without this member. It is false for the last voter. etcd's check
+    /// is `IsReadyToRemoveVotingMember`.
     pub fn could_lose_voter(&self, id: MemberId) -> bool {
         let rest = || self.voters().filter(|member| member.id != id);
         let (voters, started) = (rest().count(), rest().filter(|member| member.is_started()).count());
         started > voters / 2
     }
 
-    /// With the default limit on learners.
+    /// Applies a conf change with the default limit on learners.
     pub fn apply(&mut self, change: ConfChange) -> Result<(), ConfChangeError> {
         self.apply_within(change, LEARNERS_MAX)
     }
@@ -387,7 +393,7 @@ mod tests {
             assert_eq!(membership.could_promote(), started >= unstarted);
             assert_eq!(membership.could_lose_voter(MemberId(1)), lose_started);
         }
-        check(1, 0, true, false); // the last voter cannot be removed
+        check(1, 0, true, false); // The last voter cannot be removed.
         check(1, 1, false, false);
         check(1, 2, false, false);
         check(2, 0, true, true);

@@ -9,7 +9,7 @@
 //! - `digest` depends only on all entries so far and their effects. If two members with the same applied index have
 //!   different digests, one of them is wrong.
 //!
-//! May use `format`, `lease`, `mvcc` and the basic types.
+//! This module may use `format`, `lease`, `mvcc` and the basic types.
 pub mod alarms;
 pub mod auth;
 pub mod backend;
@@ -52,7 +52,7 @@ use crate::{
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
 
-/// To search for a key and delete it takes as long as to pass so many other keys.
+/// Searching for a key and deleting it takes as long as scanning past this many other keys.
 const SEARCH_COST: usize = 16;
 
 #[derive(Debug, Clone, Default)]
@@ -64,7 +64,8 @@ pub struct StateMachine {
     pub auth: Arc<Auth>,
     /// The version of etcd that all members agreed to behave as, such as "3.6.0". It is not set in a new cluster.
     pub cluster_version: Option<Arc<str>>,
-    /// What the last request for a downgrade left: the version to which the cluster is lowered, or nothing after the end of the downgrade.
+    /// The state after the last downgrade request: the version to which the cluster is being lowered, or no target once
+    /// the downgrade has ended.
     pub downgrade: Option<Downgrade>,
     /// Rows of etcd's backend that this version does not use. They are written back unchanged.
     unused_rows: Arc<UnusedRows>,
@@ -109,7 +110,8 @@ impl std::fmt::Debug for Snapshot {
     }
 }
 
-/// Whether an operator has the cluster version lowered, so that the members can be replaced by those of an older etcd.
+/// The state of a downgrade, in which an operator lowers the cluster version so that the members can be replaced by an
+/// older etcd.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Downgrade {
     pub target: Option<MinorVersion>,
@@ -134,12 +136,12 @@ pub struct AppliedEntry {
 /// Counts what commands have written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WriteCounts {
-    /// Keys that were put, and the bytes of these keys and their values.
+    /// The number of keys that were put. `put_bytes` is the size of those keys and their values.
     pub puts: u64,
     pub put_bytes: u64,
-    /// Keys that were deleted.
+    /// The number of keys that were deleted.
     pub deletes: u64,
-    /// Commands that changed several keys.
+    /// The number of commands that changed several keys.
     pub txns: u64,
     pub granted_leases: u64,
     pub revoked_leases: u64,
@@ -183,7 +185,8 @@ impl StateMachine {
         self.applied_term
     }
 
-    /// `term` is that of the last applied entry in the log. etcd 3.4 does not store it in the backend, and a later one there is damage.
+    /// Fixes the applied term, given the term of the last applied entry in the log. etcd 3.4 does not store the term in
+    /// the backend, and a later term there means damage.
     pub fn mend_applied_term(&mut self, term: Term) {
         if self.applied_term == Term(0) || self.applied_term > term {
             self.applied_term = term;
@@ -200,8 +203,8 @@ impl StateMachine {
         !self.digest_is_partial
     }
 
-    /// Fails if an alarm forbids the command, or its caller lacks a right. Without space, nothing is allowed that adds data. With
-    /// corrupt data, nothing is allowed that reads or changes the store.
+    /// Fails if an alarm forbids the command, or if its caller lacks a permission. The alarm NOSPACE forbids everything
+    /// that adds data. The alarm CORRUPT forbids everything that reads or changes the store.
     pub(crate) fn check(&self, caller: &Caller, command: &Command) -> Result<(), RequestError> {
         if self.alarms.is_raised(AlarmKind::CORRUPT) && command.uses_store() {
             Err(RequestError::Corrupt)
@@ -212,8 +215,8 @@ impl StateMachine {
         }
     }
 
-    /// Applies a normal entry. `serving` tells whether this member has to answer the request. Only then the results of
-    /// reads are collected.
+    /// Applies a normal entry. `serving` tells whether this member has to answer the request. The results of reads are
+    /// collected only if it does.
     pub fn apply(&mut self, index: Index, term: Term, logged: LoggedCommand, serving: bool) -> AppliedEntry {
         let LoggedCommand { header, command } = logged;
         let mut digest = self.begin_entry(index, term);
@@ -261,7 +264,7 @@ impl StateMachine {
         result
     }
 
-    /// For a preview: counts the entry as applied, without its effects.
+    /// Counts an entry as applied without running it. Only a preview does this.
     pub(crate) fn skip_entry(&mut self, index: Index, term: Term) {
         self.begin_entry(index, term);
     }
@@ -340,7 +343,8 @@ impl StateMachine {
     }
 
     fn txn(&mut self, txn: &command::Txn, serving: bool, changes: &mut Vec<Record>) -> Result<Response, RequestError> {
-        // Such a transaction may fail after some of its writes.
+        // A transaction with a put that keeps a value or lease may fail after some of its writes, so save the state to
+        // roll back to.
         let before = txn.any_put(Put::keeps_something).then(|| (self.store.clone(), self.leases.clone()));
         let result = self.write(serving, changes, |executor| executor.txn(txn));
         if let (Err(_), Some(before)) = (&result, before) {

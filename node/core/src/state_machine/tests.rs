@@ -80,7 +80,7 @@ fn ignore_value_fails_if_the_same_transaction_deleted_the_key() {
     assert_eq!(run_txn(&ops), Err(RequestError::FutureRevision));
 }
 
-/// As in etcd 3.6, which checks a put in a transaction in another order.
+/// This matches etcd 3.6, which runs the checks of a put in another order inside a transaction.
 #[test]
 fn a_missing_lease_counts_before_a_missing_key_unless_in_a_transaction() {
     let put = Put { ignore_value: true, lease: LeaseId(5), ..put("a", "") };
@@ -113,8 +113,8 @@ fn a_missing_key_compares_as_zero_and_never_matches_a_value() {
     check("x", RangeEnd::Single, Equal, Version(0), true);
     check("x", RangeEnd::Single, NotEqual, Value("1".into()), false);
     check("a", RangeEnd::Before("c".into()), Less, Modified(5), true);
-    check("a", RangeEnd::Before("c".into()), Equal, Version(1), false); // all keys must satisfy it
-    check("x", RangeEnd::Unbounded, Equal, Lease(0), true); // an empty range counts as a missing key
+    check("a", RangeEnd::Before("c".into()), Equal, Version(1), false); // All keys must satisfy the compare.
+    check("x", RangeEnd::Unbounded, Equal, Lease(0), true); // An empty range counts as a missing key.
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn revoking_a_lease_deletes_its_keys_in_one_revision() {
         Command::LeaseGrant { id: LeaseId(-7), ttl: 5 },
         leased("b"),
         leased("a"),
-        Command::Put(put("b", "free")), // a put without a lease detaches the key
+        Command::Put(put("b", "free")), // A put without a lease detaches the key.
         leased("c"),
         Command::LeaseRevoke { id: LeaseId(-7) },
     ]);

@@ -1,6 +1,8 @@
-//! Executes transactions in three steps: choose the branches, check every operation, and then write.
+//! Executes transactions in three steps: choose the branches, check every operation, and then write. etcd's steps are
+//! `compareToPath`, `checkTxn` and `executeTxn` in `server/etcdserver/txn/txn.go`.
 //!
-//! Every member runs the operations one after another, by the same code. The member that answers also keeps their results.
+//! Every member runs the operations one after another, by the same code. The member that answers also keeps their
+//! results.
 use std::sync::Arc;
 
 use super::{
@@ -30,7 +32,8 @@ pub enum Response {
         keys_only: bool,
     },
     DeferredRange(Box<DeferredRange>),
-    /// Never the result of an operation in a transaction.
+    /// The result of a whole transaction, to be computed later. It is never the result of an operation inside a
+    /// transaction.
     DeferredTxn(Box<DeferredTxn>),
     Delete {
         deleted: i64,
@@ -44,7 +47,8 @@ pub enum Response {
         id: LeaseId,
         ttl: i64,
     },
-    /// The answer to a request about a lease: the seconds that it was granted, and the milliseconds that it has left.
+    /// The answer to a request about a lease: the TTL that it was granted, in seconds, and the milliseconds that it has
+    /// left.
     LeaseTime {
         ttl: i64,
         left_ms: u64,
@@ -67,11 +71,12 @@ pub struct OpResponse {
 
 /// A very large transaction with ranges, whose answer is made after it was applied.
 ///
-/// Each [`DeferredRange`] keeps a clone of the store, which makes the next write slow. So the member applies such a transaction without
-/// reading, and then runs it once more on the state before it, where no later entry waits.
+/// Each [`DeferredRange`] keeps a clone of the store, which makes the next write slow. So the member first applies such
+/// a transaction without its reads. It then runs the transaction again on the earlier state to get the answer, which
+/// holds up no later entry.
 #[derive(Debug, Clone)]
 pub struct DeferredTxn {
-    /// Both as they were before the transaction, which has succeeded.
+    /// The store and the leases as they were before the transaction, which has succeeded.
     pub(super) store: Store,
     pub(super) leases: Leases,
     pub(super) txn: Txn,
@@ -104,7 +109,7 @@ pub(super) struct Executor<'a> {
 pub(crate) struct ChosenTxn<'a> {
     succeeded: bool,
     ops: &'a [Op],
-    /// One for each transaction among `ops`.
+    /// The chosen branch of each transaction in `ops`.
     nested: Vec<ChosenTxn<'a>>,
 }
 
@@ -118,7 +123,8 @@ fn choose<'a>(compares: &mut Compares<'_>, txn: &'a Txn) -> ChosenTxn<'a> {
 }
 
 impl<'a> ChosenTxn<'a> {
-    /// Chooses the branches. Checks each of their operations against the store as it is before the transaction, as etcd does.
+    /// Chooses the branches. Checks each of their operations against the store as it is before the transaction, as etcd
+    /// does.
     pub fn of(store: &Store, leases: &Leases, txn: &'a Txn) -> Result<ChosenTxn<'a>, RequestError> {
         let chosen = choose(&mut Compares::of(store, txn), txn);
         let mut result = Ok(());
@@ -147,7 +153,8 @@ fn check(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
     }
 }
 
-/// In a replicated transaction etcd also rejects negative revisions if they are below the compacted one.
+/// Checks the revision of a range. In a replicated transaction etcd also rejects a negative revision if it is below the
+/// compacted one.
 fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
     let revision = range.options.revision;
     if revision > store.revision() {
@@ -160,8 +167,8 @@ fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
 }
 
 impl Executor<'_> {
-    /// If a put keeps the value or the lease of a key that the same transaction has deleted, this fails after some writes.
-    /// etcd crashes then. Other errors change nothing.
+    /// Runs a transaction. It fails after some of its writes if a put keeps the value or lease of a key that the same
+    /// transaction has deleted; etcd crashes in that case. Other errors change nothing.
     pub fn txn(&mut self, txn: &Txn) -> Result<Response, RequestError> {
         let chosen = ChosenTxn::of(self.writer.store(), self.leases, txn)?;
         self.run(&chosen)

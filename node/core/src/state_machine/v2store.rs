@@ -1,5 +1,5 @@
 //! etcd's v2 store, its old store, which every snapshot file contains: a JSON tree with the membership and the cluster
-//! version.
+//! version. etcd maintains it in `server/etcdserver/api/membership/storev2.go`.
 //!
 //! ```text
 //! /0/members/ID/raftAttributes   {"peerURLs":[...],"isLearner":true}
@@ -61,7 +61,7 @@ struct Node {
     expire_time: String,
     #[serde(default)]
     value: String,
-    /// `None` for a file, `Some` for a directory.
+    /// The node's children: `None` for a file, `Some` for a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     children: Option<BTreeMap<String, Node>>,
 }

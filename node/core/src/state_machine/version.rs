@@ -3,7 +3,8 @@ use std::{fmt, str::FromStr};
 
 use crate::image;
 
-/// Two members can be in one cluster if each can do what this version does. It is written as "3.6.0".
+/// A major and minor version, written as "3.6.0". Two members can be in one cluster if both support everything that
+/// this version does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MinorVersion {
     pub major: u64,

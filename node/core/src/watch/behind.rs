@@ -1,4 +1,4 @@
-//! The groups that are behind, in the order of the events that they need next.
+//! The groups of watches that are behind, ordered by the events that they need next.
 use std::{collections::BTreeMap, ops::RangeBounds};
 
 use super::{GroupId, topics::TopicId};
@@ -11,7 +11,8 @@ pub type Need = (Position, TopicId);
 struct TopicBehind {
     /// How many of the topic's groups are behind.
     groups: usize,
-    /// The last slice that was read before the topic had such a group. This slice and earlier ones lack its events.
+    /// The number of the last slice that was read before the topic had a group here. That slice and earlier ones lack
+    /// the topic's events.
     last_slice_without: u64,
 }
 
@@ -60,7 +61,8 @@ impl Behind {
         self.topics.get(topic).is_some_and(|topic| topic.groups > 0)
     }
 
-    /// Counts one more slice of history. It has the events of all topics that have a group here. Returns its number.
+    /// Counts a new slice of history and returns its number. The slice has the events of all topics that have a group
+    /// here.
     pub fn begin_slice(&mut self) -> u64 {
         self.slices += 1;
         self.slices

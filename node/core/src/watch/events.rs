@@ -79,12 +79,12 @@ struct Shared {
 #[derive(Debug)]
 struct Encoded {
     bytes: Bytes,
-    /// Where each event begins.
+    /// The offset at which each event begins.
     starts: Vec<usize>,
 }
 
 impl Events {
-    /// The events of whole revisions.
+    /// Makes a list from the events of whole revisions.
     pub fn new(events: Vec<Event>) -> Events {
         let bytes = events.iter().map(Event::bytes).sum();
         let shared = Arc::new(Shared { events, encoded: OnceLock::new() });

@@ -1,8 +1,9 @@
 //! Watches that are behind: they read the store's history, and take turns.
 //!
-//! History is read in slices. A slice has the events of all topics that are behind, so watches at similar positions share
-//! it, even if their ranges differ. Turns alternate: in one the groups near the newest position that a group needs are
-//! served, in the next those near the oldest. So a watch that is hardly behind does not wait for one that reads everything.
+//! History is read in slices. A slice has the events of all topics that are behind, so watches at similar positions
+//! share it, even if their ranges differ. Turns alternate between the groups that need the newest position and the
+//! groups that need the oldest. So a watch that is only slightly behind does not wait for one that reads all of
+//! history.
 //!
 //! Each step does a limited part of this work. A group with many watches is served in several steps.
 use std::{collections::BTreeMap, ops::Bound};
@@ -18,27 +19,27 @@ use crate::{
     types::{Revision, WatchId},
 };
 
-/// Groups that are served in one turn, besides those whose events are in the last slice. Otherwise groups that fall behind at
-/// one position all the time would keep all others waiting.
+/// The most groups that are served in one turn, apart from those whose events are in the last slice. Without this
+/// limit, groups that keep falling behind at one position would starve all others.
 const GROUPS_PER_TURN: usize = 100;
 
-/// Records that are read at the cost of one update.
+/// Reading this many records costs as much as one update.
 const RECORDS_PER_UPDATE: usize = 50;
 
 /// A part of history.
 #[derive(Debug, Clone)]
 pub(super) struct Slice {
     first: Position,
-    /// The position after it.
+    /// The first position after the slice.
     end: Position,
-    /// See [`Behind::is_in_slice`](super::behind::Behind::is_in_slice).
+    /// The slice's number: see [`Behind::is_in_slice`](super::behind::Behind::is_in_slice).
     number: u64,
     events: BTreeMap<TopicId, Events>,
 }
 
 image!(Slice { first, end, number, events });
 
-/// The group that gets something at present, and the first of its watches that has not got it yet.
+/// The delivery that is in progress: the group being served, and its first watch that has not been served yet.
 #[derive(Debug, Clone)]
 pub(super) enum Delivery {
     Events {
@@ -87,7 +88,8 @@ impl WatchHub {
         work += self.notify_progress(share, store, updates) + self.check_live(2 * share, store);
         if let Some(delivery) = self.delivery.take_if(|_| work < work_max) {
             work += self.go_on(delivery, work_max - work, store, updates);
-            // While clients write, this may be the only moment at which all watches of a large group have the same events.
+            // While clients write, this may be the only moment at which all watches of a large group have the same
+            // events.
             self.answer_late_progress(store, updates);
         }
         while work < work_max {
@@ -138,7 +140,8 @@ impl WatchHub {
                 self.place_group(group, Position::start_of(record.modified()), store.revision());
                 work += 1;
             }
-            // Only now, so that each step moves some groups. And only its share, so that they are served.
+            // Count the search only now, so that each step moves some groups. Cap the count at this share of the step,
+            // so that there is work left to serve them.
             work = work_max.min(work + searched);
         }
         self.unchecked = None;
@@ -204,7 +207,7 @@ impl WatchHub {
         if self.turn_is_oldest { behind.next() } else { behind.next_back() }
     }
 
-    /// Finds out what a group gets. Returns the number of records that were read.
+    /// Decides what to deliver to a group. Returns the number of records that were read.
     fn begin(&mut self, need: Need, store: &Store) -> usize {
         let (position, topic) = need;
         let is_compacted = { position.main } < store.compacted().0;
@@ -219,7 +222,8 @@ impl WatchHub {
         let slice = self.slice.as_ref().expect("it was just read");
         let events = slice.events.get(&topic).map(|events| events.since(position));
         let next = slice.end;
-        // A watch that has received a part of a revision must hear that the revision is complete, even without more events.
+        // A watch that has received a part of a revision must hear that the revision is complete, even without more
+        // events.
         let completes = position.sub > 0 && next.main > position.main;
         let events = events.filter(|events| !events.is_empty());
         match events.or_else(|| completes.then(|| Events::new(Vec::new()))) {
@@ -229,8 +233,8 @@ impl WatchHub {
         records
     }
 
-    /// Reads history from a position on. A slice ends with a revision, unless that has too many changes. Returns the number
-    /// of records and events.
+    /// Reads history from a position on. A slice ends between two revisions, unless one revision has too many changes.
+    /// Returns the number of records and events.
     fn read_slice(&mut self, first: Position, store: &Store) -> usize {
         let (records_max, bytes_max) = (self.limits.watch_slice_records_max, self.limits.watch_slice_bytes_max);
         let (mut records, mut bytes, mut revision) = (0, 0, Revision(0));
@@ -302,8 +306,9 @@ impl WatchHub {
         }
     }
 
-    /// Sends events to at most `watches_max` watches of a group, from the watch `from` on. Returns their number, and the next
-    /// watch if there are more. Watches whose stream is full leave the group. They need the events from `position` on.
+    /// Sends events to at most `watches_max` watches of a group, from the watch `from` on. Returns their number, and
+    /// the next watch if there are more. Watches whose stream is full leave the group. They need the events from
+    /// `position` on.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn serve(
         &mut self,
@@ -384,13 +389,14 @@ impl WatchHub {
         match group.next {
             None if self.live.get(&topic) == Some(&id) => self.live.remove(&topic),
             Some(next) if self.behind.get((next, topic)) == Some(id) => self.behind.remove((next, topic)),
-            // It is being served, and stays until that has ended.
+            // The group is being served, and stays until that delivery ends.
             _ => return,
         };
         self.groups.remove(id);
     }
 
-    /// Puts a group that is in neither map where it belongs: its watches need the events from `next` on.
+    /// Puts a group into `live` or `behind`, whichever fits. It must be in neither yet. Its watches need the events
+    /// from `next` on.
     pub(super) fn place_group(&mut self, id: GroupId, next: Position, revision: Revision) {
         if self.groups[id].watches.is_empty() {
             self.groups.remove(id);
@@ -425,8 +431,8 @@ impl WatchHub {
         large
     }
 
-    /// Sends the present progress notification to the next watches: those that are live and had no events since the last
-    /// one. Returns how many watches it looked at.
+    /// Continues the current round of progress notifications. They go to the live watches that had no events since the
+    /// last round. Returns how many watches it looked at.
     fn notify_progress(&mut self, watches_max: usize, store: &Store, updates: &mut Vec<WatchUpdate>) -> usize {
         let Some(from) = self.progress_from else { return 0 };
         let mut watches = self.with_progress.range((Bound::Included(from), Bound::Unbounded));

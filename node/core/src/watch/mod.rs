@@ -1,14 +1,14 @@
 //! Watches: which client stream receives which events.
 //!
-//! Watches with the same range and options share a topic (`topics.rs`). The watches of a topic are in groups: those of one
-//! group have received the same events. One group of a topic is *live*: it has received everything, and gets each event
-//! when the change is applied. The others are *behind* and read the store's history from a position on (`history.rs`):
-//! their watches started at another revision, which may lie in the future, or the last change was too much work for one
-//! step. If an event is due and the stream has too many undelivered bytes, the watch leaves its group. It joins one again
-//! when the stream has room.
+//! Watches with the same range and options share a topic (`topics.rs`). The watches of a topic form groups, and all
+//! watches in a group have received the same events. One group of a topic is *live*: it has received everything, and
+//! gets each event when the change is applied. The others are *behind* and read the store's history from a position on
+//! (`history.rs`). Either their watches started at another revision, which may lie in the future, or the last change
+//! was too much work for one step. If an event is due and the stream has too many undelivered bytes, the watch leaves
+//! its group. It joins one again when the stream has room.
 //!
-//! Some changes are not sent when they are applied, because they are too many. Later steps look for the live groups that
-//! need them, and only these fall behind.
+//! If a revision has too many changes, they are not sent when they are applied. Later steps look for the live groups
+//! that need them, and only those groups fall behind.
 //!
 //! Invariants:
 //! - A watch receives each matching event once and in order. The events of one revision arrive in one update, or in
@@ -16,7 +16,7 @@
 //! - A topic has watches. A group has watches, unless it is being served.
 //! - The undelivered bytes of a stream exceed the limit by at most one update.
 //!
-//! May use `mvcc` and the basic types.
+//! This module may use `mvcc` and the basic types.
 mod behind;
 mod events;
 mod history;
@@ -50,7 +50,8 @@ pub const NEGATIVE_START: &str = "etcdserver: mvcc: required revision has been c
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
     Create(Create),
-    /// A request to create a watch was refused for this reason. The answer keeps its place among those to other requests.
+    /// A request to create a watch was refused for this reason. It passes through the hub so that its answer stays in
+    /// order with the other answers.
     Refused(&'static str),
     /// Cancels a watch. An unknown id is ignored, as in etcd.
     Cancel(WatchId),
@@ -73,7 +74,7 @@ image!(enum Request {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Create {
-    /// 0 for the next id that is free.
+    /// The id for the new watch, or 0 to take the next free one.
     pub id: WatchId,
     pub range: KeyRange,
     /// The first revision of interest, which may lie in the future. 0 for the next revision.
@@ -106,7 +107,7 @@ impl Filter {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchUpdate {
     pub stream: StreamId,
-    /// -1 if the update belongs to no single watch.
+    /// The watch that the update is for, or -1 if it belongs to no single watch.
     pub watch: WatchId,
     /// The store's revision when the update was made. A watch that is behind may still receive earlier events after it.
     pub revision: Revision,
@@ -114,7 +115,7 @@ pub struct WatchUpdate {
 }
 
 impl WatchUpdate {
-    /// The approximate size of its events on the wire.
+    /// The approximate size of the update's events on the wire.
     pub fn event_bytes(&self) -> usize {
         match &self.payload {
             Payload::Events(events) => events.bytes(),
@@ -126,7 +127,7 @@ impl WatchUpdate {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Payload {
     Created,
-    /// Events in order. They may be empty, if they only say that a revision is complete.
+    /// Events in order. The list may be empty if the update only says that a revision is complete.
     Events(Events),
     /// A progress notification: every event up to the update's revision has been sent.
     Progress,
@@ -136,15 +137,15 @@ pub enum Payload {
 /// Why a watch was canceled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Canceled {
-    /// The client canceled it.
+    /// The client canceled the watch.
     ByClient,
-    /// Events that it still had to receive were compacted, up to this revision.
+    /// Events that the watch still needed were compacted, up to this revision.
     Compacted(Revision),
-    /// The request to create it was invalid, for this reason. No watch was created.
+    /// The request to create the watch was invalid, for this reason. No watch was created.
     Invalid(&'static str),
 }
 
-/// Positions in the slots of [`WatchHub`].
+/// Indexes into the slots of [`WatchHub`].
 type WatchSlot = usize;
 type StreamSlot = usize;
 type GroupId = usize;
@@ -162,7 +163,7 @@ image!(Watch { stream, id, topic, place });
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     Group(GroupId),
-    /// Its stream is full. It needs the events from this position on.
+    /// The watch's stream is full. The watch needs the events from this position on.
     Waiting(Position),
 }
 
@@ -177,7 +178,7 @@ struct Stream {
     /// Bytes of events in watch updates that the stream has not taken yet.
     undelivered: usize,
     next_id: WatchId,
-    /// The watches without a group.
+    /// The watches that left their group because this stream was full.
     waiting: BTreeSet<(Position, WatchSlot)>,
     is_closed: bool,
 }
@@ -204,10 +205,10 @@ impl Stream {
 #[derive(Debug, Clone)]
 struct Group {
     topic: TopicId,
-    /// The position from which on they need events. `None` if the group is live.
+    /// The position of the next events that the group needs. `None` if the group is live.
     next: Option<Position>,
     watches: BTreeSet<WatchSlot>,
-    /// The value of [`WatchHub::progress_round`] when they last received events.
+    /// The value of [`WatchHub::progress_round`] when the group's watches last received events.
     last_events: u64,
 }
 
@@ -223,7 +224,8 @@ pub struct WatchHub {
     topics: Topics,
     groups: Slots<Group>,
     live: BTreeMap<TopicId, GroupId>,
-    /// From this position on, live groups may need events that they have not received. `None` if they have received all.
+    /// From this position on, live groups may need events that they have not received. `None` if they have received
+    /// all.
     unchecked: Option<Position>,
     /// The groups that are behind, without the one that is being served.
     behind: Behind,
@@ -242,7 +244,7 @@ pub struct WatchHub {
     closed: Vec<StreamSlot>,
     /// The watches that receive progress notifications.
     with_progress: BTreeSet<WatchSlot>,
-    /// The watch that is next to receive the present notification. `None` if no notification is due.
+    /// The watch that is next to receive the current notification. `None` if no notification is due.
     progress_from: Option<WatchSlot>,
     /// Counts the progress notifications, from 1.
     progress_round: u64,
@@ -318,7 +320,7 @@ impl WatchHub {
         let id = if id.0 == 0 { stream.free_id() } else { id };
         update(id, Payload::Created);
         let topic = self.topics.join(TopicKey { range, filter, previous });
-        // It gets its group below.
+        // This place is a placeholder. The watch joins its group below.
         let place = Place::Waiting(Position::default());
         let watch = self.watches.insert(Watch { stream: slot, id, topic, place });
         stream.watches.insert(id, watch);
@@ -344,7 +346,7 @@ impl WatchHub {
         }
     }
 
-    /// The stream's watches are removed in later steps, because there may be many.
+    /// Closes a stream. Its watches are removed in later steps, because there may be many.
     fn close(&mut self, stream: StreamId) {
         if let Some(slot) = self.stream_slots.remove(&stream) {
             self.streams[slot].is_closed = true;
@@ -361,7 +363,7 @@ impl WatchHub {
         }
     }
 
-    /// The group of a watch that has received everything.
+    /// The watch's group, if the watch has received all events so far.
     fn current_group(&self, watch: WatchSlot, store: &Store) -> Option<&Group> {
         let Place::Group(group) = self.watches[watch].place else { return None };
         let group = &self.groups[group];
@@ -377,8 +379,8 @@ impl WatchHub {
         self.progress_from.get_or_insert(0);
     }
 
-    /// The changes of one revision were just applied. Sends them to the live watches, unless earlier changes come first. Returns the
-    /// work of the search for them.
+    /// Sends the changes of a revision that was just applied to the live watches, unless earlier changes must be sent
+    /// first. Returns the work of finding those watches.
     pub fn applied(&mut self, changes: &[Record], store: &Store, updates: &mut Vec<WatchUpdate>) -> usize {
         if self.live.is_empty() || self.unchecked.is_some() {
             return 0;
@@ -462,7 +464,7 @@ impl WatchHub {
     }
 }
 
-/// Rejects invalid requests with etcd's texts.
+/// Rejects invalid requests with etcd's texts (`server/storage/mvcc/watcher.go`).
 fn validate(create: &Create, stream: &Stream) -> Result<(), &'static str> {
     if create.start.0 < 0 {
         Err(NEGATIVE_START)

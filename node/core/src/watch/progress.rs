@@ -1,7 +1,9 @@
-//! Answers the requests for the progress of a whole stream.
+//! Answers progress requests, which ask how far a whole watch stream has come. etcd's counterpart is `progressIfSync`
+//! in `server/storage/mvcc/watchable_store.go`.
 //!
-//! An answer says that each watch of the stream has all events up to a revision. Clients go on from there, so it must not be older than
-//! the request, or than anything that the stream was told before. A request waits until there is such a revision.
+//! An answer says that each watch of the stream has received all events up to a revision. Clients resume from that
+//! revision, so it must not be older than the request, or than any revision that the stream was sent before. A request
+//! waits until there is such a revision.
 //!
 //! As in etcd, a stream gets no answer if one of its watches begins in the future.
 use std::{iter::repeat_n, mem::take};
@@ -13,14 +15,15 @@ use crate::{
     types::{Revision, StreamId, WatchId},
 };
 
-/// Requests of one stream that may wait. Further ones get no answer of their own, because all answers are sent in one step.
+/// The most progress requests of one stream that may wait. Further ones get no answer of their own, because all answers
+/// are sent in one step.
 const UNANSWERED_MAX: usize = 1_000;
 
-/// The requests of one stream that wait.
+/// The progress requests of one stream that are waiting.
 #[derive(Debug, Clone)]
 pub(super) struct Unanswered {
     count: usize,
-    /// The newest revision that the stream knows of.
+    /// The newest revision that the stream has been sent.
     told: Revision,
 }
 
@@ -31,7 +34,8 @@ impl Unanswered {
         self.told = self.told.max(revision);
     }
 
-    /// The revision of an update with these events. It is not the store's, which the watches might never reach while clients write.
+    /// The revision for the header of an update with these events. It is not the store's revision, because the watches
+    /// might never reach that while clients keep writing.
     pub fn header_of(&mut self, events: &Events) -> Revision {
         self.tell(events.last().map_or(self.told, |event| event.record.modified()));
         self.told
@@ -39,14 +43,16 @@ impl Unanswered {
 }
 
 impl WatchHub {
-    /// The answer follows at the end of the step, so that many requests look at the stream's watches once.
+    /// Notes a progress request. It is answered at the end of the step, so that many requests need only one pass over
+    /// the stream's watches.
     pub(super) fn ask_for_progress(&mut self, stream: StreamId) {
         if let Some(slot) = self.stream_slots.get(&stream) {
             *self.progress_asked.entry(*slot).or_default() += 1;
         }
     }
 
-    /// The requests that wait count as new ones, because the stream's watches change or it is told the store's revision.
+    /// Treats the stream's waiting requests as new ones. This is needed when its watches change, or when it is sent the
+    /// store's revision.
     pub(super) fn ask_for_progress_anew(&mut self, slot: StreamSlot) {
         if let Some(Unanswered { count, .. }) = self.progress_unanswered.remove(&slot) {
             *self.progress_asked.entry(slot).or_default() += count;
@@ -67,7 +73,7 @@ impl WatchHub {
         }
     }
 
-    /// Answers the requests that have waited long enough.
+    /// Answers the waiting requests of the streams whose watches have now caught up far enough.
     pub(super) fn answer_late_progress(&mut self, store: &Store, updates: &mut Vec<WatchUpdate>) {
         let mut unanswered = take(&mut self.progress_unanswered);
         unanswered.retain(|slot, Unanswered { count, told }| {
@@ -84,7 +90,8 @@ impl WatchHub {
         self.progress_unanswered = unanswered;
     }
 
-    /// The watch needs no event up to this revision. That lies in the future if the watch begins there.
+    /// The revision up to which the watch needs no more events. It lies in the future if the watch starts in the
+    /// future.
     fn complete_up_to(&self, watch: WatchSlot, store: &Store) -> Revision {
         let next = match self.watches[watch].place {
             Place::Group(group) => self.groups[group].next.or(self.unchecked),

@@ -1,7 +1,7 @@
-//! The ranges of all topics, in a balanced tree. It finds the ranges with a key among all others in logarithmic time.
+//! The ranges of all topics, in a balanced tree that finds the ranges containing a key in logarithmic time.
 //!
-//! The tree is an AVL tree, ordered by the start of the ranges. Each node knows the largest end of all ranges in its subtree, so
-//! a search leaves out all subtrees that end before the key.
+//! The tree is an AVL tree, ordered by the start of the ranges. Each node knows the largest end of all ranges in its
+//! subtree, so a search leaves out all subtrees that end before the key.
 use std::cmp::Ordering;
 
 use crate::{
@@ -37,7 +37,7 @@ const LARGER: usize = 1;
 
 impl Ranges {
     /// # Panics
-    /// If it is the range of a single key.
+    /// Panics if the range is a single key.
     pub fn insert(&mut self, range: KeyRange, topic: usize) {
         assert_ne!(range.end, RangeEnd::Single);
         let end = range.end.clone();
@@ -53,7 +53,8 @@ impl Ranges {
     /// Calls `found` with the topic of each range that has the key. Returns the number of ranges that it has looked at.
     pub fn for_each_with(&self, key: &[u8], mut found: impl FnMut(usize)) -> usize {
         let mut visited = 0;
-        // Each with whether all ranges in its subtree are known to start by the key.
+        // The nodes to visit, each with a flag that is set if all ranges in its subtree are known to start at or before
+        // the key.
         let mut nodes = Vec::from_iter(self.root.as_deref().map(|root| (root, false)));
         while let Some((node, all_start_by)) = nodes.pop() {
             if !is_before(key, &node.end) {
@@ -137,8 +138,8 @@ fn take_first(mut node: Box<Node>) -> (Box<Node>, Link) {
     }
 }
 
-/// Restores the balance of a tree after one insertion or removal below its root: the heights of two siblings differ by one at
-/// most.
+/// Restores the balance of a tree after one insertion or removal below its root: the heights of two siblings differ by
+/// one at most.
 fn balance(mut node: Box<Node>) -> Box<Node> {
     for (high, low) in [(SMALLER, LARGER), (LARGER, SMALLER)] {
         if node.child_height(high) > node.child_height(low) + 1 {

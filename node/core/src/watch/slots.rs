@@ -1,9 +1,9 @@
-//! Values with small numbers, which are used again after a removal.
+//! A slab: values with small numbers, which are reused after a removal.
 use std::ops::{Index, IndexMut};
 
 use crate::image::{Image, ImageError, Reader, Writer};
 
-/// Unlike a slab from a library, it has an image that also says which number comes next.
+/// This is not a library's slab, because its image must also record which number is used next.
 #[derive(Debug, Clone)]
 pub struct Slots<T> {
     values: Vec<Option<T>>,

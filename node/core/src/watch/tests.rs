@@ -37,7 +37,7 @@ struct Client {
     events: BTreeMap<WatchId, Vec<(i64, crate::mvcc::Key)>>,
     /// The watches that have received a part of a revision.
     incomplete: BTreeSet<WatchId>,
-    /// Those that were created after the last progress notification.
+    /// The watches that were created after the last progress notification.
     is_new: BTreeSet<WatchId>,
     unreported: usize,
     progress: Vec<Revision>,
@@ -88,7 +88,7 @@ impl Client {
 #[derive(Debug, Clone)]
 enum Step {
     Put(Vec<u8>),
-    /// Changes of which the hub is not told.
+    /// Writes that are not passed to the hub.
     PutAside(Vec<u8>),
     Create(u8, u8),
     Report,
@@ -183,7 +183,7 @@ proptest! {
     }
 }
 
-/// The group is served in several steps, and each step has a write. So it never has everything.
+/// The group is served over several steps, and each step has a write, so the group never catches up completely.
 #[test]
 fn each_request_for_progress_is_answered_while_clients_write() {
     let mut store = Store::default();
@@ -272,7 +272,7 @@ fn new_watches_at_one_revision_do_not_keep_another_waiting() {
     panic!("the watch of the second stream has received nothing");
 }
 
-/// So many watches. Each has a range of its own, and all have the keys from `a` to `c`.
+/// A hub with this many watches. Each has its own range, and all ranges contain the keys from `a` to `c`.
 fn with_overlapping_watches(watches: usize, store: &Store) -> WatchHub {
     let (mut hub, mut updates) = (WatchHub::default(), Vec::new());
     for n in 0..watches {

@@ -12,9 +12,10 @@ use crate::{
 
 pub type TopicId = usize;
 
-/// Ranges that a search looks at in the time in which one record is read and made an event.
+/// A search looks at this many ranges in the time that it takes to read one record and make an event of it.
 const RANGES_PER_RECORD: usize = 8;
-/// So many are on the way to a single range among millions. The work of the record includes them.
+/// The number of ranges that a search visits on its way to one range among millions. The work of a record already
+/// includes them.
 const USUAL_RANGES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +31,7 @@ image!(TopicKey { range, filter, previous });
 #[derive(Debug, Clone)]
 struct Topic {
     key: TopicKey,
-    /// The number of its watches.
+    /// The number of watches that share this topic.
     watches: usize,
 }
 
@@ -43,7 +44,7 @@ pub struct Topics {
     ids: BTreeMap<TopicKey, TopicId>,
     /// Topics of a single key.
     by_key: BTreeMap<Bytes, Vec<TopicId>>,
-    /// All others.
+    /// The topics of more than a single key.
     by_range: Ranges,
 }
 
@@ -83,7 +84,8 @@ impl Topics {
         }
     }
 
-    /// Calls `found` with each topic that a change belongs to. Returns the work of the search in records, which is 0 unless many ranges overlap.
+    /// Calls `found` with each topic that a change belongs to. Returns the work of the search in records, which is 0
+    /// unless many ranges overlap.
     pub fn for_each_match(&self, record: &Record, mut found: impl FnMut(TopicId)) -> usize {
         let mut admitted = |id: TopicId| {
             if self.topics[id].key.filter.admits(record) {

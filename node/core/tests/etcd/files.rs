@@ -16,11 +16,11 @@ const CHECKSUM_BYTES: usize = 32;
 
 pub struct Files {
     pub version: &'static str,
-    /// From a member's data directory: the only segment of its log.
+    /// The only WAL segment in a member's data directory.
     pub segment: Bytes,
-    /// From the same directory: the backend.
+    /// The backend in the same directory.
     pub db: Bytes,
-    /// From the same directory: the snapshot file.
+    /// The snapshot file in the same directory.
     pub snap: Vec<u8>,
     pub snap_name: (Term, Index),
     /// The output of `etcdctl snapshot save`, without its checksum.

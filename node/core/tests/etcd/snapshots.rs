@@ -57,8 +57,7 @@ fn the_v2_store_has_the_members_as_of_the_snapshot() {
     });
 }
 
-/// Our tree has the same nodes as that of etcd. It lacks the counters of reads and writes, and fields with default
-/// values.
+/// Our tree has the same nodes as etcd's. It lacks the counters of reads and writes, and fields with default values.
 #[test]
 fn our_v2_store_has_the_nodes_of_that_of_etcd() {
     fn nodes(node: &serde_json::Value, found: &mut Vec<(String, String, bool)>) {

@@ -1,4 +1,4 @@
-//! A cluster in which every tick, every delivery of a message and every completed batch is a call.
+//! A test cluster in which the test triggers every tick, every delivery of a message and every completed batch.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_core::{
@@ -21,7 +21,7 @@ use crate::{
 
 #[derive(Default)]
 struct Member {
-    /// `None` while the member does not run.
+    /// The member's replica, or `None` while it is not running.
     replica: Option<Replica>,
     disk: BatchDisk,
     /// Snapshots that are neither written nor dropped.
@@ -29,9 +29,9 @@ struct Member {
     /// The outputs of an iteration that has not ended.
     held: Option<Vec<Output>>,
     long_command: Option<LongCommand>,
-    /// In milliseconds.
+    /// The member's clock, in milliseconds.
     now: u64,
-    /// How often it was started.
+    /// How often the member was started.
     starts: u64,
 }
 
@@ -140,7 +140,7 @@ impl Cluster {
         durable.hard_state.commit = durable.hard_state.commit.min(durable.last());
     }
 
-    /// Ends a member as a power failure does that keeps all but the hard state of the last batch.
+    /// Ends a member with a power failure that loses only the hard state of the last batch.
     pub fn tear(&mut self, id: u64) {
         let disk = &mut self.member(id).disk;
         disk.crash(disk.outcomes().into_iter().nth_back(1).expect("a batch is being written"));
@@ -167,7 +167,7 @@ impl Cluster {
         self.isolated.insert(id);
     }
 
-    /// Ends all isolations.
+    /// Reconnects all isolated members.
     pub fn join(&mut self) {
         self.isolated.clear();
     }
@@ -286,7 +286,7 @@ impl Cluster {
         self.links.remove(&(from, to)).map_or(0, |messages| messages.len())
     }
 
-    /// All messages and snapshots in flight, one a line.
+    /// All messages and snapshots in flight, one per line.
     pub fn in_flight(&mut self) -> Vec<String> {
         let mut lines = Vec::new();
         for ((from, to), messages) in &self.links {
@@ -330,7 +330,7 @@ impl Cluster {
         }
     }
 
-    /// The same as `stabilize`, but snapshots stay in flight.
+    /// Like `stabilize`, but snapshots stay in flight.
     pub fn stabilize_messages(&mut self, ids: &[u64]) {
         loop {
             for id in ids {

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! After a change of behaviour, `DETCD_REWRITE=1 cargo test -p detcd-core --test scripts` replaces the expected outputs
-//! by the present ones. Review the diff.
+//! by the current ones. Review the diff.
 // The simulator depends on the core, so its disk is included as a file.
 #[expect(dead_code, reason = "scripts make no checkpoints")]
 #[path = "../../../../sim/core/src/engine/batch_disk.rs"]
@@ -75,7 +75,8 @@ fn the_same_inputs_give_the_same_outputs_byte_for_byte() {
     }
 }
 
-/// The seeds of these members differ in the same bits as their ids. With equal timeouts they would split the vote for ever.
+/// The seeds of these members differ in the same bits as their ids. With equal timeouts they would split the vote for
+/// ever.
 #[test]
 fn members_with_adjacent_seeds_elect_a_leader() {
     let mut cluster = Cluster::new(2, limits::LOG_TAIL_BYTES);

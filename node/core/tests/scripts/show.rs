@@ -29,7 +29,7 @@ impl Names {
         format!("round {}", at + 1)
     }
 
-    /// `None` for outputs that a trace does not show.
+    /// Shows an output. Returns `None` for outputs that traces leave out.
     pub fn output(&mut self, output: &Output) -> Option<String> {
         Some(match output {
             Output::Send(message) => {
@@ -124,7 +124,7 @@ fn persist(batch: &Persist) -> String {
 
 fn entries(entries: &[raftpb::Entry]) -> String {
     let show = |entry: &raftpb::Entry| match entry.index() {
-        0 => entry_text(entry), // a proposal has no index yet
+        0 => entry_text(entry), // A proposal has no index yet.
         index => format!("{index}/{} {}", entry.term(), entry_text(entry)),
     };
     if entries.is_empty() { "no entries".into() } else { entries.iter().map(show).collect::<Vec<_>>().join(", ") }

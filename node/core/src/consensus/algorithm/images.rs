@@ -12,7 +12,7 @@ use crate::{
     image::{Image, ImageError, Reader, Writer, image_by},
 };
 
-/// No limit allows more appends on their way to one member.
+/// No setting allows more appends in flight to one member.
 const IN_FLIGHT_MAX: usize = 1 << 16;
 
 image!(enum StateRole { 0 => Follower, 1 => PreCandidate, 2 => Candidate, 3 => Leader });
@@ -33,7 +33,7 @@ image!(Progress {
 
 image_by!(for HardState, |state, out| save_protobuf(state, out), |bytes| load_protobuf(bytes));
 image_by!(for ConfState, |state, out| save_protobuf(state, out), |bytes| load_protobuf(bytes));
-// The data is etcd's old store, which may have values. The core never reads it.
+// The snapshot's data is etcd's v2 store, which may contain values. It is left out because the core never reads it.
 image_by!(for Snapshot, |snapshot, out| save_protobuf(&Snapshot { data: Bytes::new(), ..snapshot.clone() }, out), |bytes| {
     load_protobuf(bytes)
 });
@@ -50,7 +50,7 @@ fn load_kind<K: ProtobufEnum>(bytes: &mut Reader<'_>) -> Result<K, ImageError> {
     K::from_i32(bytes.load()?).ok_or(ImageError("an unknown kind of message or entry"))
 }
 
-/// `is_of_log`: other entries only carry the context of a read.
+/// `is_of_log` tells whether this is a log entry. Other entries only carry the context of a read.
 fn save_entry(entry: &Entry, is_of_log: bool, out: &mut Writer<'_>) {
     entry.entry_type.value().save(out);
     (entry.term, entry.index).save(out);
@@ -112,7 +112,7 @@ impl Image for eraftpb::Message {
     }
 }
 
-/// `Inflights` shows neither its indexes nor its limit. Both are found out with a copy.
+/// `Inflights` exposes neither its indexes nor its limit, so both are found by probing a copy.
 impl Image for Inflights {
     fn save(&self, out: &mut Writer<'_>) {
         let mut copy = self.clone();
@@ -139,7 +139,7 @@ impl Image for Inflights {
     }
 }
 
-/// The lowest index that frees something.
+/// The lowest index for which `free_to` frees a slot, which is the index of the oldest append in flight.
 fn first_index(inflights: &Inflights) -> u64 {
     let frees = |index| {
         let mut copy = inflights.clone();

@@ -1,6 +1,7 @@
-//! raft-rs's `Raft` as a value that can be cloned and saved, which its `RawNode` cannot.
+//! Wraps raft-rs's `Raft` as a value that can be cloned and saved. raft-rs's own `RawNode` allows neither.
 //!
-//! `Raft` has private fields. With these settings each of them is constant, follows from the others, or can be set.
+//! `Raft` has private fields. With the settings used here, each of them is constant, follows from the others, or can be
+//! set.
 mod images;
 
 use std::{
@@ -23,7 +24,8 @@ use crate::{
     types::MemberId,
 };
 
-/// No flag allows more of either. It bounds what a damaged image can make this process allocate.
+/// The upper bound for the election timeout and for the appends in flight. No flag allows more. The bound limits what a
+/// damaged image can make this process allocate.
 const SETTING_MAX: usize = 1 << 16;
 
 pub struct Algorithm(Raft<Log>);
@@ -31,7 +33,7 @@ pub struct Algorithm(Raft<Log>);
 #[derive(Clone, Copy)]
 pub struct Settings {
     id: u64,
-    /// In ticks.
+    /// The election timeout, in ticks.
     election_timeout: usize,
     append_bytes_max: u64,
     appends_in_flight_max: usize,
@@ -69,18 +71,21 @@ impl Algorithm {
         Algorithm(settings.start(log).expect("a recovered log is a valid start"))
     }
 
-    /// Passes on what this member itself has found out about a member, or wants of it.
+    /// Hands raft-rs a local message about `member`, such as a report that it is unreachable or a request for a
+    /// transfer.
     pub fn tell(&mut self, kind: MessageType, member: MemberId) {
-        let _ = self.0.step(Message { msg_type: kind, from: member.0, ..Message::default() }); // the role may not need it
+        // An error means that the current role does not need the message.
+        let _ = self.0.step(Message { msg_type: kind, from: member.0, ..Message::default() });
     }
 
-    /// Passes on a peer's message, unless no peer may send it, or it is the response of an unknown member.
+    /// Hands raft-rs a peer's message. Drops local message types, which no peer may send, and responses from unknown
+    /// members.
     pub fn receive(&mut self, message: Message) {
         use MessageType::{MsgAppendResponse, MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse};
         let responses = [MsgAppendResponse, MsgHeartbeatResponse, MsgRequestPreVoteResponse, MsgRequestVoteResponse];
         let is_stray = responses.contains(&message.msg_type) && self.0.prs().get(message.from).is_none();
         if !is_stray && !is_local_msg(message.msg_type) {
-            let _ = self.0.step(message); // an error means that raft-rs ignores the message
+            let _ = self.0.step(message); // An error means that raft-rs ignores the message.
         }
     }
 
@@ -98,7 +103,8 @@ impl Algorithm {
         by_receiver(take(&mut self.0.msgs))
     }
 
-    /// The snapshot and the entries that the [`Log`] lacks. They must be added to it before the next call of raft-rs.
+    /// Takes the snapshot and the entries that the [`Log`] lacks. The caller must add them to it before it calls
+    /// raft-rs again.
     pub fn take_unstable(&mut self) -> (Option<SnapshotMetadata>, Vec<Entry>) {
         let unstable = &mut self.0.raft_log.unstable;
         unstable.offset += unstable.entries.len() as u64;
@@ -107,7 +113,7 @@ impl Algorithm {
     }
 }
 
-/// raft-rs goes through the members in the order of a hash map, which a copy need not have.
+/// Sorts messages by receiver, because raft-rs visits members in hash map order, which may differ in a clone.
 fn by_receiver(mut messages: Vec<Message>) -> Vec<Message> {
     messages.sort_by_key(|message| message.to);
     messages
@@ -127,7 +133,7 @@ impl DerefMut for Algorithm {
     }
 }
 
-/// All that varies in a `Raft`. Lists are sorted.
+/// All the state that can change in a `Raft`. Lists are sorted.
 struct State {
     settings: Settings,
     configuration: ConfState,
@@ -229,7 +235,7 @@ impl State {
         }
     }
 
-    /// `None` if no `Raft` has this state.
+    /// Rebuilds the `Raft`. Returns `None` if no `Raft` can have this state.
     fn restore(self) -> Option<Raft<Log>> {
         let Settings { id, election_timeout, appends_in_flight_max, .. } = self.settings;
         let is_bounded = election_timeout.max(appends_in_flight_max) <= SETTING_MAX;

@@ -1,4 +1,5 @@
-//! bbolt's file format, in which etcd keeps its backend: buckets of rows, each bucket a B+tree of pages.
+//! bbolt's file format, in which etcd keeps its backend: buckets of rows, each bucket a B+tree of pages. bbolt defines
+//! it in `internal/common/page.go` and `internal/common/meta.go`.
 //!
 //! ```text
 //! file:    page 0 | page 1 | ... | page high_water-1 | unused
@@ -19,8 +20,8 @@
 //! etcd on Linux stores no list of free pages (`freelist` is all ones). Pages that no tree reaches are free.
 //!
 //! Only meta pages have a checksum. The reader therefore checks all redundant information in the structure. It cannot
-//! detect every changed byte in a key or a value. Those may be detected by the code that interprets the rows, or by the
-//! checksum of the whole file that detcd keeps at [`CHECKSUM_PLACE`].
+//! detect every changed byte in a key or a value. Such changes may be detected by the code that interprets the rows, or
+//! by the checksum of the whole file that detcd keeps at [`CHECKSUM_PLACE`].
 //!
 //! This module does not know about files, caches and locks. It works on bytes in memory.
 mod page;
@@ -36,8 +37,8 @@ mod tests;
 pub use reader::{Next, Reader, Totals};
 pub use writer::{Row, Rows, Source, TRANSACTION, Writer};
 
-/// Where a file may have the checksum of all its pages: bytes of page 0 after the meta. bbolt ignores them, and the writer leaves
-/// them zero.
+/// The place where a file may hold a checksum of all its pages: the bytes of page 0 after the meta. bbolt ignores these
+/// bytes, and the writer leaves them zero.
 pub const CHECKSUM_PLACE: Range<usize> = page::META_BYTES..page::META_BYTES + 16;
 
 /// Damage in a bbolt file.

@@ -54,7 +54,7 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// `page` must have at least [`HEADER_BYTES`].
+    /// Parses the header of `page`, which must have at least [`HEADER_BYTES`].
     pub fn parse(page: &[u8]) -> Header {
         Header { id: u64_at(page, 0), flags: u16_at(page, 8), count: u16_at(page, 10), overflow: u32_at(page, 12) }
     }

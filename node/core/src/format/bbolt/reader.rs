@@ -53,7 +53,6 @@ pub enum Next<'a> {
 /// Totals over a whole file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Totals {
-    /// The number of buckets.
     pub buckets: u64,
     /// The number of rows in all buckets.
     pub rows: u64,
@@ -119,7 +118,7 @@ enum Item {
 }
 
 impl Reader {
-    /// `file_bytes` is the size of the file without the checksum that follows a snapshot.
+    /// Creates a reader. `file_bytes` is the size of the file without the checksum that follows a snapshot.
     pub fn new(file_bytes: u64) -> Reader {
         Reader {
             file_bytes,
@@ -135,7 +134,8 @@ impl Reader {
         }
     }
 
-    /// The size of all pages below the high-water mark, in bytes; 0 until the metas are read. What follows in the file is unused.
+    /// The size of all pages below the high-water mark, in bytes; 0 until the metas are read. What follows in the file
+    /// is unused.
     pub fn used_bytes(&self) -> u64 {
         self.totals.bytes
     }
@@ -147,7 +147,7 @@ impl Reader {
 
     /// Passes the bytes that [`Reader::pull`] requested. Without them, `pull` requests them again.
     ///
-    /// If no bytes were requested, or if `bytes` has another length.
+    /// Panics if no bytes were requested, or if `bytes` does not have the requested length.
     pub fn give(&mut self, bytes: Bytes) {
         let pending = self.pending.expect("the reader requested bytes");
         assert_eq!(bytes.len(), pending.len, "length of the bytes at {}", pending.offset);

@@ -72,7 +72,7 @@ fn write(source: TestSource, chunk: usize) -> Vec<u8> {
     file
 }
 
-/// Few rows in every bucket, so that all leaves are in the directory.
+/// A source with so few rows in each bucket that all leaves are stored in the directory.
 fn small_source() -> TestSource {
     let source = TestSource::default().put("alarm", "full", "").put("key", "a", "first").put("key", "b", "second");
     source.put("meta", "index", vec![7; 8]).put("meta", "term", vec![2; 8])
@@ -118,7 +118,8 @@ fn written_rows_are_read_back() {
 
 #[test]
 fn pages_are_well_filled() {
-    // Rows as etcd has them for values of 1 KB. If only three of them fitted in a page, a fifth of it would stay empty.
+    // These rows are as large as etcd's for values of 1 KB. If a page held only three of them, a fifth of it would stay
+    // empty.
     let rows = (0..1_000u64).map(|n| (n.to_be_bytes().to_vec(), vec![1; 1_070])).collect();
     let file = TestSource(BTreeMap::from([("key", rows)])).file();
     assert!(file.len() < 1_000 * (1_070 + 24) * 108 / 100, "{} bytes", file.len());
@@ -159,7 +160,7 @@ fn every_truncation_is_detected() {
 fn a_flipped_bit_changes_one_row_or_frees_pages() {
     let small_source = small_source().file();
     check_flips(&small_source, (0..small_source.len() * 8).filter(|bit| small_source[bit / 8] != 0 || bit % 8 == 3));
-    // The beginning of each page, which holds its header and the references to other pages.
+    // Flip only the beginning of each page, which holds its header and the references to other pages.
     let large_source = large_source().file();
     check_flips(&large_source, (0..large_source.len() * 8).filter(|bit| bit / 8 % PAGE_BYTES < HEADER_BYTES + 160));
 }
@@ -202,7 +203,7 @@ fn the_newer_valid_meta_is_used() {
     let file = small_source().file();
     let content = small_source().content();
     let [mut older, mut newer] = [file.clone(), file.clone()];
-    newer[HEADER_BYTES] ^= 1; // the magic number on page 0, of the newer transaction
+    newer[HEADER_BYTES] ^= 1; // Damage the magic number on page 0, which holds the newer transaction.
     older[PAGE_BYTES + HEADER_BYTES] ^= 1;
     assert_eq!(read(&newer).unwrap().0, content);
     assert_eq!(read(&older).unwrap().0, content);
@@ -238,7 +239,7 @@ fn every_page_is_either_in_use_or_in_the_freelist() {
             (read, _) => panic!("{read:?}"),
         }
     }
-    check(&[], 0, Ok(0)); // the pages are two metas, the directory and the freelist
+    check(&[], 0, Ok(0)); // The pages are two metas, the directory and the freelist.
     check(&[4, 5], 2, Ok(2));
     check(&[5, 4], 2, Ok(2));
     check(&[4], 2, Err("page 5 is neither"));

@@ -23,9 +23,9 @@ const DEPTH_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Page {
     pub bytes: Bytes,
-    /// Its offset in the file, in bytes.
+    /// The page's offset in the file, in bytes.
     pub offset: u64,
-    /// Whether it is the leaf of a small bucket. Such a leaf must fill the bucket's value.
+    /// Whether this is the leaf of a small bucket. Such a leaf must fill the bucket's value.
     pub inline: bool,
 }
 
@@ -41,7 +41,7 @@ pub(super) enum TreeItem {
 /// A reference to a page.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Pointer {
-    /// Where it stands in the file.
+    /// The offset of this reference in the file.
     pub offset: u64,
     pub id: PageId,
 }
@@ -49,7 +49,7 @@ pub(super) struct Pointer {
 /// An element of the current leaf. `key` and `value` are ranges in the leaf's bytes.
 #[derive(Debug)]
 pub(super) struct Element {
-    /// Where it stands in the file.
+    /// The offset of this element in the file.
     pub offset: u64,
     pub is_bucket: bool,
     pub key: Range<usize>,

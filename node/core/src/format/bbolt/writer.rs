@@ -48,7 +48,7 @@ pub trait Source {
     where
         Self: 'a;
 
-    /// The buckets' names, in ascending order.
+    /// The names of the buckets, in ascending order.
     fn buckets(&self) -> &'static [&'static str];
 
     /// The rows of a bucket whose keys are above `after`, or all of them.
@@ -180,7 +180,7 @@ impl Pages {
     fn end_bucket(&mut self, name: &str) {
         let mut value = Vec::with_capacity(BUCKET_BYTES);
         if self.branches.is_empty() && self.leaf.count == 0 {
-            self.leaf.bytes = HEADER_BYTES; // an empty bucket has an empty leaf
+            self.leaf.bytes = HEADER_BYTES; // An empty bucket has an empty leaf.
         }
         if self.branches.is_empty() && self.leaf.bytes <= INLINE_BYTES_MAX {
             let leaf = std::mem::take(&mut self.leaf);
@@ -231,7 +231,7 @@ impl Pages {
         let id = self.put_leaf(&leaf);
         self.add_child(0, &leaf.first, id);
         leaf.clear();
-        self.leaf = leaf; // reuse its memory
+        self.leaf = leaf; // Reuse the leaf's memory.
     }
 
     fn put_leaf(&mut self, leaf: &Leaf) -> PageId {
@@ -278,7 +278,7 @@ impl Leaf {
         self.count > 0 && !fits && well_filled
     }
 
-    /// `put` appends the value. It is `None` in the pass that only measures.
+    /// Adds an element. `put` appends its value, and is `None` in the pass that only measures.
     fn push(&mut self, flags: u32, key: &[u8], value_len: usize, put: Option<impl FnOnce(&mut Vec<u8>)>) {
         assert!((1..=KEY_BYTES_MAX).contains(&key.len()), "a key of {} bytes", key.len());
         assert!(value_len <= VALUE_BYTES_MAX, "a value of {value_len} bytes");

@@ -1,10 +1,11 @@
-//! The keys that a long transaction attaches to leases. It may name 100,000 leases, so each gets its keys only when its rights matter.
+//! The keys that a long transaction attaches to leases. It may name 100,000 leases, so a lease gets its keys only when
+//! permissions on it are checked.
 use crate::{lease::Leases, mvcc::KeyList, state_machine::auth::Auth, types::LeaseId};
 
 #[derive(Default)]
 pub struct AttachedKeys {
     keys: KeyList,
-    /// One for each key.
+    /// The lease of each key.
     leases: Vec<LeaseId>,
 }
 
@@ -30,16 +31,17 @@ impl AttachedKeys {
 #[derive(Default)]
 pub struct GrownLeases {
     keys: KeyList,
-    /// In the order of leases.
+    /// The samples, sorted by lease.
     samples: Vec<Sample>,
 }
 
-/// A key that stands for all new keys of its lease between two borders of permissions. The same users may write these.
+/// A key that stands for all the new keys of its lease that lie between two neighbouring bounds of permission ranges.
+/// The same users may write all of those keys.
 struct Sample {
     lease: LeaseId,
-    /// The number of borders up to the key.
+    /// The number of permission bounds up to the key, which identifies the users that may write it.
     writers: u32,
-    /// A place in the list of keys.
+    /// The key's index in the list of keys.
     key: u32,
 }
 

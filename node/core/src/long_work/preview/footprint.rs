@@ -1,15 +1,16 @@
-//! The footprint of some writes: the keys that they may change. To find it takes a small part of the time of the writes.
+//! The footprint of a set of writes: the keys that they may change. Finding it takes a fraction of the time that the
+//! writes take.
 use std::collections::BTreeSet;
 
 use imbl::OrdSet;
 
 use crate::mvcc::{Key, KeyList, KeyRange, RangeEnd, SortedKeys, Store};
 
-/// A set of keys. Each part has the form that is the fastest to make.
+/// A set of keys. Each part is stored in the form that is fastest to build.
 #[derive(Debug, Default)]
 pub struct Footprint {
     put: SortedKeys,
-    /// Those of puts that keep the value or the lease.
+    /// The keys of puts that keep the old value or lease.
     kept: SortedKeys,
     deleted: Ranges,
     revoked: OrdSet<Key>,
@@ -37,7 +38,7 @@ impl Footprint {
         self.first_from(&range.start).is_some_and(|first| range.contains(first))
     }
 
-    /// Its least key that is not below this one.
+    /// The smallest key in the footprint that is at or above `key`.
     fn first_from<'a>(&'a self, key: &'a [u8]) -> Option<&'a [u8]> {
         let revoked = self.revoked.get_next(key).map(|key| &**key);
         let firsts = [self.put.first_from(key), self.kept.first_from(key), self.deleted.first_from(key), revoked];
@@ -50,12 +51,12 @@ impl Footprint {
 pub struct WrittenKeys {
     put: KeyList,
     kept: KeyList,
-    /// Of the deletions. The end is empty for a range that has none.
+    /// The start keys of the deletions. `ends` has their end keys, with an empty key for an unbounded range.
     starts: KeyList,
     ends: KeyList,
-    /// For each of `put`, the number of deletions before it, and that of the puts of `kept`.
+    /// For each key in `put`, how many deletions and how many puts of `kept` came before it.
     before_put: Vec<(u32, u32)>,
-    /// For each of `kept`, the number of deletions before it.
+    /// For each key in `kept`, how many deletions came before it.
     before_kept: Vec<u32>,
 }
 
@@ -82,7 +83,8 @@ impl WrittenKeys {
         };
     }
 
-    /// Whether a put keeps something of a key that an earlier write has deleted, and none has put again. `footprint` is that of these writes.
+    /// Whether a put keeps the value or lease of a key that an earlier write deleted and no write has put again.
+    /// `footprint` must be the footprint of these writes.
     fn keeps_deleted(&self, footprint: &Footprint) -> bool {
         if self.before_kept.last().is_none_or(|deletions| *deletions == 0) {
             return false;
@@ -92,7 +94,7 @@ impl WrittenKeys {
         let mut ends = borders[1].iter().filter(|(end, _)| !end.is_empty()).peekable();
         let mut puts = footprint.put.with(&self.before_put).peekable();
         let mut last_put = None;
-        // The deletions that have the present key.
+        // The deletions whose range contains the current key.
         let mut around = BTreeSet::new();
         footprint.kept.iter().any(|(key, at)| {
             while let Some((_, deletion)) = starts.next_if(|(start, _)| *start <= key) {
@@ -111,8 +113,8 @@ impl WrittenKeys {
 }
 
 impl Store {
-    /// `None` if a transaction with these writes changes nothing: it deletes no key and puts none, or it fails because a put keeps
-    /// something of a key that it has deleted.
+    /// The footprint of these writes. `None` if a transaction with them changes nothing: either it deletes no key and
+    /// puts none, or it fails because a put keeps the value or lease of a key that it has deleted.
     pub(super) fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;
@@ -129,14 +131,14 @@ impl Store {
 /// Ranges that do not overlap, in ascending order.
 #[derive(Debug, Default)]
 struct Ranges {
-    /// The start and then the end of each. The end is empty for a range that has none.
+    /// The start and then the end of each range. The end is empty for an unbounded range.
     borders: KeyList,
-    /// Places in `borders`.
+    /// The index in `borders` of each range's start.
     starts: Vec<u32>,
 }
 
 impl Ranges {
-    /// None of the ranges may be empty.
+    /// Sorts the ranges and merges those that overlap. No range may be empty.
     fn joined(starts: &KeyList, ends: &KeyList) -> Ranges {
         let starts = starts.sorted();
         let mut sorted = starts.iter().map(|(start, at)| (start, ends.get(at))).peekable();

@@ -22,10 +22,10 @@ impl Preview {
         matches!(command, Command::Delete(_) | Command::Txn(_) | Command::LeaseRevoke { .. })
     }
 
-    /// The preview after the next entry of `before`, which has this command.
+    /// Makes the preview of `command`, which must be the next entry that `before` would apply.
     ///
     /// # Panics
-    /// Unless [`Preview::exists_for`] the command.
+    /// Panics if [`Preview::exists_for`] is false for the command.
     pub fn new(before: &StateMachine, term: Term, caller: &Caller, command: &Command) -> Preview {
         let mut state = before.clone();
         state.skip_entry(Index(before.applied().0 + 1), term);
@@ -39,7 +39,8 @@ impl Preview {
     }
 }
 
-/// `None` if the command fails or changes no key. A revocation removes its lease from `state`.
+/// The footprint of a command, or `None` if it fails or changes no key. For a revocation this also removes the lease
+/// from `state`.
 fn footprint_of(
     state: &mut StateMachine,
     caller: &Caller,

@@ -1,12 +1,15 @@
 //! A preview: the state machine after a long command, before the records of that command exist.
 //!
-//! It has the revision that the command leads to, and the command's footprint. All other keys are right. So later commands and reads
-//! that need no key of the footprint have the same results on the preview as on the state machine.
+//! A preview has the revision that the command leads to, and the command's footprint: the keys that it may change. All
+//! other keys are up to date. So a later command or read that needs no key in the footprint gets the same result from
+//! the preview as from the state machine.
 //!
-//! The rights to a lease are those to its keys. When they are checked, a lease in a preview has each of its keys, or one that the same users
-//! may write, and perhaps some more of the footprint. So what a preview permits is permitted, but its denial may be wrong.
+//! Permission to use a lease is permission to write its keys. When that is checked in a preview, the lease has each of
+//! its real keys, or a stand-in that the same users may write, and perhaps extra keys from the footprint. So a preview
+//! never permits too much, but it may wrongly deny.
 //!
-//! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview are wrong.
+//! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview
+//! are wrong.
 mod attached;
 mod footprint;
 mod make;
@@ -23,7 +26,7 @@ use crate::{
     types::{Index, LeaseId, Term},
 };
 
-/// Cheap to clone.
+/// A preview of a long command. It is cheap to clone.
 #[derive(Clone)]
 pub struct Preview {
     state: Arc<StateMachine>,
@@ -33,24 +36,25 @@ pub struct Preview {
 }
 
 impl Preview {
-    /// The index of the last entry that it includes.
+    /// The index of the last entry that the preview includes.
     pub fn index(&self) -> Index {
         self.state.applied()
     }
 
-    /// For numbers and estimates, and not for keys.
+    /// The preview's state. Use it for counters and estimates only, because keys in the footprint are out of date.
     pub(crate) fn state(&self) -> &StateMachine {
         &self.state
     }
 
-    /// A state that is right as far as this action reads it. `None` if the action must wait for the state machine.
+    /// A state that is correct in everything that this action reads. `None` if the action must wait for the state
+    /// machine.
     pub fn view(&self, action: Action<'_>) -> Option<Arc<StateMachine>> {
         let is_right = match action {
             Action::Read(range) => !self.footprint.overlaps(range),
             Action::Txn(txn) => self.knows_keys_of(txn, &mut Vec::new()),
             Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
             Action::Propose(_) | Action::Apply(_) | Action::ReadKeys(_) | Action::Administer => false,
-            // A lease would expire while its renewal waits. The caller must not trust a denial.
+            // A renewal cannot wait, because the lease would expire meanwhile. The caller must not trust a denial.
             Action::RenewLease(id) if self.state.auth.is_enabled() && self.grown.contains(id) => {
                 let mut state = StateMachine::clone(&self.state);
                 self.grown.attach(id, &mut state.leases);
@@ -62,7 +66,8 @@ impl Preview {
         is_right.then(|| self.state.clone())
     }
 
-    /// As [`StateMachine::apply`]. `None` if this command, and so all after it, must wait for the state machine.
+    /// Applies a command as [`StateMachine::apply`] does. Returns `None` if this command, and therefore all after it,
+    /// must wait for the state machine.
     pub fn apply(&mut self, index: Index, term: Term, logged: LoggedCommand, serving: bool) -> Option<AppliedEntry> {
         let mut attached = Vec::new();
         if let Ok(command) = &logged.command {
@@ -70,7 +75,8 @@ impl Preview {
             if !self.knows_data_of(command, &mut puts) || !self.knows_rights(&logged.header.caller, command, &puts) {
                 return None;
             }
-            // The old record of such a key may name the same lease, and then the put would not attach it here.
+            // The out-of-date record of a key in the footprint may name the same lease. The put would then not attach
+            // the key, so that is done here.
             let within = puts.iter().filter(|put| self.footprint.contains(&put.key));
             attached.extend(within.map(|put| (put.key.clone(), put.lease)));
         }
@@ -80,7 +86,8 @@ impl Preview {
         Some(applied)
     }
 
-    /// Gives the leases of the puts their new keys. False if they name a lease and the command is denied, because that denial may be wrong.
+    /// Attaches their new keys to the leases that the puts name, and checks permissions. Returns false if a put names a
+    /// lease and the command is denied, because that denial may be wrong.
     fn knows_rights(&mut self, caller: &Caller, command: &Command, puts: &[&Put]) -> bool {
         let leases = BTreeSet::from_iter(puts.iter().map(|put| put.lease).filter(|lease| *lease != LeaseId(0)));
         if leases.is_empty() || !self.state.auth.is_enabled() {
@@ -91,7 +98,7 @@ impl Preview {
         state.auth.permit(&state.leases, caller, Action::Apply(command)).is_ok()
     }
 
-    /// Also collects the puts.
+    /// Whether the preview has all the data that this command reads. Also collects the command's puts.
     fn knows_data_of<'a>(&self, command: &'a Command, puts: &mut Vec<&'a Put>) -> bool {
         match command {
             Command::Put(put) => self.knows_key_of(put, puts),
@@ -104,7 +111,7 @@ impl Preview {
             Command::LeaseGrant { .. } | Command::LeaseCheckpoint { .. } | Command::LogIn { .. } | Command::Nothing => {
                 true
             }
-            // The rest of the member follows these, and it sees only the state machine.
+            // Other parts of the member react to these commands, and they see only the state machine.
             Command::Compact { .. }
             | Command::RaiseAlarm(_)
             | Command::DisarmAlarm(_)
@@ -115,7 +122,7 @@ impl Preview {
         }
     }
 
-    /// Both branches count.
+    /// Whether the preview has all the keys that either branch of the transaction reads.
     fn knows_keys_of<'a>(&self, txn: &'a Txn, puts: &mut Vec<&'a Put>) -> bool {
         let knows = |op: &'a Op| match op {
             Op::Put(put) => self.knows_key_of(put, puts),

@@ -72,7 +72,8 @@ fn grant(id: i64) -> Command {
     Command::LeaseGrant { id: LeaseId(id), ttl: 9 }
 }
 
-/// Whether a range is deferred depends on an estimate, which differs in a preview.
+/// Reads a deferred range at once, so that responses can be compared. Whether a range is deferred depends on an
+/// estimate, which differs in a preview.
 fn read_now(response: Response) -> Response {
     match response {
         Response::DeferredRange(range) => Response::Range { result: range.read(), keys_only: range.keys_only() },
@@ -121,7 +122,7 @@ impl Member {
         preview
     }
 
-    /// Applies the command to both and compares them, if the preview takes it.
+    /// If the preview accepts the command, applies it to the state machine too and compares the results.
     fn passes(&mut self, preview: &mut Preview, command: Command, is_root: bool) -> bool {
         let logged = self.logged(command.clone(), is_root);
         let Some(previewed) = preview.apply(self.next(), TERM, logged, true) else { return false };

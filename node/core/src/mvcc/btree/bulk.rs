@@ -57,14 +57,15 @@ impl<O: SortKey> Builder<O> {
 }
 
 impl<O: SortKey> BTree<O> {
-    /// Returns a function like [`BTree::get`] for keys that never descend. It looks for each leaf only once.
+    /// Returns a function like [`BTree::get`] for keys that are looked up in ascending order. It looks for each leaf
+    /// only once.
     pub fn get_ascending<'a>(&'a self) -> impl FnMut(&O::Key) -> Option<&'a Record> {
         let mut last: Option<(&Leaf, Option<&O::Key>)> = None;
         let mut keys_in_leaf = 0;
         move |key| {
             let same = last.filter(|(_, end)| end.is_none_or(|end| O::compare(key, end).is_lt()));
             keys_in_leaf = if same.is_some() { keys_in_leaf + 1 } else { 1 };
-            // Probably many more follow.
+            // Three keys in a row were in this leaf, so many more probably follow.
             if let (Some((leaf, _)), 3) = (same, keys_in_leaf) {
                 Record::prefetch(&leaf.records);
             }
@@ -89,12 +90,13 @@ impl<O: SortKey> BTree<O> {
         }
     }
 
-    /// Inserts records whose keys never descend. It looks for each leaf only once.
+    /// Inserts records that come in ascending order of keys. It looks for each leaf only once.
     pub fn insert_ascending(&mut self, records: impl Iterator<Item = Record>) {
         self.fill(records, Leaf::insert::<O>);
     }
 
-    /// The same for records above all that the tree has ever had. It searches no leaf.
+    /// Appends ascending records that are above all records that the tree has ever held. This needs no search within a
+    /// leaf.
     pub fn append(&mut self, records: impl Iterator<Item = Record>) {
         self.fill(records, |leaf, record| {
             debug_assert!(leaf.records.last().is_none_or(|last| O::key(last) < O::key(&record)));
@@ -130,7 +132,7 @@ impl Leaf {
         Leaf { records: Vec::with_capacity(NODE_LEN_MAX), ..Leaf::default() }
     }
 
-    /// The leaf must not be full, and the record must be above all that it has.
+    /// Appends a record. The leaf must not be full, and the record must be above all its records.
     fn push<O: SortKey>(&mut self, record: Record) {
         let at = self.records.len();
         self.tags[at] = O::tag(O::key(&record));
@@ -141,7 +143,8 @@ impl Leaf {
 }
 
 impl<B: Clone> Node<B> {
-    /// Inserts the next record, and those after it that belong into the same leaf, until that is split. The keys of this node are below `end`.
+    /// Inserts the next record, and the following ones that belong in the same leaf, until that leaf splits. All keys
+    /// of this node are below `end`.
     fn fill_leaf<O: SortKey<Separator = B>>(
         &mut self,
         records: &mut Peekable<impl Iterator<Item = Record>>,

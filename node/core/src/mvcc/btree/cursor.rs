@@ -4,14 +4,14 @@ use std::hint::black_box;
 use super::{BTree, Branch, ByKey, Node, SortKey};
 use crate::mvcc::{Key, Record};
 
-/// A place among the records that are no tombstones. It only moves on to greater keys.
+/// A position among the live records, which are those that are not tombstones. It only moves forward, to greater keys.
 pub struct Cursor<'a> {
     root: &'a Node<Key>,
-    /// What is left of the present leaf.
+    /// The remaining records of the current leaf.
     rest: &'a [Record],
-    /// The separator after that leaf, unless it is the last one.
+    /// The separator after the current leaf. `None` for the last leaf.
     leaf_end: Option<&'a [u8]>,
-    /// Where that leaf is, unless it is the root.
+    /// The current leaf's place in its parent. `None` if the leaf is the root.
     place: Option<Place<'a>>,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Place<'a> {
         self.branch.separators.get(self.at).map(ByKey::key_of).or(self.branch_end)
     }
 
-    /// As [`live_leaf`], among this child and the later ones.
+    /// Does what [`live_leaf`] does, searching this child and the later ones.
     fn live_leaf(self, key: &[u8]) -> Option<(&'a [Record], Option<Place<'a>>)> {
         let mut live = (self.at..self.branch.children.len()).filter(|at| self.branch.live[*at] > 0);
         live.find_map(|at| live_leaf(&self.branch.children[at], key, Some(Place { at, ..self })))
@@ -44,7 +44,7 @@ impl BTree<ByKey> {
 }
 
 impl<'a> Cursor<'a> {
-    /// Passes the records below this key.
+    /// Skips the records below this key.
     pub fn skip_to(&mut self, key: &[u8]) {
         if self.leaf_end.is_some_and(|end| !is_below(key, end)) {
             self.enter(live_leaf(self.root, key, None));
@@ -78,7 +78,7 @@ impl<'a> Cursor<'a> {
         let sibling = self.place.and_then(|place| Place { at: place.at + 1, ..place }.live_leaf(leaf_end));
         self.enter(sibling.or_else(|| live_leaf(self.root, leaf_end, None)));
         if let (None, Some(place)) = (sibling, self.place) {
-            // The processor waits for all leaves of the new branch at once.
+            // Prefetch all leaves of the new branch, so that their cache misses overlap.
             let firsts = place.branch.children.iter().filter_map(|child| match child {
                 Node::Leaf(leaf) => leaf.records.first(),
                 Node::Branch(_) => None,
@@ -90,13 +90,14 @@ impl<'a> Cursor<'a> {
     fn enter(&mut self, leaf: Option<(&'a [Record], Option<Place<'a>>)>) {
         (self.rest, self.place) = leaf.unwrap_or_default();
         self.leaf_end = self.place.and_then(Place::end);
-        // As `Record::prefetch` does, but a key may end in the next line of the cache.
+        // Prefetch as `Record::prefetch` does, but read the last byte of each key, which may be in the next cache line.
         let keys = self.leaf_end.into_iter().chain(self.rest.iter().map(Record::key));
         black_box(keys.fold(0, |all, key| all | key.last().unwrap_or(&0)));
     }
 }
 
-/// The first leaf with a live record, from the one that may have the key on, and its place. `place` is that of `node`.
+/// Finds the first leaf with a live record, starting at the leaf that may hold `key`, and returns it with its place.
+/// `place` is the place of `node`.
 fn live_leaf<'a>(
     node: &'a Node<Key>,
     key: &[u8],

@@ -1,18 +1,19 @@
 //! A persistent B-tree of records. A leaf has a pointer and one byte for each record.
 //!
-//! The leaves hold the records in order, up to 32 in each. Branches hold separators that lead to the leaves. Appending in
-//! ascending order leaves full leaves behind. A clone shares all nodes; a write copies the shared nodes on its path.
+//! The leaves hold the records in order, up to 32 in each. Branches hold separators that lead to the leaves. Appending
+//! in ascending order leaves full leaves behind. A clone shares all nodes; a write copies the shared nodes on its path.
 //!
 //! Reading a key costs most of the time of a search, because records are scattered in memory. So a leaf also has one
 //! byte of the hash of each key, its tag. A search reads only the records with the right tag, which is rarely more than
 //! one.
 //!
-//! Each branch has the number of live records below each child, which are those that are no tombstones. So counting a range
-//! costs as much as two searches, however many records it has.
+//! Each branch stores how many live records, which are not tombstones, lie below each child. So counting a range costs
+//! as much as two searches, however many records it has.
 //!
 //! Invariants:
-//! - All leaves have the same depth. A branch has at least one child, and one separator less than children.
-//! - Every record below a child of a branch is at or above the separator before that child, and below the separator after it.
+//! - All leaves have the same depth. A branch has at least one child, and one separator fewer than it has children.
+//! - Every record below a child of a branch is at or above the separator before that child, and below the separator
+//!   after it.
 mod bulk;
 mod cursor;
 
@@ -51,7 +52,7 @@ pub trait SortKey {
     /// A byte that differs between most keys.
     fn tag(key: &Self::Key) -> u8;
 
-    /// The same as [`Ord::cmp`].
+    /// Compares two keys. The result must be the same as from [`Ord::cmp`].
     fn compare(a: &Self::Key, b: &Self::Key) -> Ordering {
         a.cmp(b)
     }
@@ -61,7 +62,7 @@ pub trait SortKey {
     }
 }
 
-/// Ordered by key, with one record for each key.
+/// Orders a tree by key, with one record for each key.
 #[derive(Debug, Clone)]
 pub struct ByKey;
 
@@ -81,7 +82,8 @@ impl SortKey for ByKey {
         xxh3_64(key) as u8
     }
 
-    /// The C library reads 32 bytes at once. With a short key that often needs another line of the cache.
+    /// Compares short keys without the C library's `memcmp`. That reads 32 bytes at once, which for a short key often
+    /// touches another cache line.
     #[inline]
     fn compare(a: &[u8], b: &[u8]) -> Ordering {
         if a.len().min(b.len()) > SHORT_KEY_BYTES {
@@ -94,7 +96,7 @@ impl SortKey for ByKey {
     }
 }
 
-/// Ordered by position, which is the order of history.
+/// Orders a tree by position, which is the order of history.
 #[derive(Debug, Clone)]
 pub struct ByPosition;
 
@@ -191,7 +193,7 @@ impl<O: SortKey> BTree<O> {
     }
 
     pub fn remove(&mut self, key: &O::Key) -> Option<Record> {
-        self.get(key)?; // otherwise a missing key would copy shared nodes
+        self.get(key)?; // Check first, because removing a missing key would copy shared nodes for nothing.
         let removed = self.root.remove::<O>(key);
         while let Node::Branch(branch) = &self.root
             && let [only] = &branch.children[..]
@@ -207,7 +209,7 @@ impl<O: SortKey> BTree<O> {
         self.records(low, high, false)
     }
 
-    /// As [`BTree::range`], without tombstones. Long runs of tombstones cost nothing.
+    /// Like [`BTree::range`], but without tombstones. Long runs of tombstones cost nothing.
     pub fn live_range<K: Borrow<O::Key>>(
         &self,
         low: Bound<K>,
@@ -216,7 +218,7 @@ impl<O: SortKey> BTree<O> {
         self.records(low, high, true).filter(|record| !record.is_tombstone())
     }
 
-    /// With `skips_dead`, nodes without a live record are left out.
+    /// The records within the bounds. With `skips_dead`, nodes without a live record are left out.
     fn records<K: Borrow<O::Key>>(
         &self,
         low: Bound<K>,
@@ -228,7 +230,7 @@ impl<O: SortKey> BTree<O> {
         leaves.flat_map(move |leaf| &leaf[places_within::<O>(leaf, borrowed::<O, K>(&low), borrowed::<O, K>(&high))])
     }
 
-    /// The number of records within the bounds that are no tombstones. `low` must not be above `high`.
+    /// The number of records within the bounds that are not tombstones. `low` must not be above `high`.
     pub fn count_live<K: Borrow<O::Key>>(&self, low: Bound<K>, high: Bound<K>) -> usize {
         self.root.count_live::<O>(borrowed::<O, K>(&low), borrowed::<O, K>(&high))
     }
@@ -338,7 +340,7 @@ impl<B: Clone> Branch<B> {
         (replaced, self.adopt(at, separator, right))
     }
 
-    /// Takes the node that was split off the child at this place.
+    /// Inserts the node that was split off the child at index `at`.
     fn adopt(&mut self, at: usize, separator: B, mut right: Node<B>) -> Split<B> {
         // Keys may arrive in descending order after a full leaf. Then each split would yield a node with one record, so
         // such nodes are merged with the next one.
@@ -389,7 +391,7 @@ impl Leaf {
         (0..self.records.len()).find(|at| self.tags[*at] == tag && O::compare(O::key(&self.records[*at]), key).is_eq())
     }
 
-    /// The number of live records at these places.
+    /// The number of live records in this range of indexes.
     fn live_in(&self, places: Range<usize>) -> u32 {
         let tombstones = (u64::from(self.tombstones) & ((1 << places.end) - 1)) >> places.start;
         places.len() as u32 - tombstones.count_ones()
@@ -461,7 +463,7 @@ impl Leaf {
     }
 }
 
-/// The bits below `at`, and those from there on, moved down by `at`.
+/// Splits a bit set into the bits below `at` and the remaining bits, which are shifted down by `at`.
 fn split_bits(bits: u32, at: usize) -> (u64, u64) {
     let bits = u64::from(bits);
     (bits & ((1 << at) - 1), bits >> at)
@@ -475,7 +477,7 @@ struct Leaves<'a, B> {
 }
 
 impl<'a, B> Leaves<'a, B> {
-    /// The children at these places that are not left out.
+    /// The children in this range of indexes, without those that `skips_dead` leaves out.
     fn children(
         &self,
         branch: &'a Branch<B>,
@@ -540,7 +542,7 @@ fn borrowed<O: SortKey, K: Borrow<O::Key>>(bound: &Bound<K>) -> Bound<&O::Key> {
     }
 }
 
-/// The places of the records within the bounds.
+/// The indexes of the records within the bounds.
 fn places_within<O: SortKey>(leaf: &[Record], low: Bound<&O::Key>, high: Bound<&O::Key>) -> Range<usize> {
     let below = |record: &Record| match low {
         Bound::Included(low) => O::key(record) < low,

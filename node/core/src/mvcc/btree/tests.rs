@@ -51,7 +51,7 @@ impl<B: Ord + Clone> Node<B> {
     }
 }
 
-/// One in three is a tombstone.
+/// Makes a record. One revision in three gives a tombstone.
 fn record(key: u16, main: i64) -> Record {
     let position = Position { main, sub: 0 };
     let version = i64::from(main % 3 != 0);
@@ -139,7 +139,8 @@ proptest! {
 #[test]
 fn keys_in_scattered_order_are_found_and_removed() {
     let mut map = BTree::<ByKey>::default();
-    let keys = || (0..u16::MAX).map(|number| number.wrapping_mul(40_503)); // each key once, in a scattered order
+    // This yields each key once, in a scattered order.
+    let keys = || (0..u16::MAX).map(|number| number.wrapping_mul(40_503));
     keys().for_each(|key| assert!(map.insert(record(key, 1)).is_none()));
     map.check();
     for key in keys() {

@@ -1,10 +1,10 @@
-//! A leader to which a follower forwards more than its log takes.
+//! Tests a leader to which a follower forwards more than the log has room for.
 use super::*;
 
 #[test]
 fn leases_expire_and_clients_of_the_leader_are_served() {
     let mut members = cluster(2);
-    // One entry at a time.
+    // This limit allows one uncommitted entry at a time.
     let limits = Limits { uncommitted_bytes_max: 1, ..Limits::DEFAULT };
     members[0].replica = Replica::new(Config { limits, ..config(1) }, bootstrap_log(&[1, 2].map(initial_member)));
     elect(&mut members, 0);

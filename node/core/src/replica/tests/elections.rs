@@ -1,7 +1,8 @@
 //! Elections without pre-votes.
 use super::*;
 
-/// Whether member 1 campaigns within two election timeouts, while member 2 asks for its vote in a new term before each tick.
+/// Whether member 1 campaigns within two election timeouts, while member 2 asks for its vote in a new term before each
+/// tick.
 fn campaigns_beside_a_candidate(last_index: u64, last_term: u64) -> bool {
     let mut member = cluster(3).remove(0);
     let initial_members: Vec<_> = (1..=3).map(initial_member).collect();

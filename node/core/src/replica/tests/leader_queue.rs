@@ -1,7 +1,7 @@
 use super::*;
 use crate::state_machine::command::{Op, Txn};
 
-/// The work of this many puts is too much for one step, and for going into the log at once.
+/// A transaction with this many puts is too much work for one step, and must wait in the leader's queue.
 const LONG: u16 = 2_001;
 
 fn long_write(ticket: u64) -> Input {

@@ -34,7 +34,8 @@ fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
     assert!(members[0].replica.state_machine.leases.get(LEASE).is_some());
 }
 
-/// The first lease expires after 25 ticks. The two entries reach the leader around that time, and are committed two ticks later.
+/// The first lease expires after 25 ticks. The two entries reach the leader around that time, and are committed two
+/// ticks later.
 #[test]
 fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one() {
     let grant = |ticket| proposal_of(ticket, Command::LeaseGrant { id: LEASE, ttl: 2 });
@@ -62,7 +63,8 @@ fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one
     }
 }
 
-/// The renewal must first remove the lease's checkpoint, but uncommitted entries leave no room for that. No tick comes after them.
+/// The renewal must first remove the lease's checkpoint, but uncommitted entries leave no room for that. No tick comes
+/// after them.
 #[test]
 fn a_renewal_that_waits_for_room_in_the_log_is_answered_once_there_is_some() {
     let mut members = cluster(1);
@@ -86,7 +88,7 @@ fn question(ticket: u64, received: u64) -> Input {
     Input::Lease(LeaseRequest { ticket: Ticket(ticket), id: LEASE, renews: false, received: Millis(received) })
 }
 
-/// Only then can the caller ask the next leader in time.
+/// The rejection must be immediate, so that the caller can ask the next leader in time.
 #[test]
 fn a_member_that_does_not_lead_rejects_requests_about_leases_at_once() {
     let mut members = cluster(3);
@@ -97,7 +99,7 @@ fn a_member_that_does_not_lead_rejects_requests_about_leases_at_once() {
     members[1].step_all([renewal(2, 0), question(3, 0)]);
     assert_eq!(members[1].answers(), rejected(&[2, 3]), "a follower");
 
-    // No quorum has confirmed the leader for the time of these, so they wait.
+    // These requests are later than the last confirmation of the leader, so they wait.
     members[0].outputs.clear();
     let later = members[0].now + 10 * limits::ELECTION_MS;
     members[0].step_all([renewal(4, later), question(5, later)]);

@@ -1,7 +1,7 @@
 use super::*;
 use crate::types::Revision;
 
-/// The way to another thread and back may take longer than the next command needs to arrive.
+/// The handover to another thread and back may take longer than the next command takes to arrive.
 #[test]
 fn commands_that_gather_behind_a_long_one_are_applied_together() {
     let mut members = cluster(1);

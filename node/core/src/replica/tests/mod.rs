@@ -395,7 +395,7 @@ fn entries_after_a_long_command_take_a_limited_amount_of_memory() {
     elect(std::slice::from_mut(&mut member), 0);
     let log_bytes_max = 20 << 20;
     member.replica.config.limits.log_bytes_max = log_bytes_max;
-    // A large value is applied aside. Nothing else is applied meanwhile.
+    // A large value is applied on another thread. Nothing else is applied meanwhile.
     let (mut out, mut answers, mut command) = (Vec::new(), Vec::new(), None);
     for ticket in 0..100 {
         for input in [proposal(ticket, 1_000_000), Input::InboxEmpty] {
@@ -568,7 +568,7 @@ fn a_member_halts_if_a_leader_contradicts_a_committed_entry() {
     check((13, 1), &[(14, 7)], None);
     check((9, 1), &[(10, 1), (11, 1)], None);
     check((9, 1), &[(10, 1), (11, 7)], Some(11));
-    check((9, 5), &[(10, 7)], Some(9)); // raft-rs would acknowledge entry 13
+    check((9, 5), &[(10, 7)], Some(9)); // raft-rs would acknowledge entry 13.
     check((13, 6), &[], Some(13));
 }
 

@@ -18,7 +18,7 @@ fn grant(ticket: u64, id: i64) -> Input {
     proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60 })
 }
 
-/// A sole member with lease 1, whose request 1 deletes a key in revision 3. That takes long, and has its preview.
+/// A sole member with lease 1. Its request 1 deletes a key in revision 3, and is a long command whose preview is ready.
 fn previewing() -> Vec<TestMember> {
     let mut members = cluster(1);
     elect(&mut members, 0);

@@ -45,7 +45,7 @@ fn a_response_has_the_context_of_its_request() {
 
 #[test]
 fn a_request_needs_no_heartbeats_if_it_names_the_term_and_its_sender_completes_a_quorum() {
-    // Member 9 is no voter.
+    // Member 9 is not a voter.
     for (size, from, terms_ago, at_once) in [(3, 2, 0, true), (3, 2, 1, false), (3, 9, 0, false), (4, 2, 0, false)] {
         let mut members = cluster(size);
         elect(&mut members, 0);
@@ -68,7 +68,7 @@ fn a_sole_voter_responds_at_once() {
     assert_eq!(responses(&mut members[0]), [(2, b"learner".to_vec()), (2, Vec::new())]);
 }
 
-/// The leader would send the context to all members.
+/// Otherwise the leader would send that context to all members.
 #[test]
 fn a_request_with_too_long_a_context_is_ignored() {
     let mut members = cluster(3);

@@ -96,7 +96,7 @@ fn inapplicable() -> Vec<Entry> {
     let empty_key = Op::Txn(nested(Op::Put(put_of(b""))));
     let mut entries = vec![
         plain(b"\xff\xff"),
-        plain(b"\x08\x01"), // a request with an id and nothing else
+        plain(b"\x08\x01"), // This request has an id and nothing else.
         plain(&Command::Put(put_of(b"")).encode().with_header(RequestId(1).into())),
         plain(&Command::Txn(nested(empty_key)).encode().with_header(RequestId(1).into())),
         change(ConfChangeType::ConfChangeAddNode, 9, "no JSON"),

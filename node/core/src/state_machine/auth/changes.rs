@@ -1,4 +1,4 @@
-//! Changes of users and roles. A change that fails changes nothing.
+//! Changes of users and roles. A change that fails changes nothing. The rules follow etcd's `server/auth/store.go`.
 use std::sync::Arc;
 
 use base64::{
@@ -17,13 +17,13 @@ use crate::{
     state_machine::command::AuthChange,
 };
 
-/// As lenient as Go's.
+/// A base64 decoder that is as lenient as Go's.
 const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 type Outcome = Result<(), RequestError>;
 
 impl AuthChange {
-    /// A bcrypt hash as the field `hashed_password` has it.
+    /// Encodes a bcrypt hash for the field `hashed_password`.
     pub fn encode_hash(hash: &[u8]) -> String {
         BASE64.encode(hash)
     }
@@ -54,7 +54,8 @@ impl Auth {
         }
     }
 
-    /// In the unit of `long_work/estimate.rs`. A change copies the lists of users and roles, and the permissions of its role.
+    /// The work of a change, in the unit of `long_work/estimate.rs`. A change copies the lists of users and roles, and
+    /// the permissions of its role.
     pub fn work(&self, change: &AuthChange) -> usize {
         let permissions = self.roles.get(change.subject()).map_or(0, |role| role.row.key_permission.len());
         1 + self.users.len() + self.roles.len() + permissions
@@ -64,7 +65,7 @@ impl Auth {
         self.revision = Some(self.revision() + 1);
     }
 
-    /// As in etcd, this does not count as a change.
+    /// Enables authentication. As in etcd, this does not advance the auth revision.
     fn enable(&mut self) -> Outcome {
         if !self.users.get(ROOT).ok_or(RequestError::NoRootUser)?.has_role(ROOT) {
             return Err(RequestError::RootWithoutRole);
@@ -81,7 +82,7 @@ impl Auth {
         }
     }
 
-    /// Fails for a change that would take away the last certain way to change users and roles.
+    /// Fails if a change would take away the root user or its root role, which would lock administrators out.
     fn spare_root(&self, names: &[&str]) -> Outcome {
         let locks_out = self.is_enabled() && names.iter().all(|name| *name == ROOT);
         if locks_out { Err(RequestError::InvalidAuthManagement) } else { Ok(()) }
@@ -183,7 +184,8 @@ impl Auth {
         Ok(())
     }
 
-    /// As in etcd, it replaces only the first permission that has the same key, and only if that has the same end.
+    /// Grants a permission to a role. As in etcd, it replaces only the first permission with the same key, and only if
+    /// that also has the same range end.
     fn grant_permission(&mut self, name: &str, permission: Option<&Permission>) -> Outcome {
         let permission = permission.ok_or(RequestError::PermissionNotGiven)?;
         range_of(permission).ok_or(RequestError::InvalidAuthManagement)?;
@@ -192,7 +194,7 @@ impl Auth {
         match granted.iter_mut().find(|old| old.key == permission.key) {
             Some(old) if old.range_end == permission.range_end => old.perm_type = permission.perm_type,
             _ => {
-                // Copies, because the request's bytes keep a whole batch of entries in memory.
+                // Copy the keys, because the request's bytes would keep a whole batch of entries in memory.
                 let key = Bytes::copy_from_slice(&permission.key);
                 let range_end = Bytes::copy_from_slice(&permission.range_end);
                 let at = granted.partition_point(|old| old.key <= key);

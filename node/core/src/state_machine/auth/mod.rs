@@ -1,7 +1,7 @@
-//! Users, roles and their permissions.
+//! Users, roles and their permissions (RBAC).
 //!
-//! `changes.rs` changes them, `permit.rs` decides who may do what, and `rows.rs` has their rows in etcd's backend. A log
-//! may be applied by members of etcd, too, so every rule is etcd's.
+//! `changes.rs` changes them, `permit.rs` decides who may do what, and `rows.rs` converts them to and from rows of
+//! etcd's backend. etcd members may apply the same log, so every rule is the same as etcd's.
 //!
 //! Invariants:
 //! - While authentication is enabled, the user `root` exists and has the role `root`.
@@ -32,13 +32,15 @@ const FIRST_REVISION: u64 = 1;
 
 #[derive(Debug, Clone, Default)]
 pub struct Auth {
-    /// `None` if the backend has no such row. It gets none until the value changes, so that its hash stays the same.
+    /// Whether authentication is enabled. `None` if the backend has no such row. The row is not created until the value
+    /// changes, so that the backend's hash stays the same.
     enabled: Option<bool>,
-    /// Counts the changes. `None` as above.
+    /// The auth revision, which counts the changes. `None` if the backend has no such row, as for `enabled`.
     revision: Option<u64>,
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<Role>>,
-    /// Log-ins before this revision are void: authentication was disabled since, or a snapshot does not tell what has changed.
+    /// Log-ins before this revision are invalid, because authentication has been disabled since, or because a snapshot
+    /// does not show what has changed.
     logins_since: u64,
 }
 
@@ -60,10 +62,10 @@ struct Role {
     writable: Ranges,
 }
 
-/// A user has logged in, and gets a simple token. Every member learns of it from the log.
+/// A log-in that gives a user a simple token. Every member learns of it from the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Login {
-    /// Of the entry.
+    /// The index of the log-in's entry.
     pub index: Index,
     pub user: String,
     /// The random part of the token.
@@ -105,9 +107,9 @@ impl Auth {
         self.revision() > FIRST_REVISION
     }
 
-    /// The caller of what a member does by itself.
+    /// The identity under which a member proposes commands of its own.
     pub fn root(&self) -> Caller {
-        // Authentication may be enabled before the entry is applied.
+        // Name root even while authentication is off, because it may be enabled before the entry is applied.
         if self.is_used() {
             Caller { user: ROOT.to_owned(), auth_revision: self.revision() }
         } else {
@@ -125,12 +127,12 @@ impl Auth {
         }
     }
 
-    /// Whether a password that was right at this revision still is.
+    /// Whether a password that was correct at this auth revision is still correct.
     pub fn accepts_login(&self, user: &str, auth_revision: u64) -> bool {
         self.users.get(user).is_some_and(|user| auth_revision >= user.password_since.max(self.logins_since))
     }
 
-    /// The member that proposed the entry has checked the password.
+    /// Applies a log-in. The member that proposed the entry has already checked the password.
     pub(super) fn log_in(&self, index: Index, user: String, secret: String) -> Result<Login, RequestError> {
         match self.password_of(&user) {
             Ok(_) => Ok(Login { index, user, secret, auth_revision: self.revision() }),
@@ -139,7 +141,8 @@ impl Auth {
         }
     }
 
-    /// In ascending order. From one border up to the next, all keys may be written by the same users.
+    /// The bounds of all writable ranges, in ascending order. The same users may write all keys from one bound up to
+    /// the next.
     pub(crate) fn write_borders(&self) -> Vec<&[u8]> {
         let mut borders: Vec<_> = self.roles.values().flat_map(|role| role.writable.borders()).collect();
         borders.sort_unstable();

@@ -1,4 +1,5 @@
-//! Decides whether a caller may do something. No other code does.
+//! Checks permissions. No other code decides whether a caller may do something. The rules follow etcd's
+//! `server/etcdserver/apply/apply_auth.go`, and `isOpPermitted` in `server/auth/store.go`.
 use std::ops::Bound::{Included, Unbounded};
 
 use super::{Auth, Caller, ROOT, Role, User, ranges::End};
@@ -14,23 +15,23 @@ use crate::{
 /// What a caller wants to do.
 #[derive(Debug, Clone, Copy)]
 pub enum Action<'a> {
-    /// To have a command written to the log.
+    /// Write a command to the log.
     Propose(&'a Command),
-    /// To have a command of the log take effect. Members propose some commands by themselves, such as compactions. These have no
-    /// caller, so only their proposal is checked.
+    /// Have a command in the log take effect. Members propose some commands by themselves, such as compactions. Those
+    /// have no caller, so they are checked only when they are proposed.
     Apply(&'a Command),
-    /// To read or watch a range.
+    /// Read or watch a range.
     Read(&'a KeyRange),
-    /// A transaction that needs no entry in the log.
+    /// Run a read-only transaction, which needs no entry in the log.
     Txn(&'a Txn),
-    /// To learn these keys of a lease.
+    /// See these keys of a lease.
     ReadKeys(&'a [&'a [u8]]),
     RenewLease(LeaseId),
-    /// This takes long if there are many leases.
+    /// List all leases. The check takes long if there are many.
     ListLeases,
     ReadUser(&'a str),
     ReadRole(&'a str),
-    /// To learn the state of a member, the members, or the alarms.
+    /// See the state of a member, the list of members, or the alarms.
     Inspect,
     /// Any other action that needs the role `root`.
     Administer,
@@ -42,13 +43,13 @@ enum Right {
     Write,
 }
 
-/// Searches in a role that take as long as joining one permission with the others.
+/// Merging one permission with the others takes as long as this many searches in a role.
 const SEARCHES_PER_PERMISSION: usize = 8;
 
 type Decision = Result<(), RequestError>;
 
 impl Auth {
-    /// `leases` tells which keys are attached to a lease.
+    /// Decides whether the caller may take this action. `leases` tells which keys are attached to each lease.
     pub fn permit(&self, leases: &Leases, caller: &Caller, action: Action<'_>) -> Decision {
         if !self.is_enabled() {
             return Ok(());
@@ -70,10 +71,11 @@ struct Case<'a> {
     auth: &'a Auth,
     leases: &'a Leases,
     caller: &'a Caller,
-    /// `None` if the caller's user does not exist.
+    /// The caller's user, or `None` if it does not exist.
     user: Option<&'a User>,
     is_root: bool,
-    /// The permissions of all its roles, if it has only one role, or it was worth the time to join them.
+    /// The permissions of all the user's roles in one. It is set if the user has only one role, or if merging the roles
+    /// was worth the time.
     joined: Option<&'a Role>,
 }
 
@@ -99,7 +101,7 @@ impl Case<'_> {
         }
     }
 
-    /// What a proposal needs in addition to [`Case::apply`].
+    /// Checks the permissions that a proposal needs in addition to those of [`Case::apply`].
     fn propose(&self, command: &Command) -> Decision {
         use Command::*;
         match command {
@@ -124,19 +126,19 @@ impl Case<'_> {
         }
     }
 
-    /// Both branches count, whichever runs.
+    /// Checks a transaction. The caller needs permission for both branches, whichever one runs.
     fn txn(&self, txn: &Txn) -> Decision {
         let joined = self.join_roles(txn);
         let case = Case { joined: joined.as_ref().or(self.joined), ..*self };
         let mut leases = Vec::new();
         case.keys_of_txn(txn, &mut leases)?;
-        // A lease takes long to check, and each put may name it.
+        // Check each lease only once, because the check takes long and every put may name the same lease.
         leases.sort_unstable();
         leases.dedup();
         leases.into_iter().try_for_each(|id| case.write_lease(id))
     }
 
-    /// `None` if a search in each role for each operation is faster.
+    /// Merges the user's roles into one. Returns `None` if searching each role for each operation is faster.
     fn join_roles(&self, txn: &Txn) -> Option<Role> {
         let user = self.user.filter(|user| user.row.roles.len() > 1)?;
         let lists = || self.roles_of(user).map(|role| &role.row.key_permission);
@@ -149,13 +151,13 @@ impl Case<'_> {
         user.row.roles.iter().filter_map(|name| self.auth.roles.get(name.as_str())).map(|role| &**role)
     }
 
-    /// Also collects the leases that the puts name.
+    /// Checks the keys of a transaction, and collects the leases that its puts name.
     fn keys_of_txn(&self, txn: &Txn, leases: &mut Vec<LeaseId>) -> Decision {
         txn.compare.iter().try_for_each(|compare| self.range(Right::Read, &compare.range))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
             Op::Put(put) => {
-                // Proposals are mostly checked without leases.
+                // Proposals are usually checked against an empty set of leases, so there is nothing to collect.
                 if put.lease != LeaseId(0) && !self.leases.is_empty() {
                     leases.push(put.lease);
                 }
@@ -168,7 +170,7 @@ impl Case<'_> {
 
     fn put(&self, put: &Put) -> Decision {
         self.key_of_put(put)?;
-        // Otherwise the caller could attach a key that keeps the owner of the lease from renewing it.
+        // Check the lease too. Otherwise the caller could attach a key that keeps the lease's owner from renewing it.
         self.write_lease(put.lease)
     }
 
@@ -186,7 +188,8 @@ impl Case<'_> {
         self.leases.get(id).map_or(Ok(()), |lease| self.keys_of(Right::Write, lease))
     }
 
-    /// Looks at one key of the lease in each permitted range, because there may be very many.
+    /// Checks that the caller has this permission on all keys of the lease. It looks at only one key in each permitted
+    /// range, because a lease may have very many.
     fn keys_of(&self, right: Right, lease: &Lease) -> Decision {
         let mut next = lease.keys.get_min().filter(|_| self.root().is_err());
         while let Some(key) = next {
@@ -203,7 +206,8 @@ impl Case<'_> {
         self.permitted_from(right, key).map(drop)
     }
 
-    /// Several roles may cover the range together. A range without keys needs the right to its start.
+    /// Checks a permission on a range, which several roles may cover together. An empty range needs the permission on
+    /// its start key.
     fn range(&self, right: Right, range: &KeyRange) -> Decision {
         let mut from = &range.start;
         loop {
@@ -215,7 +219,8 @@ impl Case<'_> {
         }
     }
 
-    /// The caller has the right to all keys from this one to the returned end.
+    /// Returns the end of the permitted range around `key`: the caller has the permission on all keys from `key` up to
+    /// there.
     fn permitted_from(&self, right: Right, key: &[u8]) -> Result<&End, RequestError> {
         match self.user {
             _ if self.caller.auth_revision == 0 => Err(RequestError::UserEmpty),

@@ -1,4 +1,4 @@
-//! The keys that a role may read, or write.
+//! The keys that a role may read, or write. etcd's counterpart is `server/auth/range_perm_cache.go`.
 use bytes::Bytes;
 
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     proto::authpb::Permission,
 };
 
-/// The first key after a range. The order is that of the keys.
+/// The end of a range: the first key after it. Ends are ordered like keys.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     Before(Bytes),

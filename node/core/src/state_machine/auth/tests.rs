@@ -1,4 +1,4 @@
-//! `tests/etcd/random` compares the rules with etcd's. These tests are about what it cannot see.
+//! Tests of what `tests/etcd/random` cannot see when it compares the rules with etcd's.
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 
@@ -82,7 +82,8 @@ fn a_hash_that_is_not_base64_changes_nothing() {
     assert_eq!((auth.password_of("ann"), auth.revision()), (Ok("hash".into()), revision));
 }
 
-/// Up to two of the bytes 0, 1 and 2. So ranges often touch, and a key is often the next one after another.
+/// Generates a key of up to two bytes, each 0, 1 or 2. So ranges often touch, and one key often directly follows
+/// another.
 fn key(len_min: usize) -> impl Strategy<Value = Bytes> {
     vec(0..3u8, len_min..=2).prop_map(Bytes::from)
 }

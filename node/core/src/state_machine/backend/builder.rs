@@ -71,7 +71,8 @@ impl Builder {
         })
     }
 
-    /// The revision at which a running member wrote this file, if it did. Only that member's log had what followed.
+    /// The revision at which a running member wrote this file, if one did. Later writes existed only in that member's
+    /// log.
     pub fn written_while_running(&self) -> Option<Revision> {
         self.running
     }
@@ -88,7 +89,8 @@ impl Builder {
         let index = self.index.or(is_new.then_some(Index(0)));
         let reason = "entries were applied, but the row consistent_index is missing";
         let index = index.ok_or_else(|| BackendError::Bucket { bucket: META, reason: reason.into() })?;
-        // etcd 3.5 may leave both rows. A snapshot's configuration decides which one counts.
+        // etcd 3.5 may list a member both as present and as removed. The snapshot's configuration later decides which
+        // is true.
         let removed = &self.removed - &self.members.iter().map(|member| member.id).collect();
         let membership = Membership::restore(self.members, removed)
             .map_err(|error| BackendError::Bucket { bucket: MEMBERS, reason: error.to_string() })?;
@@ -169,7 +171,7 @@ impl Builder {
                 self.digest = Some((Index(number(index)?), Digest(number(digest)?)));
             }
             RUNNING => self.running = Some(Revision(number(value)? as i64)),
-            // These rows follow from the others.
+            // These rows are ignored, because they can be derived from the others.
             CONF_STATE | STORAGE_VERSION => {}
             _ => return self.keep_unused(META, key, value),
         }

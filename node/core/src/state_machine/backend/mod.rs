@@ -1,4 +1,5 @@
-//! Converts the state machine to the rows of etcd's backend, in ten buckets, and back.
+//! Converts the state machine to the rows of etcd's backend, in ten buckets, and back. etcd defines them in
+//! `server/storage/schema`.
 //!
 //! | bucket | key | value |
 //! |---|---|---|
@@ -13,19 +14,20 @@
 //! | `cluster` | `downgrade` | JSON: whether a downgrade is going on, and to which version |
 //! | `meta` | `consistent_index`, `term` | u64 BE: index and term of the last applied entry |
 //! | `meta` | `confState` | JSON of a `ConfState` |
-//! | `meta` | `scheduledCompactRev`, `finishedCompactRev` | a row key of the bucket `key`: the last compaction, and the last one of which all obsolete rows were removed |
+//! | `meta` | `scheduledCompactRev` | the last compaction, as a row key of the bucket `key` |
+//! | `meta` | `finishedCompactRev` | the last compaction whose obsolete rows were all removed, in the same form |
 //! | `meta` | `storageVersion` | text, from 3.6 on |
 //! | `meta` | `detcdDigest` | u64 BE: an index; u64 BE: the digest after it |
 //! | `meta` | `detcdRunning` | i64 BE: the last revision; only in the checkpoints of a member that keeps running |
 //!
-//! etcd does not know the last two rows. It ignores them and keeps them unchanged while it applies further entries. So the digest is
-//! valid only if its index equals `consistent_index`, and `detcdRunning` only if no key was written after its revision. The digest is
-//! written only if it covers the whole history.
+//! etcd does not know the last two rows. It ignores them and keeps them unchanged while it applies further entries. So
+//! the digest is valid only if its index equals `consistent_index`, and `detcdRunning` only if no key was written after
+//! its revision. The digest is written only if it covers the whole history.
 //!
 //! Unknown rows in `auth`, `cluster` and `meta` stay in the state machine and are written back unchanged.
 //!
-//! Who the members are is decided by the snapshot file and the log, see `replica/members_at_start.rs`. etcd 3.5 does not keep the rows of
-//! `members` and `members_removed` right. `confState` is not read back.
+//! The snapshot file and the log decide who the members are (see `replica/members_at_start.rs`), because etcd 3.5 does
+//! not keep the rows of `members` and `members_removed` up to date. `confState` is not read back.
 mod builder;
 mod status;
 mod view;

@@ -1,4 +1,5 @@
-//! The answers of `snapshot status`, computed from the rows of a backend while they are read.
+//! The answers of `snapshot status`, computed from the rows of a backend while they are read. etcd's counterpart is
+//! `Status` in `etcdutl/snapshot/v3_snapshot.go`.
 use std::collections::BTreeSet;
 
 use super::{BackendError, KEY, META, STORAGE_VERSION};

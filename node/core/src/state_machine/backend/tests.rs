@@ -140,7 +140,7 @@ fn visible(store: &Store, record: &Record) -> Record {
     Record::new(&Fields { previous, ..record.fields() })
 }
 
-/// Removes what compactions made obsolete. They may have been two.
+/// Removes what compactions made obsolete. Two of them may be pending.
 fn clean(store: &mut Store) {
     (0..2).for_each(|_| store.remove_obsolete(usize::MAX));
 }

@@ -90,7 +90,8 @@ impl View {
         View { state_machine, rows }
     }
 
-    /// For a member that keeps running: only its log has what follows. So a copy of this file alone is no backup, and says so.
+    /// The rows for a checkpoint of a member that keeps running. Later writes exist only in its log, so a copy of this
+    /// file alone is not a backup, and a row marks it as such.
     pub fn of_running_member(state_machine: StateMachine) -> View {
         let (revision, term) = (state_machine.store.revision(), state_machine.applied_term());
         let mut view = View::new(state_machine);
@@ -102,7 +103,8 @@ impl View {
         view
     }
 
-    /// The hash that etcd calls `Hash`: the CRC-32C over all rows, but those that say how far the log was applied.
+    /// The hash that etcd calls `Hash` (`server/storage/backend/backend.go`): the CRC-32C over all rows except those
+    /// that say how far the log was applied.
     pub fn hash(&self) -> u32 {
         use crate::format::bbolt::{Row as _, Source as _};
         let mut value = Vec::new();

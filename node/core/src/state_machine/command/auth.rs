@@ -2,7 +2,7 @@
 use super::{Command, CommandError};
 use crate::proto::etcdserverpb as pb;
 
-/// The requests are those of clients, but they have the hash of a password in its place.
+/// A change of users or roles. It holds the client's request, with any password replaced by its hash.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AuthChange {
     Enable,
@@ -19,7 +19,7 @@ pub enum AuthChange {
 }
 
 impl AuthChange {
-    /// The size of its request.
+    /// The size of the request, in bytes.
     pub(super) fn bytes(&self) -> usize {
         use prost::Message as _;
         match self {
@@ -33,7 +33,7 @@ impl AuthChange {
         }
     }
 
-    /// The name of the user or role whose row it changes.
+    /// The name of the user or role whose row is changed.
     pub fn subject(&self) -> &str {
         match self {
             AuthChange::Enable | AuthChange::Disable => "",
@@ -66,7 +66,7 @@ pub fn encode(change: AuthChange, into: &mut pb::InternalRaftRequest) {
     }
 }
 
-/// Takes the command out of the request. `None` if it is about something else, or only reads.
+/// Takes an auth command out of the request. Returns `None` if the request is about something else, or only reads.
 pub fn take(from: &mut pb::InternalRaftRequest) -> Result<Option<Command>, CommandError> {
     if let Some(request) = from.authenticate.take() {
         return Ok(Some(Command::LogIn { user: request.name, secret: request.simple_token }));

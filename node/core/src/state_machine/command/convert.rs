@@ -10,7 +10,8 @@ use crate::{
     types::{LeaseId, MemberId, Revision},
 };
 
-/// Written for a field or a relation of a compare that this version does not know. etcd has no such number.
+/// The number that is written for a compare's target or relation that this version does not know. etcd does not use
+/// this number.
 const UNKNOWN: i32 = 99;
 
 impl From<pb::PutRequest> for Put {
@@ -154,7 +155,7 @@ impl TryFrom<pb::RequestOp> for Op {
 }
 
 impl From<pb::Compare> for Compare {
-    /// A value of another type than the target's counts as 0 or as empty, as in etcd.
+    /// An operand whose type does not match the target counts as 0 or as empty, as in etcd.
     fn from(compare: pb::Compare) -> Compare {
         use pb::compare::{CompareResult, CompareTarget, TargetUnion as Union};
         let target = match (CompareTarget::try_from(compare.target), compare.target_union) {
@@ -229,7 +230,7 @@ impl Compare {
 }
 
 impl From<pb::AlarmRequest> for Command {
-    /// To list the alarms has no effect on the state machine.
+    /// Converts an alarm request. Listing the alarms has no effect on the state machine.
     fn from(request: pb::AlarmRequest) -> Command {
         let alarm = Alarm { kind: AlarmKind(request.alarm), member: MemberId(request.member_id) };
         match AlarmAction::try_from(request.action) {

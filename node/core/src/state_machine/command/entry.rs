@@ -1,7 +1,8 @@
 //! Entries of the log that have a command: etcd's `InternalRaftRequest`.
 //!
-//! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule: an entry is an
-//! `InternalRaftRequest`, and otherwise a request of the old v2 API. Of these, only those about the members and the cluster version change anything here.
+//! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule
+//! (`applyEntryNormal` in `server/etcdserver/server.go`): an entry is an `InternalRaftRequest`, and otherwise a request
+//! of the old v2 API. Of these, only those about the members and the cluster version change anything here.
 use bytes::Bytes;
 use prost::Message;
 
@@ -19,10 +20,10 @@ use crate::{
     types::{LeaseId, MemberId, RequestId, Revision},
 };
 
-/// A header takes about so many bytes, unless it names a user.
+/// The approximate size of a header that names no user, in bytes.
 const HEADER_BYTES: usize = 24;
 
-/// The user who sent a request. While authentication is off, requests have no user: the default.
+/// The user who sent a request. While authentication is off, requests have no user, and this is the default value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Caller {
     pub user: String,
@@ -35,7 +36,7 @@ image!(Caller { user, auth_revision });
 /// What an entry has beside its command.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Header {
-    /// 0 if the entry belongs to no request.
+    /// The id of the request, or 0 if the entry belongs to none.
     pub request: RequestId,
     pub caller: Caller,
 }
@@ -56,7 +57,7 @@ impl From<pb::RequestHeader> for Header {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedCommand {
     pub header: Header,
-    /// An error if every member rejects the command. It then has no effect.
+    /// The command, or the error with which every member rejects it. A rejected command has no effect.
     pub command: Result<Command, RequestError>,
 }
 
@@ -67,7 +68,7 @@ pub struct EncodedCommand(Vec<u8>);
 image_by!(for EncodedCommand, |command, out| out.command(&command.0), |bytes| Ok(EncodedCommand(bytes.bytes()?.into())));
 
 impl LoggedCommand {
-    /// The leases that it grants, revokes or checkpoints.
+    /// The leases that the command grants, revokes or checkpoints.
     pub fn leases(&self) -> Vec<LeaseId> {
         self.command.as_ref().map_or_else(|_| Vec::new(), Command::leases)
     }
@@ -76,7 +77,7 @@ impl LoggedCommand {
     /// stop.
     pub fn decode(data: Bytes) -> Result<LoggedCommand, CommandError> {
         if data.is_empty() {
-            // The first entry of a new leader.
+            // An empty entry is the first entry of a new leader.
             return Ok(LoggedCommand { header: Header::default(), command: Ok(Command::Nothing) });
         }
         if let Some((txn, header)) = plain_txn::split_entry(&data)
@@ -107,15 +108,16 @@ impl LoggedCommand {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargeTxn {
     pub header: Header,
-    /// See [`Txn::operations`].
+    /// The number of operations: see [`Txn::operations`].
     pub operations: usize,
     encoded: Bytes,
 }
 
 impl LargeTxn {
-    /// `None` for any other entry. This takes a small part of the time of decoding it.
+    /// Recognises an entry with a large transaction, and returns `None` for any other. This takes a fraction of the
+    /// time of decoding it.
     pub fn of(data: &Bytes) -> Option<LargeTxn> {
-        // An operation has several bytes.
+        // Each operation takes several bytes, so a shorter entry cannot have enough of them.
         let (encoded, header) = (data.len() > STEP_WORK_MAX).then(|| plain_txn::split_entry(data))??;
         let operations = plain_txn::count_operations(&encoded, usize::MAX)?;
         (operations > STEP_WORK_MAX).then(|| LargeTxn { header: header.into(), operations, encoded })
@@ -127,7 +129,8 @@ impl LargeTxn {
     }
 }
 
-/// The fields of an entry that begin and end a lease. To decode them takes no time, however large other fields are.
+/// The fields of an entry that grant or revoke a lease. Decoding only these is fast, however large the other fields
+/// are.
 #[derive(Clone, PartialEq, Message)]
 pub struct LeaseFields {
     #[prost(message, optional, tag = "8")]
@@ -197,7 +200,7 @@ impl Command {
 }
 
 impl EncodedCommand {
-    /// The data of the entry. etcd writes the header last, too.
+    /// Appends the header and returns the data of the entry. etcd also writes the header last.
     pub fn with_header(mut self, Header { request, caller }: Header) -> Bytes {
         let Caller { user: username, auth_revision } = caller;
         wire::put_message(
@@ -208,7 +211,7 @@ impl EncodedCommand {
         self.0.into()
     }
 
-    /// The command again.
+    /// Decodes the command that was encoded.
     pub fn decode(&self) -> Command {
         let logged = LoggedCommand::decode(Bytes::copy_from_slice(&self.0)).expect("this version encoded it");
         logged.command.expect("only valid commands are encoded")
@@ -265,8 +268,9 @@ fn command_of(mut request: pb::InternalRaftRequest) -> Result<Result<Command, Re
     }))
 }
 
-/// etcd up to 3.5 replicates a member's attributes and the cluster's version as writes to its v2 store. There are also linearizable reads,
-/// one for each `GET /health` in etcd 3.4, and the times at which keys of the v2 store expire.
+/// Converts a request of the v2 API. etcd up to 3.5 replicates a member's attributes and the cluster version as writes
+/// to its v2 store. The log may also hold linearizable reads (etcd 3.4 makes one for each `GET /health`) and entries
+/// that expire keys of the v2 store.
 fn command_of_v2(request: &pb::Request) -> Result<Command, CommandError> {
     if ["QGET", "SYNC"].contains(&request.method()) {
         return Ok(Command::Nothing);
@@ -311,7 +315,7 @@ mod tests {
         let header = Header { request: RequestId(u64::MAX), caller };
         let data = command.clone().encode().with_header(header.clone());
         assert_eq!(LoggedCommand::decode(data.clone()), Ok(LoggedCommand { header, command: Ok(command) }));
-        // It is what a member of etcd would have written.
+        // The bytes are the same as an etcd member would have written.
         assert_eq!(data, pb::InternalRaftRequest::decode(data.clone()).unwrap().encode_to_vec());
     }
 

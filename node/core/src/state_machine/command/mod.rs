@@ -1,4 +1,5 @@
-//! The replicated commands. `entry.rs` has their place in an entry of the log, and `convert.rs` their protobuf messages.
+//! The replicated commands. `entry.rs` encodes them as log entries, and `convert.rs` converts them to and from protobuf
+//! messages.
 mod auth;
 mod convert;
 mod entry;
@@ -28,17 +29,17 @@ pub struct Put {
 }
 
 impl Put {
-    /// The size of its key and value.
+    /// The size of the put's key and value.
     fn bytes(&self) -> usize {
         self.key.len() + self.value.len()
     }
 
-    /// Whether it needs the key's present value or lease.
+    /// Whether the put keeps the key's current value or lease.
     pub fn keeps_something(&self) -> bool {
         self.ignore_value || self.ignore_lease
     }
 
-    /// Whether it needs nothing of the stored key, neither to write nor for its result.
+    /// Whether the put needs nothing from the stored key, either for the write or for its result.
     pub fn is_blind(&self) -> bool {
         !self.previous && !self.keeps_something()
     }
@@ -61,7 +62,7 @@ pub struct Delete {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Boxed, because it would make every operation nearly twice as large.
+    /// The range is boxed, because it would otherwise make every operation nearly twice as large.
     Range(Box<Range>),
     Put(Put),
     Delete(Delete),
@@ -87,7 +88,7 @@ pub enum Target {
     Lease(i64),
     /// This compare fails for a key that does not exist.
     Value(Bytes),
-    /// A field that this version does not know. It equals everything, as in etcd.
+    /// A field that this version does not know. It compares as equal to everything, as in etcd.
     Unknown,
 }
 
@@ -99,7 +100,7 @@ pub struct Compare {
 }
 
 impl Compare {
-    /// Whether it may concern several keys.
+    /// Whether the compare may cover several keys.
     pub fn is_of_range(&self) -> bool {
         self.range.end != RangeEnd::Single && !self.range.is_empty()
     }
@@ -113,7 +114,7 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// Whether it reads a range, in either branch or in a nested transaction.
+    /// Whether the transaction reads a range, in either branch or in a nested transaction.
     pub fn has_range(&self) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             Op::Range(_) => true,
@@ -163,7 +164,7 @@ impl Txn {
         }
     }
 
-    /// Whether it has such a put, in either branch or in a nested transaction.
+    /// Whether any put satisfies `is_such`, in either branch or in a nested transaction.
     pub fn any_put(&self, is_such: fn(&Put) -> bool) -> bool {
         self.success.iter().chain(&self.failure).any(|op| match op {
             Op::Put(put) => is_such(put),
@@ -191,7 +192,7 @@ pub enum Command {
     LeaseRevoke {
         id: LeaseId,
     },
-    /// Leases, and how many seconds each had left when the leader proposed this. 0 means its whole time to live.
+    /// Leases, and how many seconds each had left when the leader proposed this. 0 means the full TTL.
     LeaseCheckpoint {
         remaining: Vec<(LeaseId, i64)>,
     },
@@ -208,7 +209,7 @@ pub enum Command {
         version: String,
     },
     Auth(AuthChange),
-    /// Gives a user a simple token, of which this is the random part.
+    /// Gives a user a simple token. `secret` is the token's random part.
     LogIn {
         user: String,
         secret: String,
@@ -218,7 +219,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// The size of the keys and values that it names.
+    /// The size of the keys and values in the command.
     pub fn bytes(&self) -> usize {
         match self {
             Command::Put(put) => put.bytes(),
@@ -229,12 +230,12 @@ impl Command {
         }
     }
 
-    /// See [`Txn::operations`].
+    /// The number of operations: see [`Txn::operations`].
     pub fn operations(&self) -> usize {
         if let Command::Txn(txn) = self { txn.operations() } else { 1 }
     }
 
-    /// The leases that it grants, revokes or checkpoints.
+    /// The leases that the command grants, revokes or checkpoints.
     pub fn leases(&self) -> Vec<LeaseId> {
         match self {
             Command::LeaseGrant { id, .. } | Command::LeaseRevoke { id } => vec![*id],
@@ -243,7 +244,7 @@ impl Command {
         }
     }
 
-    /// Whether it may write new data.
+    /// Whether the command may write new data.
     pub fn adds_data(&self) -> bool {
         match self {
             Command::Put(_) | Command::LeaseGrant { .. } => true,
@@ -252,7 +253,8 @@ impl Command {
         }
     }
 
-    /// Whether it is a client's request about keys or leases, which the alarm CORRUPT refuses.
+    /// Whether this is a client's request about keys or leases. Such requests are refused while the alarm CORRUPT is
+    /// raised.
     pub fn uses_store(&self) -> bool {
         use Command::*;
         matches!(self, Put(_) | Range(_) | Delete(_) | Txn(_) | Compact { .. } | LeaseGrant { .. } | LeaseRevoke { .. })

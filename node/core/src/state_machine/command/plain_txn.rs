@@ -1,9 +1,10 @@
 //! Reads an encoded transaction without building its protobuf message first.
 //!
-//! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded. The message would take
-//! twice the memory, and most of the time.
+//! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded. The
+//! message would take twice the memory, and most of the time.
 //!
-//! Only the plain form is read, which members of etcd and detcd write. For anything else the result is `None`, and prost decides.
+//! This module reads only the plain form: the encoding that etcd and detcd members write. For anything else it returns
+//! `None`, and the caller falls back to prost.
 use bytes::Bytes;
 use prost::Message;
 
@@ -21,9 +22,9 @@ use crate::{
     types::LeaseId,
 };
 
-/// In each operation, the fields from this one on are numbers.
+/// The number of the first numeric field. In each operation, all fields from this one on are numbers.
 const FIRST_NUMBER: u32 = pb::RangeRequest::LIMIT;
-/// The fields of `RangeRequest` after its key and the end of its range. No other operation has as many.
+/// The number of fields in `RangeRequest` after the key and the range end. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
 
 /// The encoded transaction of an entry, and its header.
@@ -35,7 +36,7 @@ pub(super) fn split_entry(data: &Bytes) -> Option<(Bytes, pb::RequestHeader)> {
     Some((data.slice_ref(txn), header))
 }
 
-/// `None` if the form is not plain.
+/// Decodes a transaction. Returns `None` if it is not in the plain form.
 pub fn decode(txn: &Bytes) -> Option<Txn> {
     decode_part(txn, txn, TXN_DEPTH_MAX)
 }
@@ -65,12 +66,13 @@ fn decode_part(whole: &Bytes, mut message: &[u8], depth: usize) -> Option<Txn> {
     Some(txn)
 }
 
-/// [`Txn::operations`] of an encoded transaction. `None` if they are more than `max`, or the form is not plain. This needs no memory.
+/// Counts the [`Txn::operations`] of an encoded transaction without allocating. Returns `None` if there are more than
+/// `max`, or if it is not in the plain form.
 pub fn count_operations(txn: &[u8], max: usize) -> Option<usize> {
     Some(max - count_down(txn, TXN_DEPTH_MAX, max)?)
 }
 
-/// Subtracts the operations from `left`.
+/// Subtracts the number of operations in `message` from `left`.
 fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize> {
     let depth = depth.checked_sub(1)?;
     while !message.is_empty() {
@@ -87,7 +89,8 @@ fn count_down(mut message: &[u8], depth: usize, mut left: usize) -> Option<usize
     Some(left)
 }
 
-/// Whether an encoded transaction has nothing but compares and ranges. An unknown field may hide a write, so it counts as one.
+/// Whether an encoded transaction has nothing but compares and ranges. An unknown field may hide a write, so it counts
+/// as one.
 pub fn has_only_ranges(mut txn: &[u8]) -> bool {
     while !txn.is_empty() {
         match wire::take_delimited(&mut txn) {
@@ -108,7 +111,7 @@ struct Flat<'a> {
 }
 
 impl<'a> Flat<'a> {
-    /// `None` also for an operation that members reject.
+    /// Reads an operation. Returns `None` if it is not in the plain form, or if members would reject it.
     #[inline(always)]
     fn read(&mut self, kind: u32, mut message: &'a [u8]) -> Option<&Self> {
         let numbers = match kind {
@@ -181,7 +184,7 @@ struct FlatCompare<'a> {
     target: u64,
     key: &'a [u8],
     range_end: &'a [u8],
-    /// The field that has the operand. It is in one of the next two.
+    /// The number of the field that held the operand. The operand itself is in `number` or `value`.
     operand_field: u32,
     number: u64,
     value: &'a [u8],
@@ -238,7 +241,7 @@ impl<'a> FlatCompare<'a> {
     }
 }
 
-/// Most second keys and values are empty, and then need no call.
+/// Returns `part` as a slice of `whole`. Most range ends and values are empty, and need no slice.
 #[inline(always)]
 fn part_of(whole: &Bytes, part: &[u8]) -> Bytes {
     if part.is_empty() { Bytes::new() } else { whole.slice_ref(part) }
@@ -338,7 +341,7 @@ mod tests {
             let txn = Txn::try_from(request).unwrap();
             let count = txn.operations();
             prop_assert_eq!(has_only_ranges(&bytes), reads_only(&txn));
-            // Field 9 is unknown, and has the number 1.
+            // Field 9 is unknown, and has the value 1.
             prop_assert!(!has_only_ranges(&[&[9 << 3, 1], &bytes[..]].concat()));
             prop_assert_eq!(decode(&bytes), Some(txn));
             prop_assert_eq!(count_operations(&bytes, count), Some(count));

@@ -1,6 +1,7 @@
-//! What the batches of keys so far have in one field: enough to decide a compare of all keys from any batch on.
+//! A column summarises one field of the keys that have been read so far, batch by batch. The summary is enough to
+//! decide a compare over all keys from any batch on.
 //!
-//! The number of a batch is that of the records before it.
+//! A batch is identified by the number of records before it.
 use std::{cmp::Ordering, mem::replace};
 
 use crate::{
@@ -59,9 +60,10 @@ impl Operand for Value<'_> {
 }
 
 pub struct Column<T> {
-    /// Each batch whose least value is below those of all later ones, with that value. The last batch is always one of them.
+    /// The candidates for the minimum: each batch whose smallest value is below those of all later batches, with that
+    /// value. The last batch is always one of them.
     least: Vec<(u32, T)>,
-    /// The same for the greatest value.
+    /// Like `least`, but for the greatest value.
     greatest: Vec<(u32, T)>,
     unwanted: Unwanted<T>,
     /// The number of records in all batches.
@@ -69,12 +71,13 @@ pub struct Column<T> {
 }
 
 impl<T: Operand> Column<T> {
-    /// `unwanted` are the operands from which a compare wants all keys to differ.
+    /// Creates a column. `unwanted` holds the operands of the "not equal" compares.
     pub fn new(unwanted: Vec<T>) -> Column<T> {
         Column { least: Vec::new(), greatest: Vec::new(), unwanted: Unwanted::new(unwanted), taken: 0 }
     }
 
-    /// Takes the records that it lacks as one batch. There are `read` of them so far, and `recent` are the last.
+    /// Adds the records that the column has not seen yet, as one batch. `read` is the number of records so far, and
+    /// `recent` holds the last of them.
     pub fn catch_up<R>(&mut self, read: u32, recent: &[R], field: impl Fn(&R) -> T) {
         let batch = replace(&mut self.taken, read);
         let mut values = recent[recent.len() - (read - batch) as usize..].iter().map(field);
@@ -97,7 +100,7 @@ impl<T: Operand> Column<T> {
         self.greatest.push((batch, greatest));
     }
 
-    /// Whether all keys from this batch on, which must exist, have the relation to the operand.
+    /// Whether all keys from this batch on have the relation to the operand. The batch must exist.
     pub fn all_have(&self, relation: Relation, operand: T, first_batch: u32) -> bool {
         let of = |extremes: &[(u32, T)]| extremes[extremes.partition_point(|(batch, _)| *batch < first_batch)].1;
         match relation {
@@ -110,13 +113,14 @@ impl<T: Operand> Column<T> {
     }
 }
 
-/// A hash table whose buckets are sorted, because a client may choose operands that all fall into one.
+/// The operands of "not equal" compares, in a hash table. Its buckets are sorted, because a client may choose operands
+/// that all fall into one bucket.
 struct Unwanted<T> {
-    /// Each with the last batch that had it.
+    /// Each operand, with the last batch that contained it.
     operands: Vec<(T, Option<u32>)>,
-    /// Where each bucket starts among them, and where the last one ends.
+    /// The index in `operands` where each bucket starts, and where the last one ends.
     starts: Vec<u32>,
-    /// For each bucket, the [`mark`] of each of its operands. So most other values need no search.
+    /// For each bucket, the [`mark`] bits of its operands. They rule out most other values without a search.
     marks: Vec<u32>,
 }
 

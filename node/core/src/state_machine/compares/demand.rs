@@ -1,4 +1,4 @@
-//! What one compare demands of one key.
+//! What one compare demands of one key. The rules follow etcd's `compareKV` in `server/etcdserver/txn/txn.go`.
 use std::cmp::Ordering;
 
 use crate::{
@@ -18,7 +18,7 @@ pub enum Field {
 impl Field {
     pub const COUNT: usize = Field::Lease as usize + 1;
 
-    /// In the order of the variants.
+    /// The numeric fields of a record, in the order of the variants.
     pub fn all_of(fields: &Fields<'_>) -> [i64; Field::COUNT] {
         [fields.version, fields.created.0, fields.position.main, fields.lease.0]
     }
@@ -56,7 +56,7 @@ impl<'a> Demand<&'a [u8]> {
         }
     }
 
-    /// `None` is a key that does not exist.
+    /// Whether this record satisfies the compare. `None` stands for a key that does not exist.
     pub fn is_met_by(self, record: Option<&Record>) -> bool {
         match self {
             Demand::Number(field, relation, number) => {
@@ -69,7 +69,7 @@ impl<'a> Demand<&'a [u8]> {
     }
 }
 
-/// `order` is that of a key's field and the operand.
+/// Whether the relation holds, where `order` is the result of comparing a key's field with the operand.
 fn accepts(relation: Relation, order: Ordering) -> bool {
     match relation {
         Relation::Equal => order.is_eq(),

@@ -1,7 +1,7 @@
 //! Decides the compares of a transaction.
 //!
-//! Later entries wait for this, and a nested transaction may have 200,000 compares, or compare all keys thousands of times. So unless they
-//! are few, all are decided together, in the order of keys.
+//! Later entries wait for this, and a nested transaction may have 200,000 compares, or compare all keys thousands of
+//! times. So unless they are few, all are decided together, in the order of keys.
 mod column;
 mod demand;
 mod ranges;
@@ -15,12 +15,13 @@ use self::{
 use super::command::{Compare, Txn};
 use crate::mvcc::{KeyList, RangeEnd, Store};
 
-/// Up to so many compares are decided one by one, unless several are of ranges.
+/// Up to this many compares are decided one by one, unless several of them cover ranges.
 const SINGLY_MAX: usize = 32;
 
 pub(super) struct Compares<'a> {
     store: &'a Store,
-    /// The transactions with compares that were not asked for yet, each with its result. `None` if compares are decided one by one.
+    /// The remaining transactions that have compares, each with its precomputed result. `None` if compares are decided
+    /// one by one.
     decided: Option<vec::IntoIter<(&'a Txn, bool)>>,
 }
 
@@ -33,7 +34,8 @@ impl<'a> Compares<'a> {
         Compares { store, decided: are_many.then(|| decide_all(store, txn, count).into_iter()) }
     }
 
-    /// Whether all compares of this transaction hold, without those of nested ones. Ask in the order of [`Txn::for_each_txn`].
+    /// Whether all of this transaction's own compares hold, not counting nested ones. Calls must follow the order of
+    /// [`Txn::for_each_txn`].
     pub fn hold(&mut self, txn: &Txn) -> bool {
         match &mut self.decided {
             Some(decided) if !txn.compare.is_empty() => {
@@ -52,7 +54,7 @@ fn holds(store: &Store, compare: &Compare) -> bool {
     demand.is_met_by(records.next()) && records.all(|record| demand.is_met_by(Some(record)))
 }
 
-/// The transactions that have compares, and whether all of these hold.
+/// Returns each transaction that has compares, and whether all its compares hold.
 fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bool)> {
     let mut decided = Vec::new();
     let mut list = CompareList::with_capacity(count);
@@ -68,16 +70,17 @@ fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bo
 #[derive(Default)]
 struct CompareList {
     keys: KeyList,
-    /// One for each of `keys`.
+    /// The compare for each key in `keys`.
     of_keys: Vec<Case>,
     of_ranges: RangeCompares,
     values: KeyList,
-    /// Transactions that fail in any store.
+    /// The transactions with a compare that fails whatever the store holds.
     failed: Vec<u32>,
 }
 
 impl CompareList {
-    /// A list that grows touches twice the memory, and the kernel is slow to provide it.
+    /// Allocates the lists in advance, because a growing list touches twice the memory, and the kernel is slow to
+    /// provide it.
     fn with_capacity(compares: usize) -> CompareList {
         CompareList {
             of_keys: Vec::with_capacity(compares),
@@ -86,7 +89,7 @@ impl CompareList {
         }
     }
 
-    /// `txn` is any id of its transaction.
+    /// Adds a compare. `txn` is an id for its transaction, chosen by the caller.
     fn push(&mut self, txn: u32, compare: &Compare) {
         let demand = Demand::of(compare);
         let case = Case { demand: demand.map(|value| self.values.push(value)), txn };
@@ -125,7 +128,7 @@ mod tests {
     };
 
     const KEYS: u8 = 24;
-    /// Keys between two that clients compare. They fill several batches.
+    /// The number of filler keys between two keys that clients compare. They fill several batches.
     const FILLERS: u16 = 600;
 
     fn compare() -> impl Strategy<Value = Compare> {

@@ -1,7 +1,8 @@
-//! Decides many compares of ranges, and reads each key once for that.
+//! Decides many compares over ranges while reading each key only once.
 //!
-//! One pass goes from border to border of the ranges, and reads the keys between them. The column of each field takes them in batches, which end at
-//! the borders of that field's compares. At its end, a compare is decided by the batches since its start.
+//! A single pass visits the starts and ends of all ranges (the borders) in key order, and reads the keys between them.
+//! Each field has a column, which takes these keys in batches. A batch ends at each border of a compare on that field.
+//! When the pass reaches the end of a range, its compare is decided from the batches since its start.
 use std::hint::black_box;
 
 use super::{
@@ -13,14 +14,14 @@ use crate::{
     state_machine::command::Relation,
 };
 
-/// The most records that a column has not taken yet. They stay in the processor's cache until then.
+/// The most records that may wait to be added to a column. That few stay in the CPU cache until then.
 const RECENT_LEN_MAX: usize = 256;
-/// So many borders and their cases are brought into the cache in short loops, in which the processor waits for many at once.
+/// This many borders and their cases are prefetched together, in short loops in which the cache misses overlap.
 const FETCHED_TOGETHER: usize = 64;
 
 #[derive(Default)]
 pub struct RangeCompares {
-    /// The start of each range, and then its end. That is empty if the range has none.
+    /// The start and then the end of each range. The end is empty for an unbounded range.
     borders: KeyList,
     cases: Vec<Case>,
 }
@@ -28,14 +29,14 @@ pub struct RangeCompares {
 /// A compare without its range.
 #[derive(Clone, Copy)]
 pub struct Case {
-    /// A value is a place in the list of all values.
+    /// The compare's condition. A value operand is given as an index into the list of all values.
     pub demand: Demand<u32>,
-    /// The id of its transaction.
+    /// The id of the compare's transaction.
     pub txn: u32,
 }
 
 impl Case {
-    /// Reads both fields, because they may be in two lines of the cache.
+    /// Reads both fields to prefetch them, because they may lie in two cache lines.
     fn touch(&self) -> u32 {
         self.txn | u32::from(matches!(self.demand, Demand::Fixed(_)))
     }
@@ -46,7 +47,7 @@ impl RangeCompares {
         RangeCompares { borders: KeyList::with_capacity(2 * compares), cases: Vec::with_capacity(compares) }
     }
 
-    /// The range must not be empty or a single key.
+    /// Adds a compare. Its range must not be empty or a single key.
     pub fn push(&mut self, range: &KeyRange, case: Case) {
         self.borders.push(&range.start);
         self.borders.push(if let RangeEnd::Before(end) = &range.end { end } else { &[] });
@@ -84,7 +85,7 @@ impl RangeCompares {
         }
     }
 
-    /// Their places. The ends that are missing come last.
+    /// The indexes of the borders, sorted by key. The ends of unbounded ranges come last.
     fn sorted_borders(&self) -> Vec<u32> {
         let mut order = self.borders.order();
         let empty = order.partition_point(|at| self.borders.get(*at).is_empty());
@@ -96,14 +97,14 @@ impl RangeCompares {
 
 struct Pass<'a> {
     cursor: Cursor<'a>,
-    /// Only the fields that are compared have columns.
+    /// A column for each numeric field that is compared, and `None` for the others.
     numbers: [Option<Column<i64>>; Field::COUNT],
     values: Option<Column<Value<'a>>>,
-    /// One more than the longest operand has. The rest of a value changes no result.
+    /// The length of the longest operand, plus one. The rest of a value cannot change any result.
     value_bytes: usize,
     /// The number of records so far.
     read: u32,
-    /// The fields of the last of them.
+    /// The fields of the most recently read records.
     recent: Vec<([i64; Field::COUNT], &'a [u8])>,
 }
 
