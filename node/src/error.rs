@@ -1,4 +1,4 @@
-//! Why a node does not start, or stops: each says what, where and what to do, in one line.
+//! The reasons why a node does not start, or stops. Each message says in one line what happened, where, and what to do.
 use std::{
     io,
     path::{Path, PathBuf},
@@ -12,14 +12,15 @@ use detcd_core::{
 /// How a node's run ended.
 #[derive(Debug)]
 pub enum ExitReason {
-    /// It was asked to stop.
+    /// The node was asked to stop.
     Stopped,
-    /// It has stopped to be repaired. The host is to start it again at once, as a new process.
+    /// The node stopped to be repaired. The host must start it again at once, as a new process.
     Repair,
     Failed(Failure),
 }
 
-/// What to do with a member whose data cannot be used. The data of other members may turn out to be worse.
+/// The advice for a member whose data cannot be used. It says to keep that data, because the other members' data may
+/// turn out to be worse.
 const REPLACE: &str = "remove this member from the cluster and add it anew with a new --data-dir, but keep this one until the \
                        cluster is healthy, because it may be the last copy; if the others have no quorum, follow \"The quorum \
                        is lost\" in the runbook; if this is the only member, restore a snapshot";
@@ -30,7 +31,7 @@ fn repair_first(damaged: &Path) -> &'static str {
     if is_snapshot(damaged) { REPAIR } else { "" }
 }
 
-/// Whether it is the snapshot in use, or one that is about to be.
+/// Whether this file is the snapshot in use, or one that is about to be used.
 pub(crate) fn is_snapshot(path: &Path) -> bool {
     path.ends_with("snap/db") || path.to_string_lossy().ends_with(".snap.db")
 }

@@ -1,15 +1,15 @@
 //! The node: a replica of the core, connected to files, to the other members and to clients.
 //!
-//! [`runtime::host::Host`] is the only interface to the outside. The daemon and the simulator each implement it and run the same
-//! code on it.
+//! [`runtime::host::Host`] is the only interface to the outside. The daemon and the simulator each implement it and run
+//! the same code on it.
 //!
-//! A part may use those before it:
+//! Each part may use the ones before it:
 //!
 //! 1. `config`, `error` and `runtime`: what a node is given, and why it ends.
 //! 2. `long_work`, `metrics` and `net`: budgets for large requests, counters, and connections.
-//! 3. `storage`: the log and the snapshots.
+//! 3. `storage`: the WAL and the snapshots.
 //! 4. `shared`: the driver's inbox, and what the driver publishes.
-//! 5. `gate`: checks who calls, and with which rights.
+//! 5. `gate`: checks who is calling, and with which permissions.
 //! 6. `peers`: the other members.
 //! 7. `driver` owns the replica. `upkeep` compacts, compares and repairs the data.
 //! 8. `api`: the clients.

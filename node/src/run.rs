@@ -49,7 +49,8 @@ use crate::{
 /// Resolves when the node is to stop cleanly.
 pub type Stop = std::pin::Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Runs a node until it is stopped or cannot go on. `wrap` may put something around the replica. Tests inject bugs in this way.
+/// Runs a node until it is stopped or cannot go on. `wrap` may put something around the replica. Tests inject bugs in
+/// this way.
 pub async fn run_with(
     config: Config,
     host: Host,
@@ -67,7 +68,7 @@ pub async fn run_with(
         Either::Right(..) => return ExitReason::Stopped,
     };
     let asked_to_stop = stop.clone();
-    // The host learns of a request to stop only while this is polled, also during the stop for a repair.
+    // Keep polling `stop`, even during a stop for a repair, because only then does the host learn of a request to stop.
     tasks::spawn(stop.clone());
     tasks::spawn(async move {
         match select(stop, pin!(repair_is_ordered(&config, &host, &handle))).await {
@@ -75,8 +76,9 @@ pub async fn run_with(
             Either::Right(..) => tracing::warn!(target: "repair", "stopping, to start again with a repair"),
         }
         shutdown.send(&*host.clock, Duration::from_millis(handle.limits.request_timeout_ms)).await;
-        // A client may have its answer before this member knows of the commit. The last checkpoint must have that write, because
-        // operators copy it as a backup. Without a quorum there is no answer.
+        // A client may already have the answer to a write that this member does not yet know to be committed. The last
+        // checkpoint must include that write, because operators copy it as a backup. So make a linearizable read first,
+        // with a time limit, because without a quorum it gets no answer.
         select(pin!(handle.read()), host.clock.sleep(Duration::from_millis(config.heartbeat_ms))).await;
         handle.push(DriverInput::Stop);
     });
@@ -162,7 +164,7 @@ async fn start(config: &Config, host: &Host, wrap: impl FnOnce(Replica) -> Box<d
     Ok(Started { driver, handle, shutdown })
 }
 
-/// What a directory without an identity is.
+/// Works out how a data directory that has no identity yet came to be.
 fn beginning(metadata: Metadata, recovered: &Recovered) -> Beginning {
     let state = &recovered.snapshot.0;
     // Term 1 has no leader. It ends with the first election after the cluster was bootstrapped or restored.
@@ -190,7 +192,7 @@ fn overview(config: &Config, host: &Host, metadata: Metadata, replica: &Replica)
     )
 }
 
-/// Serves clients, after the check of the data if there is one. Returns whether it does.
+/// Starts serving clients, after the corruption check if there is one. Returns whether clients are being served.
 async fn serve_clients(
     handle: Handle,
     api: Api,
@@ -216,7 +218,8 @@ async fn serve_clients(
     true
 }
 
-/// Starts the tasks that compact the store, look for corruption and for a shortage of space, and keep the cluster version up to date.
+/// Starts the tasks that compact the store, look for corruption and for a shortage of space, and keep the cluster
+/// version up to date.
 fn look_after_the_store(config: &Config, host: &Host, handle: &Handle, checker: Checker) {
     if let Some(retention) = config.retention {
         tasks::spawn(compactor::run(host.clone(), handle.clone(), retention));
@@ -260,7 +263,7 @@ async fn listen_for_clients(config: &Config, host: &Host) -> Result<Vec<(Box<dyn
     Ok(served.collect())
 }
 
-/// `flag`: the one that names the URLs.
+/// Listens on these URLs. `flag` is the command-line flag that names them.
 async fn listen(host: &Host, flag: &'static str, urls: &[String]) -> Result<Vec<Box<dyn Listener>>, Failure> {
     let (role, name) = match flag {
         "--listen-peer-urls" => (ConnectionKind::Peer, "peers"),
@@ -282,7 +285,7 @@ struct Opened {
     recovered: Recovered,
     /// Other members that peers listed, if this member's own log does not list them yet.
     remotes: Vec<Member>,
-    /// The data directories of the other members, as far as a peer told them.
+    /// The identities of the other members' data directories, as far as a peer reported them.
     identities: Identities,
 }
 
@@ -351,7 +354,8 @@ async fn bootstrap(config: &Config, host: &Host) -> Result<(Metadata, Recovered)
     Ok((metadata, bootstrap_log(&initial)))
 }
 
-/// Whether the URLs have the same addresses. One flag may have a host name, and another its address.
+/// Whether the two lists of URLs resolve to the same addresses. One flag may use a host name, and another its IP
+/// address.
 async fn stand_for_the_same(net: &dyn Net, one: &[String], other: &[String]) -> bool {
     let mut addresses = [BTreeSet::new(), BTreeSet::new()];
     for (urls, addresses) in [one, other].into_iter().zip(&mut addresses) {
@@ -396,7 +400,7 @@ async fn tick(host: Host, handle: Handle, heartbeat_ms: u64) {
     }
 }
 
-/// Notes when this member serves: it accepts clients, a leader is known, and linearizable reads succeed.
+/// Reports the event `Serving` once this member accepts clients, a leader is known, and linearizable reads succeed.
 async fn announce(host: Host, handle: Handle, accepts_clients: impl Future<Output = bool>) {
     let caught_up = async {
         while handle.read().await.is_err() {
@@ -409,7 +413,8 @@ async fn announce(host: Host, handle: Handle, accepts_clients: impl Future<Outpu
     }
 }
 
-/// Notifies streams that need a leader once this member has known none for three election timeouts, as etcd does.
+/// Notifies streams that need a leader once this member has known none for three election timeouts, as etcd's
+/// `monitorLeader` does.
 async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<Notify>) {
     let mut timeouts = 0;
     loop {
@@ -421,8 +426,8 @@ async fn watch_leader(host: Host, handle: Handle, election_ms: u64, lost: Arc<No
     }
 }
 
-/// Fails if the data directory is another member's: it was copied from that member's machine. This comes before any message, because
-/// what a copy acknowledges is not on the disk of the original.
+/// Fails if the data directory is another member's: it was copied from that member's machine. This check comes before
+/// any raft message, because what a copy acknowledges is not on the disk of the original.
 fn check_member(config: &Config, member: MemberId, membership: &Membership) -> Result<(), Failure> {
     let urls = &config.advertise_peer_urls;
     let advertised = |member: &&Member| member.peer_urls.iter().any(|url| urls.contains(url));
@@ -434,7 +439,8 @@ fn check_member(config: &Config, member: MemberId, membership: &Membership) -> R
     }
 }
 
-/// As in etcd. With a lower limit than the others, this member would refuse a learner that a member of etcd has added.
+/// Fails if the cluster has more learners than this member's limit, as etcd's `ValidateMaxLearnerConfig` does. With a
+/// lower limit than the others, this member would refuse a learner that an etcd member has added.
 fn check_learners<'a>(config: &Config, members: impl IntoIterator<Item = &'a Member>) -> Result<(), Failure> {
     let learners = members.into_iter().filter(|member| member.is_learner).count();
     if learners > config.learners_max { Err(Failure::TooManyLearners { learners }) } else { Ok(()) }

@@ -1,4 +1,5 @@
-//! Validates requests before they are proposed. These checks need no state.
+//! Validates requests before they are proposed. These checks need no state. They follow etcd's
+//! `server/etcdserver/api/v3rpc/key.go`.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::{
@@ -43,12 +44,14 @@ pub fn delete(delete: &DeleteRangeRequest) -> Result<(), RequestError> {
     if delete.key.is_empty() { Err(RequestError::EmptyKey) } else { Ok(()) }
 }
 
-/// Checks the number of operations and every operation by itself. The first error is that of etcd.
+/// Checks the number of operations, and each operation by itself. If there are several errors, it returns the same one
+/// as etcd.
 pub fn operations(txn: &TxnRequest, ops_max: usize) -> Result<(), RequestError> {
     nested_operations(txn, ops_max, TXN_DEPTH_MAX)
 }
 
-/// A nested transaction may have as many operations as its parent's longest list leaves of the limit.
+/// Checks one level of a transaction. The limit for a nested transaction is its parent's limit minus the length of the
+/// parent's longest list.
 fn nested_operations(txn: &TxnRequest, ops_max: usize, depth: usize) -> Result<(), RequestError> {
     let most = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     if most > ops_max || depth == 0 {
@@ -81,7 +84,8 @@ pub fn duplicates(txn: &Txn) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Whether it deletes nothing, and its puts differ even in their hashes. For a large transaction this is much faster than [`Duplicates`].
+/// Whether the transaction deletes nothing and the keys of its puts all have different hashes, so that it writes no key
+/// twice. For a large transaction this is much faster than [`Duplicates`].
 fn only_puts_other_keys(txn: &Txn) -> bool {
     fn collect(txn: &Txn, hashes: &mut Vec<u64>) -> Option<()> {
         for op in txn.success.iter().chain(&txn.failure) {
@@ -111,7 +115,7 @@ struct Written<'a> {
 #[derive(Default)]
 struct Deleted<'a> {
     keys: BTreeSet<&'a [u8]>,
-    /// From each start up to its end, exclusive. No two ranges overlap or touch.
+    /// Maps the start of each deleted range to its exclusive end. No two ranges overlap or touch.
     ranges: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
@@ -164,8 +168,8 @@ struct Duplicates {
 }
 
 impl Duplicates {
-    /// etcd's rule: a branch puts a key at most once, and does not both put and delete it. The two branches of a nested
-    /// transaction exclude each other, so both may write the same key.
+    /// Checks a branch by the rule of etcd's `checkIntervals`: a branch puts a key at most once, and does not both put
+    /// and delete it. The two branches of a nested transaction exclude each other, so both may write the same key.
     ///
     /// The order of the checks is etcd's, too. The deletes of a branch count before its nested transactions, and its
     /// puts after them. Of two nested transactions the later one may delete a key that the earlier one puts.
@@ -241,7 +245,7 @@ mod tests {
         check(vec![op_put("a"), op_put("a")], duplicate);
         check(vec![op_put("b"), op_delete("a", "c")], duplicate);
         check(vec![op_delete("a", "c"), op_delete("a", "d")], Ok(()));
-        check(vec![op_delete("a", "\0"), op_put("b")], Ok(())); // etcd ignores deletes without an upper end
+        check(vec![op_delete("a", "\0"), op_put("b")], Ok(())); // etcd ignores deletes without an upper end.
         check(vec![op_txn(vec![op_put("a")], vec![op_put("a")])], Ok(()));
         check(vec![op_put("a"), op_txn(vec![op_put("a")], vec![])], duplicate);
         check(vec![op_txn(vec![op_put("a")], vec![]), op_txn(vec![], vec![op_put("a")])], duplicate);
@@ -250,7 +254,7 @@ mod tests {
         check(vec![op_txn(vec![op_put("b")], vec![]), op_txn(vec![op_delete("a", "c")], vec![])], Ok(()));
         check(vec![op_txn(vec![op_delete("a", "c")], vec![]), op_txn(vec![op_put("b")], vec![])], duplicate);
         check(vec![op_txn(vec![op_put("b")], vec![op_delete("a", "c")])], Ok(()));
-        check(vec![op_delete("c", "a"), op_put("b")], Ok(())); // an empty range
+        check(vec![op_delete("c", "a"), op_put("b")], Ok(())); // This range is empty.
     }
 
     #[test]

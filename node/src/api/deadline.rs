@@ -1,4 +1,5 @@
-//! One request timeout for all steps of a call. Each step gives up after that time by itself, so only their sum needs a timer.
+//! Applies one request timeout to all steps of a call together. Each step already gives up after that time by itself,
+//! so a timer is needed only for their sum.
 use std::{pin::Pin, time::Duration};
 
 use detcd_core::error::RequestError;
@@ -7,7 +8,7 @@ use futures::future::{Either, select};
 use super::Api;
 use crate::runtime::host::Clock;
 
-/// A call that has waited for less needs no timer, which most calls would only pay for.
+/// A call that has waited less than this gets no timer, because for most calls the timer would only be a cost.
 const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
 pub struct Deadline<'a> {
@@ -17,7 +18,7 @@ pub struct Deadline<'a> {
 }
 
 impl Api {
-    /// For a call that begins now.
+    /// The deadline for a call that begins now.
     pub(super) fn deadline(&self) -> Deadline<'_> {
         Deadline::new(&*self.host.clock, Duration::from_millis(self.overview.limits.request_timeout_ms))
     }
@@ -28,7 +29,7 @@ impl Deadline<'_> {
         Deadline { clock, began: clock.now(), timeout }
     }
 
-    /// Fails with `late` if the call's time is over before this step is.
+    /// Runs a step, and fails with `late` if the call's time runs out first.
     pub async fn limit<T>(
         &self,
         step: Pin<&mut impl Future<Output = Result<T, RequestError>>>,
@@ -44,7 +45,8 @@ impl Deadline<'_> {
         }
     }
 
-    /// The time of this step does not count. An operator may make the hashes of passwords slower than any request.
+    /// Runs a step whose time does not count toward the deadline. An operator may make password hashing slower than the
+    /// request timeout.
     pub async fn pause_for<T>(&mut self, step: impl Future<Output = T>) -> T {
         let before = self.clock.now();
         let result = step.await;

@@ -15,7 +15,7 @@ use crate::proto::DESCRIPTORS;
 static TYPES: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("the build script has written them"));
 
-/// `path`: such as `etcdserverpb.KV/Range`.
+/// Looks up a method by a path such as `etcdserverpb.KV/Range`.
 pub fn method(path: &str) -> Option<MethodDescriptor> {
     let (service, method) = path.split_once('/')?;
     TYPES.get_service_by_name(service)?.methods().find(|known| known.name() == method)
@@ -24,17 +24,17 @@ pub fn method(path: &str) -> Option<MethodDescriptor> {
 /// Finds the end of the first JSON object in a text that arrives in parts. It reads each byte once.
 #[derive(Default)]
 pub struct ObjectEnd {
-    /// The bytes that were read.
+    /// The number of bytes that have been read.
     at: usize,
-    /// The objects and lists that are open.
+    /// The number of objects and lists that are open.
     depth: usize,
     is_in_text: bool,
     is_escaped: bool,
 }
 
 impl ObjectEnd {
-    /// Reads what is new in the text. Returns the length of the first object with what stands before it, once all of it is there. Then the
-    /// next call begins with a new text. The object need not be valid.
+    /// Scans the part of `text` that is new. Once the first object is complete, returns the offset of its end, and the
+    /// next call starts on a new text. The object need not be valid JSON.
     pub fn find(&mut self, text: &[u8]) -> Option<usize> {
         while let Some(byte) = text.get(self.at) {
             self.at += 1;
@@ -53,8 +53,8 @@ impl ObjectEnd {
     }
 }
 
-/// The bytes of the message that the first JSON value of the text describes. As in etcd, unknown fields are ignored, and so is what
-/// follows. An error names the field.
+/// Converts the first JSON value in `text` to a protobuf message. As in etcd, unknown fields and any text after the
+/// value are ignored. An error names the field.
 pub fn to_protobuf(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, String> {
     const OPTIONS: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(false);
     let (mut json, mut path) = (Deserializer::from_slice(text), Track::new());
@@ -67,7 +67,8 @@ pub fn to_protobuf(kind: MessageDescriptor, text: &[u8]) -> Result<Vec<u8>, Stri
     Ok(message.encode_to_vec())
 }
 
-/// As in etcd, fields have the names of the `.proto` files, and those with their default are left out.
+/// Converts a protobuf message to JSON. As in etcd, fields have their names from the `.proto` files, and fields with
+/// their default value are left out.
 pub fn from_protobuf(kind: MessageDescriptor, message: Bytes) -> Result<Vec<u8>, prost::DecodeError> {
     const OPTIONS: SerializeOptions = SerializeOptions::new().use_proto_field_name(true);
     let message = DynamicMessage::decode(kind, message)?;

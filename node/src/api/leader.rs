@@ -12,10 +12,10 @@ const RETRY: Duration = Duration::from_millis(50);
 const CHECK: Duration = Duration::from_millis(500);
 
 impl Api {
-    /// Asks this member with `here`. If another one leads, asks that with `there`, which also gets the time that is left. Tries again
-    /// while no leader answers.
+    /// Asks the leader. Calls `here` if this member leads. Otherwise calls `there` with the leader and the time that is
+    /// left. Retries as long as no leader answers.
     ///
-    /// The error of `there` is the leader's; `None` if that member could not be asked or does not lead.
+    /// `there` fails with the leader's error, or with `None` if that member could not be reached or does not lead.
     pub async fn ask_leader<T, Here, There>(
         &self,
         here: impl Fn() -> Here,

@@ -1,6 +1,7 @@
 //! etcd's gRPC API. Each service has a file, which translates between protobuf messages and the core's types.
 //!
-//! May use `config`, `gate`, `long_work`, `metrics`, `net`, `peers`, `runtime`, `shared`, `storage` and `upkeep`.
+//! This module may use `config`, `gate`, `long_work`, `metrics`, `net`, `peers`, `runtime`, `shared`, `storage` and
+//! `upkeep`.
 pub mod check;
 mod deadline;
 mod grpc;
@@ -66,7 +67,7 @@ pub struct Api {
     pub checker: Checker,
     pub pages: Arc<Pages>,
     pub passwords: Passwords,
-    /// The user of this connection, by its certificate.
+    /// The user that this connection's client certificate names.
     pub certificate_name: Option<Arc<str>>,
     pub txn_ops_max: usize,
     /// The largest message of a client, in bytes.
@@ -74,30 +75,31 @@ pub struct Api {
     /// See [`Config::quota_bytes`](crate::config::Config::quota_bytes).
     pub quota_bytes: Option<u64>,
     pub metrics: Arc<Metrics>,
-    /// For deadlines, and for requests to other members.
+    /// The host, which provides the clock for deadlines and the network for requests to other members.
     pub host: Host,
     pub long_reads: Budget,
-    /// For decoding long requests, which must not wait for long reads.
+    /// The budget for decoding long requests. It is separate so that they do not wait for long reads.
     pub long_requests: Budget,
-    /// For the snapshots of all clients, whose threads would otherwise leave the driver too little of the cores.
+    /// The budget for encoding snapshots, shared by all clients. Without it their threads would leave the driver too
+    /// little CPU.
     pub snapshot_encoders: Budget,
-    /// For long and compressed messages of ordinary calls.
+    /// The budget for decoding long and compressed messages of ordinary calls.
     pub decoders: Budget,
     pub unsent: Unsent,
-    /// For long answers as JSON.
+    /// The memory for long JSON answers that are not sent yet.
     pub unsent_json: Unsent,
-    /// Of this connection.
+    /// Reads the data that arrives on this connection after its call has been answered.
     pub late_data: Arc<LateData>,
-    /// Of this connection.
+    /// The WebSocket that this connection was upgraded to, if any.
     pub websocket: Arc<Accepted>,
     pub web: Arc<WebAccess>,
-    /// For answers, new watch streams and long writes to sockets.
+    /// The queue in which answers, new watch streams and long socket writes take turns.
     pub fair_queue: FairQueue,
     /// Notified when this member has known no leader for three election timeouts.
     pub leader_lost: Arc<Notify>,
     /// Connections to the leader, for requests about leases.
     pub lease_client: Arc<LeaseClient>,
-    /// Set for the connections of clients.
+    /// The signal that the member is about to stop. It is set for client connections.
     pub shutdown: Option<ShutdownSignal>,
 }
 
@@ -168,7 +170,7 @@ impl Api {
         }
     }
 
-    /// For an answer that was read at this revision.
+    /// The header for an answer that was read at this revision.
     fn header_at(&self, revision: Revision) -> ResponseHeader {
         self.header(revision, self.overview.status().term)
     }
@@ -186,7 +188,8 @@ impl Api {
         decode_permit: Option<DecodePermit>,
         trace: TraceId,
     ) -> Applied {
-        // After a timeout the client could not know that nothing was proposed.
+        // Until the proposal, running out of time gives a definite error, because a timeout would not tell the client
+        // that nothing was proposed.
         let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
         deadline.limit(pin!(self.check_space(&admitted)), RequestError::NoSpace).await?;
         let answer =
@@ -194,14 +197,14 @@ impl Api {
         Ok((self.header(answer.revision, answer.term), answer.result?))
     }
 
-    /// A header of now, for an answer that does not depend on the store.
+    /// A header with the current revision and term, for an answer that does not depend on the store.
     fn present_header(&self) -> ResponseHeader {
         let replica::Status { revision, term, .. } = self.overview.status();
         self.header(revision, term)
     }
 
-    /// Resolves when a stream must end although its client goes on: because the member is about to stop, or because it has known no
-    /// leader for long and the client wants to know that.
+    /// Resolves when a stream must end even though its client is still there: either the member is about to stop, or it
+    /// has known no leader for a long time and the client requires one.
     fn interruption(&self, metadata: &MetadataMap) -> BoxFuture<'static, RequestError> {
         let stops = self.shutdown.as_ref().map(ShutdownSignal::sent);
         let leader_lost = Api::requires_leader(metadata).then(|| self.leader_lost.clone());
@@ -234,13 +237,13 @@ impl Api {
         if !Api::requires_leader(metadata) || self.overview.status().leader.0 != 0 {
             return Ok(());
         }
-        // Boxed, because it is rare and every request has room for this future.
+        // This rare future is boxed, because it would otherwise enlarge the future of every request.
         Box::pin(self.first_leader()).await;
         if self.overview.status().leader.0 == 0 { Err(status::status(RequestError::NoLeader)) } else { Ok(()) }
     }
 
-    /// Waits if this member has known no leader since its start. etcd serves clients only after that. If such a request failed, every
-    /// restart would end the watches of kube-apiserver.
+    /// Waits until this member knows its first leader since it started. etcd does not serve clients before that. If
+    /// such a request failed instead, every restart would end the watches of kube-apiserver.
     async fn first_leader(&self) {
         let end = self.host.clock.now() + Duration::from_millis(self.overview.limits.request_timeout_ms);
         while !self.overview.has_known_leader() && self.host.clock.now() < end {

@@ -1,4 +1,4 @@
-//! The paths of plain HTTP that a member answers, from the tables by which it routes requests. A test holds them, and the methods in
+//! The plain HTTP paths that a member answers, taken from its routing tables. A test checks them, and the methods in
 //! `node/proto`, against `SECURITY.md`.
 use super::web::pages;
 use crate::{api, peers};
@@ -18,7 +18,7 @@ pub fn profiles() -> &'static [&'static str] {
     &api::web::profiles::PATHS
 }
 
-/// The paths of the port for peers. One that ends with a slash is followed by the id of a member.
+/// The paths on the peer port. A path that ends with a slash is followed by a member id.
 pub fn of_peers() -> Vec<&'static str> {
     peers::routes::paths().collect()
 }

@@ -10,24 +10,24 @@ use crate::gate::Admitted;
 
 /// Size of an empty database in bytes. Clients divide by the size, so it must not be 0.
 const EMPTY_BYTES: u64 = 20_480;
-/// What a version of a key costs beside its key and value.
+/// The bytes that a version of a key costs in addition to its key and value.
 const PUT_COST_BYTES: usize = 256;
 
 impl Api {
-    /// In bytes.
+    /// The size of the database as clients and the quota see it, in bytes.
     pub(super) fn database_size(&self) -> u64 {
         EMPTY_BYTES + self.overview.status().bytes
     }
 
-    /// If the store has no room for the command, raises the alarm NOSPACE and fails. Then all members reject further data, until
-    /// an operator disarms the alarm.
+    /// If the store has no room for the command, raises the alarm NOSPACE and fails. Then all members reject further
+    /// data, until an operator disarms the alarm.
     pub(super) async fn check_space(&self, admitted: &Admitted) -> Result<(), RequestError> {
         let cost = cost_of(admitted.command());
         let size = self.database_size();
         if cost == 0 || self.quota_bytes.is_none_or(|quota| size + cost < quota) {
             return Ok(());
         }
-        // Boxed, because it is rare and every request has room for this future.
+        // This rare future is boxed, because it would otherwise enlarge the future of every request.
         if Box::pin(self.gate.raise_no_space(admitted)).await? {
             tracing::error!(
                 target: "quota", size, quota = self.quota_bytes,
@@ -38,7 +38,7 @@ impl Api {
     }
 }
 
-/// What a command adds to the size of the store, in bytes, as etcd estimates it.
+/// What a command adds to the size of the store, in bytes, as etcd estimates it (`Cost` in `server/storage/quota.go`).
 fn cost_of(command: &Command) -> u64 {
     match command {
         Command::Put(put) => cost_of_put(put),

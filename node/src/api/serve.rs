@@ -1,6 +1,6 @@
 //! The client port: gRPC over HTTP/2 and plain HTTP/1.1 on one listener.
 //!
-//! Plain HTTP is the JSON gateway, and what `web/pages.rs` answers.
+//! Plain HTTP serves the JSON gateway and the pages in `web/pages.rs`.
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use detcd_core::limits::{CONNECTION_WINDOW_BYTES, REQUEST_HEAD_TIMEOUT_MS};
@@ -57,7 +57,7 @@ pub async fn serve(
         let shutdown = shutdown.clone();
         let api = Arc::new(api.for_connection(origin, shutdown.clone()));
         api.host.threads.clone().serve(Box::pin(async move {
-            // This may be another thread, with timers of its own.
+            // This may run on another thread, which has timers of its own.
             let io = NotSilent::new(io, clock.sleep(first_request_timeout));
             builder.http1().timer(io.head_timer(clock.clone()));
             let io = Connection::new(io, api.fair_queue.clone(), api.metrics.clone());
@@ -83,11 +83,11 @@ async fn serve_connection(
         let begun = begin_fairly(connection.as_mut(), beginnings);
         let stops = matches!(select(pin!(begun), pin!(poll_on_wake(shutdown.sent()))).await, Either::Right(..));
         if stops {
-            // The client makes no further calls here, and gets the answers to those in progress.
+            // The client may start no new calls on this connection, but still gets the answers to those in progress.
             connection.as_mut().graceful_shutdown();
             let _ = connection.await;
         } else if let Some(websocket) = api.websocket.take() {
-            // Boxed, because it is rare and every connection has room for this future.
+            // This rare future is boxed, because it would otherwise enlarge the future of every connection.
             Box::pin(websocket.serve(api.clone())).await;
         }
     };
@@ -101,7 +101,7 @@ async fn serve_connection(
 async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
     let request = late_data::Request::wrap(request, api.late_data.clone());
     if !is_grpc(&request) {
-        // Boxed, because it is rare and every request has room for this future.
+        // This rare future is boxed, because it would otherwise enlarge the future of every request.
         return Ok(Box::pin(web::respond(api, served, request)).await);
     }
     if !served.grpc {
@@ -110,7 +110,8 @@ async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> R
     Ok(call::answer(api, request.map(Body::new)).await)
 }
 
-/// As in etcd, gRPC needs HTTP/2. A browser speaks only HTTP/1 without TLS, and must not get past the checks of `web`.
+/// Whether this is a gRPC request. As in etcd, gRPC needs HTTP/2. Without TLS a browser speaks only HTTP/1, so it
+/// cannot use gRPC to get past the checks in `web`.
 fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))

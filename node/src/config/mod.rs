@@ -1,6 +1,6 @@
 //! A node's configuration. The daemon makes it from flags, the simulator from a scenario.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod parse;
 
 use std::{fmt::Debug, path::PathBuf, sync::Arc, time::Duration};
@@ -14,7 +14,7 @@ pub use self::parse::{
     normal_url, parse_duration, parse_initial_cluster, parse_integer, parse_switch, parse_url, socket_path,
 };
 
-/// The version of etcd whose behaviour this node has. Clients and peers are told, and adapt to it.
+/// The version of etcd whose behaviour this node has. It is reported to clients and peers, which adapt to it.
 pub const ETCD_VERSION: &str = "3.6.16";
 /// The cluster version that a new cluster agrees on.
 pub const CLUSTER_VERSION: &str = "3.6.0";
@@ -25,7 +25,7 @@ pub const RECORDINGS_DIR: &str = "recordings";
 pub struct Config {
     pub name: String,
     pub data_dir: PathBuf,
-    /// `member/wal` in the data directory, unless told otherwise.
+    /// The WAL directory. `None` means `member/wal` in the data directory.
     pub wal_dir: Option<PathBuf>,
     /// Whether to remove all other members from the cluster at the start, because most of them are lost.
     pub force_new_cluster: bool,
@@ -36,9 +36,9 @@ pub struct Config {
     /// URLs on which to serve clients of plain HTTP. If there are any, `listen_client_urls` serves only gRPC.
     pub listen_client_http_urls: Vec<String>,
     pub listen_peer_urls: Vec<String>,
-    /// URLs on which to serve only metrics and the state of health.
+    /// URLs on which to serve only metrics and health checks.
     pub listen_metrics_urls: Vec<String>,
-    /// URLs that other members and clients are told.
+    /// The URLs that are advertised to clients and to other members.
     pub advertise_client_urls: Vec<String>,
     pub advertise_peer_urls: Vec<String>,
     /// The initial members of a new cluster, or members of an existing one. Used only while there is no data.
@@ -48,12 +48,11 @@ pub struct Config {
     pub heartbeat_ms: u64,
     pub election_ms: u64,
     pub segment_bytes: u64,
-    /// Obsolete log segments to keep; 0 keeps all.
+    /// The number of obsolete WAL segments to keep; 0 keeps all.
     pub segments_kept: usize,
-    /// `.snap` files to keep; 0 keeps all.
+    /// The number of `.snap` files to keep; 0 keeps all.
     pub snapshots_kept: usize,
-    /// A checkpoint is due when the log since the last one is larger than this and than a quarter of the data, in
-    /// bytes.
+    /// A checkpoint is due when the log since the last one exceeds both this many bytes and a quarter of the data.
     pub checkpoint_bytes: u64,
     /// If set, a checkpoint is also due after this many applied entries.
     pub checkpoint_entries: Option<u64>,
@@ -61,28 +60,28 @@ pub struct Config {
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
     pub watch_progress_ms: u64,
-    /// Bytes of data from which on writes that add data fail. `None`: no limit.
+    /// The size of the data, in bytes, at which writes that add data start to fail. `None` means no limit.
     pub quota_bytes: Option<u64>,
-    /// How much history remains after automatic compactions. `None`: there are none.
+    /// How much history remains after automatic compactions. `None` turns them off.
     pub retention: Option<Retention>,
     pub corruption_checks: CorruptionChecks,
     /// Whether a member whose data is damaged or differs is repaired without an operator, see `repair.rs`.
     pub auto_repair: bool,
-    /// Time between two checkpoints of leases. `None`: the leader writes none.
+    /// The time between two lease checkpoints. `None` if the leader writes none.
     pub lease_checkpoint_ms: Option<u64>,
     /// Whether a conf change is rejected if it could cost the quorum.
     pub strict_reconfig_check: bool,
     /// Whether this member asks for pre-votes before it begins an election.
     pub pre_vote: bool,
-    /// The most learners that an addition through this member may lead to.
+    /// The most learners that the cluster may have after an addition through this member.
     pub learners_max: usize,
     pub keep_alive: KeepAlive,
     pub web: WebAccess,
     pub auth: AuthConfig,
-    /// Long reads that may run at the same time. Others wait.
+    /// The number of long reads that may run at the same time. Others wait.
     pub long_reads: usize,
-    /// Whether the driver's steps are measured in processor time. On some virtual machines it takes a microsecond to read that
-    /// time. A put of a single client then costs 5 % more.
+    /// Whether the driver's steps are measured in CPU time. On some virtual machines reading that clock takes a
+    /// microsecond, which makes a single client's put 5 % more expensive.
     pub extensive_metrics: bool,
     pub features: Vec<Feature>,
 }
@@ -91,23 +90,24 @@ pub struct Config {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Feature {
     pub name: &'static str,
-    /// As etcd says how mature it is.
+    /// The feature's maturity, as etcd labels it.
     pub stage: &'static str,
     pub is_enabled: bool,
 }
 
-/// When a member compares its data with that of the others, see `corruption.rs`.
+/// The occasions on which a member compares its data with that of the others (see `upkeep/corruption`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CorruptionChecks {
-    /// Before it serves clients.
+    /// Whether the member checks its data before it serves clients.
     pub at_start: bool,
-    /// Time between two checks of the present data by the leader.
+    /// Time between two checks of the current data by the leader.
     pub interval: Option<Duration>,
     /// Time between two checks of the last compactions by the leader.
     pub compactions_interval: Option<Duration>,
 }
 
-/// HTTP/2 pings on silent client connections: after which silence, and how long the client may take to answer.
+/// HTTP/2 pings on silent client connections: how long a silence triggers a ping, and how long the client may take to
+/// answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeepAlive {
     pub interval: Duration,
@@ -121,13 +121,13 @@ impl KeepAlive {
     };
 }
 
-/// What clients may do over plain HTTP. The lists keep web sites from using a member through their visitors' browsers. `*` allows
-/// everything, as does an empty list.
+/// What clients may do over plain HTTP. The lists keep web sites from using a member through their visitors' browsers.
+/// `*` allows everything, as does an empty list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WebAccess {
-    /// Whether they may use the whole API.
+    /// Whether the JSON gateway is on, which offers the whole API.
     pub has_gateway: bool,
-    /// Names in the header `Host` of requests without TLS.
+    /// The names that are allowed in the `Host` header of requests without TLS.
     pub hosts: Vec<String>,
     /// Sites whose scripts may read the answers.
     pub origins: Vec<String>,
@@ -155,22 +155,22 @@ impl Default for AuthConfig {
     }
 }
 
-/// What a user gets for the right password.
+/// The kind of token that a user gets at a log-in.
 #[derive(Debug, Clone)]
 pub enum Tokens {
-    /// Random letters, which expire if they are not used for so long.
+    /// A random string, which expires if it is not used for this long.
     Simple { ttl: Duration },
     /// A JSON Web Token, which expires after this time.
     Signed { key: Arc<dyn JwtKey>, ttl: Duration },
-    /// Nothing: only certificates count.
+    /// No tokens are issued. Users are identified only by certificates.
     Never,
 }
 
 /// Signs and verifies JSON Web Tokens.
 pub trait JwtKey: Debug + Send + Sync {
-    /// Such as `RS256`.
+    /// The name of the algorithm, such as `RS256`.
     fn algorithm(&self) -> &'static str;
-    /// `None` if it can only verify.
+    /// Signs a message. Returns `None` if this key can only verify.
     fn sign(&self, message: &[u8]) -> Option<Vec<u8>>;
     fn verify(&self, message: &[u8], signature: &[u8]) -> bool;
 }
@@ -178,9 +178,9 @@ pub trait JwtKey: Debug + Send + Sync {
 /// How much history to keep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retention {
-    /// What is younger than this.
+    /// Keep the history that is younger than this.
     Time(Duration),
-    /// So many revisions.
+    /// Keep this many revisions.
     Revisions(i64),
 }
 
@@ -245,8 +245,8 @@ impl Config {
         }
     }
 
-    /// Time that the machine of a peer has to accept a connection. The host applies it, because a TLS handshake has time of its own.
-    /// A peer that is asked for its list of members has this time for the whole answer.
+    /// Time that the machine of a peer has to accept a connection. The host applies it, because a TLS handshake has a
+    /// separate timeout. A peer that is asked for its list of members has this time for the whole answer.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
     }

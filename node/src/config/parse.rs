@@ -1,11 +1,13 @@
-//! Reads the values that the daemon and its tools both take, as etcd writes them.
+//! Parses the values that both the daemon and its tools take, in etcd's syntax.
 use std::{collections::BTreeSet, path::Path};
 
 use super::InitialMember;
 
-/// `http://host:port` without its scheme, and whether the scheme, then `https`, asks for TLS.
+/// Splits a URL such as `http://host:port`. Returns the part after the scheme, and whether the scheme asks for TLS, as
+/// `https` does.
 ///
-/// `unix://` and `unixs://` name a Unix socket. Its host is `localhost`, unless the name of its file has the form `host:port`.
+/// `unix://` and `unixs://` name a Unix socket. Its host is `localhost`, unless the name of its file has the form
+/// `host:port`.
 pub fn parse_url(url: &str) -> Option<(&str, bool)> {
     match url.split_once("://")? {
         (scheme @ ("http" | "https"), rest) => is_address(rest).then_some((rest, scheme == "https")),
@@ -29,13 +31,15 @@ pub fn socket_path(url: &str) -> Option<&Path> {
     url.strip_prefix("unix://").or_else(|| url.strip_prefix("unixs://")).filter(|path| !path.is_empty()).map(Path::new)
 }
 
-/// As etcd keeps a URL: without spaces around it, and with its scheme in lower case. The id of a member depends on this form.
+/// Normalises a URL as etcd does: no spaces around it, and the scheme in lower case. A member's id depends on this
+/// form.
 pub fn normal_url(url: &str) -> String {
     let url = url.trim();
     url.split_once("://").map_or_else(|| url.to_owned(), |(scheme, rest)| format!("{}://{rest}", scheme.to_lowercase()))
 }
 
-/// Parses a number as Go's flags do: `0x1f` is hexadecimal, `017` and `0o17` are octal, `0b1` is binary, and `1_000` is a thousand.
+/// Parses a number as Go's flags do: `0x1f` is hexadecimal, `017` and `0o17` are octal, `0b1` is binary, and `1_000` is
+/// a thousand.
 pub fn parse_integer(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text).to_lowercase();
     let (digits, radix) = match unsigned.as_bytes() {
@@ -53,7 +57,7 @@ pub fn parse_integer(text: &str) -> Option<i128> {
     Some(if text.starts_with('-') { -number } else { number })
 }
 
-/// Parses a truth value as Go writes it.
+/// Parses a boolean as Go writes it.
 pub fn parse_switch(text: &str) -> Option<bool> {
     match text {
         "true" | "1" | "t" | "T" | "TRUE" | "True" => Some(true),
@@ -62,8 +66,8 @@ pub fn parse_switch(text: &str) -> Option<bool> {
     }
 }
 
-/// Parses a duration as Go writes it, such as `90s`, `1.5h` or `1h30m0s`, into milliseconds. Rounds up, because for some flags 0 means
-/// "off" or "the default".
+/// Parses a duration as Go writes it, such as `90s`, `1.5h` or `1h30m0s`, into milliseconds. Rounds up, because for
+/// some flags 0 means "off" or "the default".
 pub fn parse_duration(text: &str) -> Option<u64> {
     let mut text = text.strip_prefix('+').unwrap_or(text);
     let is_number = |c: char| c.is_ascii_digit() || c == '.';
@@ -135,7 +139,7 @@ mod tests {
         }
     }
 
-    /// Members put the address of a peer into a header.
+    /// Members put a peer's address into an HTTP header.
     #[test]
     fn each_accepted_address_is_a_valid_header() {
         for char in (0..=u8::MAX).map(char::from) {

@@ -11,13 +11,14 @@ use parking_lot::Mutex;
 
 use crate::{driver::Step, long_work::background, runtime::host::Clock};
 
-/// The driver has the tape only between steps. If it has it for longer, it has panicked there.
+/// How long to wait for the tape's lock. The driver holds it only briefly, between steps, so a longer wait means that
+/// the driver panicked while holding it.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Clones share one tape.
+/// The flight recorder. Clones share one tape.
 #[derive(Clone)]
 pub struct FlightRecorder {
-    /// `None` until the member has read its files.
+    /// The tape, or `None` until the member has read its files.
     tape: Arc<Mutex<Option<Tape>>>,
     bounds: Bounds,
     mask: Option<Mask>,
@@ -25,7 +26,7 @@ pub struct FlightRecorder {
 }
 
 impl FlightRecorder {
-    /// With a `mask`, values are left out.
+    /// Creates a recorder. With a `mask`, values are left out of recordings.
     pub fn new(bounds: Bounds, mask: Option<Mask>, clock: Arc<dyn Clock>) -> FlightRecorder {
         FlightRecorder { tape: Arc::default(), bounds, mask, clock }
     }
@@ -41,7 +42,8 @@ impl FlightRecorder {
         self.with_tape(Tape::reserve);
     }
 
-    /// What the tape has now. `cause` is told whether a step is under way. `None` if the member has not started, or if the tape stays locked.
+    /// Captures what the tape holds now. `cause` is called with whether a step is under way. Returns `None` if the
+    /// member has not started, or if the tape stays locked.
     pub fn excerpt(&self, cause: impl FnOnce(bool) -> Cause) -> Option<Excerpt> {
         let origin = self.clock.wall().saturating_sub(self.clock.now());
         let tape = self.tape.try_lock().or_else(|| self.tape.try_lock_for(LOCK_TIMEOUT))?;

@@ -1,12 +1,13 @@
 //! The driver: the one task that owns the replica.
 //!
-//! In each iteration of its event loop it passes inputs to the replica for up to two milliseconds, and starts the outputs of
-//! each at once, in order. It knows nothing of raft: the replica decides which output must wait for which.
+//! In each iteration of its event loop, the driver passes inputs to the replica for up to two milliseconds, and starts
+//! the outputs of each at once, in order. It knows nothing of raft: the replica decides which output must wait for
+//! which.
 //!
-//! The log is written beside the event loop. While one write is under way the next batches are collected, so that one
+//! The WAL is written off the event loop. While one write is under way the next batches are collected, so that one
 //! fsync covers many.
 //!
-//! May use `error`, `long_work`, `metrics`, `peers`, `runtime`, `shared` and `storage`.
+//! This module may use `error`, `long_work`, `metrics`, `peers`, `runtime`, `shared` and `storage`.
 pub mod flight_recorder;
 mod views;
 
@@ -45,13 +46,13 @@ use crate::{
 
 /// How long an iteration takes inputs. The next one handles the rest, after other tasks.
 const INPUTS_TIME: Duration = Duration::from_millis(2);
-/// The clock is read after so many inputs.
+/// The clock is read once per this many inputs.
 const INPUTS_PER_LOOK: usize = 2;
-/// Bytes of entries after which the log takes no further batch into the same write. To encode them takes about a millisecond. After
-/// as many bytes of entries from peers an iteration takes no further input.
+/// Once a WAL write has this many bytes of entries, no further batch joins it. Encoding them takes about a millisecond.
+/// An iteration also stops taking inputs after this many bytes of entries from peers.
 const WRITE_BYTES: usize = 1 << 20;
-/// The bytes that a step counts in [`Handle::watch_fair_queue`] if no call waits for it. Such a step and its events fill about half a
-/// round.
+/// In [`Handle::watch_fair_queue`], a step that no call waits for counts as this many bytes. Such a step and its events
+/// fill about half a round.
 const WATCH_STEP_BYTES: usize = 16 << 10;
 
 /// How long a removed member runs on after its last answers, so that they reach the clients before the process ends.
@@ -99,7 +100,7 @@ pub struct Driver {
     peers: Peers,
     commits: Commits,
     metrics: Arc<Metrics>,
-    /// `None` while `writing` owns it.
+    /// The storage, or `None` while `writing` owns it.
     storage: Option<Storage>,
     /// Bytes of log that a restart would read, as of the last completed write.
     log_bytes: u64,
@@ -113,9 +114,9 @@ pub struct Driver {
     last_ticket: u64,
     streams: BTreeMap<StreamId, Arc<WatchQueue>>,
     views: Views,
-    /// As of the last call of [`Peers::follow`].
+    /// The membership as of the last call of [`Peers::follow`].
     membership: Arc<Membership>,
-    /// As the handle has it.
+    /// The users and roles that were last published to the handle.
     auth: Arc<Auth>,
     /// Whether the last poll saw that another member was removed. This member disconnects from it in the next one.
     removal_seen: bool,
@@ -201,10 +202,11 @@ impl Driver {
 
     fn step(&mut self, input: Input) {
         if self.exit.is_none() {
-            // A read that this step confirms may need a newer view.
+            // Drop the cached view, because a read that this step confirms may need a newer one.
             self.views.drop_clone();
             self.replica.step(input, &mut self.outputs);
-            // Before the outputs, so that no client gets past a change of which it knows.
+            // Publish users and roles before the outputs, so that a client that hears of a change is also checked
+            // against it.
             if !Arc::ptr_eq(&self.auth, &self.replica.state_machine().auth) {
                 self.auth = self.replica.state_machine().auth.clone();
                 self.handle.publish_auth(self.auth.clone());
@@ -352,7 +354,7 @@ impl Driver {
                 Output::LoggedIn(login) => self.handle.issuer.simple.add(login, self.host.clock.now()),
                 Output::Respond { ticket, answer } => {
                     if let Some(Waiter::Proposal(reply)) = self.waiters.remove(&ticket) {
-                        let _ = reply.send(answer); // the caller may have given up
+                        let _ = reply.send(answer); // The caller may have given up.
                     }
                 }
                 Output::ReadReady { ticket, result } => {
@@ -411,8 +413,8 @@ impl Driver {
         self.handle.publish(status, self.replica.state_machine());
     }
 
-    /// Connects to new members and disconnects from removed ones. Peers also tell a removed member that it was removed,
-    /// so the removal must be durable first.
+    /// Connects to new members and disconnects from removed ones. `Peers` also tells a removed member that it was
+    /// removed, so the removal must be durable first.
     ///
     /// Disconnecting drops the messages that still wait for the peer. The last of them commits the removal, and the
     /// removed member needs it to answer the client that asked for the removal. So this waits for the next poll: the
@@ -545,7 +547,8 @@ impl Driver {
         processor.unwrap_or_else(|| clock.now())
     }
 
-    /// Ready if the replica has work for another step now. Work that no call waits for takes its turn among the watch streams.
+    /// Ready if the replica has work for another step now. Work that no call waits for takes its turn among the watch
+    /// streams.
     fn poll_unfinished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self.replica.unfinished() {
             Some(Work::Entries) => Poll::Ready(()),

@@ -23,7 +23,8 @@ use crate::{
     storage::directory_id::{Beginning, DirectoryId},
 };
 
-/// In place of a replica: it persists a batch after each [`Input::Unreachable`] and applies every conf change at once.
+/// A stand-in for a replica. It persists a batch after each [`Input::Unreachable`], and applies every conf change at
+/// once.
 struct Stub {
     state_machine: StateMachine,
     committed: Index,
@@ -95,7 +96,7 @@ impl Node {
     }
 }
 
-/// Whether a checkpoint that is due begins during a write of the log, with entries up to `committed` still to apply.
+/// Whether a checkpoint that is due begins during a WAL write, with entries up to `committed` still to apply.
 async fn begins_a_checkpoint(committed: Index) -> bool {
     let mut node = Node::new(committed).await;
     node.disk.stuck.store(true, Relaxed);
@@ -119,7 +120,7 @@ async fn no_checkpoint_begins_while_many_recovered_entries_wait_to_be_applied() 
     assert!(!begins_a_checkpoint(Index(2 + CHECKPOINT_BACKLOG_MAX)).await);
 }
 
-/// Otherwise the message that commits the removal is dropped with the connection.
+/// If it disconnected at once, the message that commits the removal would be dropped with the connection.
 #[tokio::test]
 async fn a_removed_member_stays_connected_until_the_next_poll() {
     let mut node = Node::new(Index(1)).await;
@@ -142,7 +143,7 @@ async fn a_removed_member_answers_pending_requests_before_it_exits() {
     let (reply, mut answer) = oneshot::channel();
     node.handle.push(DriverInput::Read { reply });
     node.handle.push(DriverInput::Removed);
-    // The clock of this host stands still, so that the time for answers does not end by itself.
+    // This host's clock stands still, so the grace period for answers never ends by itself.
     for _ in 0..100 {
         assert!(node.poll().is_pending());
         tokio::task::yield_now().await;
@@ -152,7 +153,8 @@ async fn a_removed_member_answers_pending_requests_before_it_exits() {
     assert!(matches!(node.poll(), Poll::Ready(ExitReason::Failed(Failure::Removed { .. }))));
 }
 
-/// Otherwise the limit of the inbox would not count requests that the driver has taken and not handled.
+/// If it emptied the inbox earlier, the inbox's limit would miss the requests that the driver has taken but not
+/// handled.
 #[tokio::test]
 async fn the_driver_empties_its_inbox_once_earlier_inputs_are_handled() {
     let mut node = Node::new(Index(1)).await;
@@ -165,7 +167,7 @@ async fn the_driver_empties_its_inbox_once_earlier_inputs_are_handled() {
     assert!(view.try_recv().is_ok());
 }
 
-/// Otherwise a follower would encode tens of megabytes at once when many delayed appends arrive together.
+/// Without this limit a follower would encode tens of megabytes at once when many delayed appends arrive together.
 #[tokio::test]
 async fn an_iteration_takes_few_long_messages() {
     let mut node = Node::new(Index(1)).await;

@@ -1,4 +1,5 @@
-//! The views that the driver gives to readers. None is older than what this member had answered when its reader asked.
+//! The views of the state that the driver gives to readers. A view includes everything that this member had answered
+//! before the reader asked for it.
 use std::{collections::VecDeque, sync::Arc};
 
 use detcd_core::{
@@ -19,24 +20,26 @@ use crate::{
 pub struct Views {
     /// A clone of the state machine, made when a read first needs one after a step.
     view: Option<View>,
-    /// The replica's last one, while it is ahead of the state machine.
+    /// The replica's latest preview, while it is ahead of the state machine.
     preview: Option<Preview>,
-    /// Readers that wait until the state machine has applied this index, in its order.
+    /// Readers that wait for the state machine to apply an index, in order of that index.
     waiting: VecDeque<(Index, Reply<View>)>,
 }
 
 impl Views {
-    /// To be called before each step, because writes must copy what a living clone shares with the state machine.
+    /// Drops the cached clone. To be called before each step, because while a clone exists, writes must copy what it
+    /// shares with the state machine.
     pub fn drop_clone(&mut self) {
         self.view = None;
     }
 
     /// To be called after each step, before its outputs.
     pub fn follow(&mut self, state: &StateMachine) {
-        // It may be the last to have the store from before the long command.
+        // Free the preview on another thread, because it may hold the last reference to the store from before the long
+        // command.
         self.preview.take_if(|preview| preview.index() <= state.applied()).into_iter().for_each(background::discard);
         while let Some((_, reply)) = self.waiting.pop_front_if(|(index, _)| *index <= state.applied()) {
-            let _ = reply.send(Ok(self.clone_of(state))); // the caller may have given up
+            let _ = reply.send(Ok(self.clone_of(state))); // The caller may have given up.
         }
     }
 
@@ -55,7 +58,7 @@ impl Views {
         }
     }
 
-    /// Replies once the state machine has all entries that the preview has now.
+    /// Replies with a complete view, once the state machine has applied all entries that the preview has now.
     pub fn send_whole(&mut self, state: &StateMachine, reply: Reply<View>) {
         let view = match &self.preview {
             None => Ok(self.clone_of(state)),
@@ -65,7 +68,7 @@ impl Views {
                 return self.waiting.push_back((preview.index(), reply));
             }
         };
-        let _ = reply.send(view); // the caller may have given up
+        let _ = reply.send(view); // The caller may have given up.
     }
 
     fn clone_of(&mut self, state: &StateMachine) -> View {

@@ -19,7 +19,7 @@ const TOKEN: HeaderName = HeaderName::from_static("token");
 /// Marks a call that a JSON gateway passes on. The certificate is the gateway's, not its client's.
 const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
-/// What a client shows with a call. It is checked each time that the call does something.
+/// The credentials that a client presents with a call. They are checked each time that the call does something.
 #[derive(Clone, Default)]
 pub struct Credentials {
     pub token: Option<HeaderValue>,
@@ -27,7 +27,8 @@ pub struct Credentials {
     pub certificate_name: Option<Arc<str>>,
 }
 
-/// The last signed token of a connection. To verify it for each call would take longer than the call.
+/// A cache of the last JWT that was verified on a connection, because verifying it for each call would take longer than
+/// the call.
 #[derive(Default)]
 pub struct LastSigned(Mutex<Option<(String, Claims)>>);
 
@@ -39,7 +40,7 @@ impl Credentials {
         }
     }
 
-    /// Empty if it is no text.
+    /// The token without a `Bearer ` prefix. It is empty if the header is not valid UTF-8.
     fn token(&self) -> Option<&str> {
         let text = str::from_utf8(self.token.as_ref()?.as_bytes()).unwrap_or_default();
         Some(text.strip_prefix("Bearer ").unwrap_or(text))
@@ -76,7 +77,7 @@ impl Gate {
         last.as_ref()?.1.caller_at(self.clock.wall())
     }
 
-    /// Whether the client has a simple token from an entry after this one.
+    /// Whether the client has a simple token that was issued by an entry after `applied`.
     pub(super) fn is_ahead(&self, who: &Credentials, applied: Index) -> bool {
         let is_simple = matches!(self.handle.issuer.config.tokens, Tokens::Simple { .. });
         is_simple && who.token().and_then(simple::parse).is_some_and(|(_, index)| index > applied)

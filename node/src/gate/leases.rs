@@ -1,4 +1,4 @@
-//! Calls about leases that need no entry in the log. The rights to a lease are those to its keys.
+//! Lease calls that need no entry in the log. Permission to use a lease is permission on its keys.
 use detcd_core::{
     error::RequestError,
     lease::Leases,
@@ -15,7 +15,7 @@ use crate::{
     },
 };
 
-/// A call that its caller may make.
+/// A lease call that has passed the permission check.
 pub struct AdmittedCall {
     id: LeaseId,
     call: LeaseCall,
@@ -35,7 +35,7 @@ pub struct ListedLease {
 }
 
 impl Gate {
-    /// Makes the call with `ask`, which finds the leader.
+    /// Checks the caller's permissions, and then makes the call through `ask`, which finds the leader.
     pub async fn call_lease<Asking: Future<Output = Result<LeaseState, RequestError>>>(
         &self,
         who: &Credentials,
@@ -50,7 +50,7 @@ impl Gate {
         ask(AdmittedCall { id, call }).await
     }
 
-    /// The lease in the cluster's present state, if the rights of that same state let the caller read its keys.
+    /// Reads a lease linearizably. The caller must have permission to read its keys in that same state.
     pub async fn list_lease(&self, who: &Credentials, id: LeaseId) -> Result<ListedLease, RequestError> {
         let view = Box::pin(self.read_across_elections(Action::Administer)).await?;
         let caller = self.decide(&view.auth, &view.leases, who, Action::Inspect)?;
@@ -86,7 +86,7 @@ impl Gate {
         self.view(who, Action::Inspect).await?;
         let view = self.handle.view_for(Action::ListLeases).await?;
         let caller = self.identify(&view.auth, who)?;
-        // On another thread, because there may be a million leases.
+        // Do this on another thread, because there may be a million leases.
         background::run(move || {
             view.auth.permit(&view.leases, &caller, Action::ListLeases)?;
             Ok((view.store.revision(), view.leases.iter().map(|(id, _)| id).collect()))

@@ -1,4 +1,5 @@
-//! Takes a long or large write through its member's queues (`long_work/write_queues.rs`), within the time of one request.
+//! Takes a long or large write through its member's queues (`long_work/write_queues.rs`), within the time of one
+//! request.
 use std::{pin::pin, time::Duration};
 
 use detcd_core::{
@@ -21,13 +22,14 @@ use crate::{
     runtime::tasks,
 };
 
-/// The memory of a call that waits, beside its command.
+/// The memory that a waiting call takes in addition to its command, in bytes.
 const CALL_BYTES: usize = 8 << 10;
 
-/// A transaction holds this from before it is decoded until it gives up its permit as a write.
+/// The permit to decode a large transaction. It is held from before the decoding until the transaction gives up its
+/// write permit.
 pub struct DecodePermit {
     _permit: Permit,
-    /// When it began to wait.
+    /// When the transaction began to wait.
     since: Duration,
 }
 
@@ -38,8 +40,8 @@ impl Gate {
         self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
     }
 
-    /// For a transaction with many operations, whose message has so many bytes. It denies nothing, because in etcd the errors of
-    /// an invalid transaction come first.
+    /// Waits for the permit to decode a transaction with many operations, whose message has this many bytes. This
+    /// denies no caller, because in etcd the errors of an invalid transaction come before permission errors.
     pub async fn wait_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodePermit, RequestError> {
         let queue = Queue::Decode { bytes, is_anonymous: self.is_anonymous(who) };
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
@@ -48,7 +50,8 @@ impl Gate {
         Ok(DecodePermit { _permit: permit, since })
     }
 
-    /// `None` for an ordinary write. One with a [`DecodePermit`] is never ordinary, because others wait for it.
+    /// The queue that a write must pass, or `None` for an ordinary write. A write with a [`DecodePermit`] is never
+    /// ordinary, because others wait for it.
     pub(super) async fn queue_of(
         &self,
         command: &Command,
@@ -80,18 +83,20 @@ impl Gate {
         let since = decode_permit.as_ref().map(|permit| permit.since);
         let waited = since.map_or(Duration::ZERO, |since| self.clock.now().saturating_sub(since)).min(time / 2);
         let timeout = self.clock.sleep(time - waited);
-        // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its permit too late.
+        // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its permit
+        // too late.
         let permit = self.write_queues.wait(queue, memory, self.clock.sleep(time / 2 - waited)).await?;
         let command = if operations > STEP_WORK_MAX {
-            // With the low priority of a read, because this is slow and only other long writes wait for it.
+            // Encode at the low priority of a read, because this is slow and only other long writes wait for it.
             background::read(&*self.threads, || command.encode()).await.ok_or(RequestError::Stopped)?
         } else {
             background::run(|| command.encode()).await
         };
-        // A task of its own keeps the permit if the client leaves.
+        // Propose in a separate task, so that the permit stays held if the client leaves.
         let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
-        // If this write is lost, one that arrives from now on still gets a permit before it gives up.
+        // Hold the permit for at most half the request timeout. Then, if this write is lost, a write that arrives from
+        // now on still gets a permit before it gives up.
         let end_of_permit = self.clock.sleep(time / 2);
         tasks::spawn(async move {
             let write = pin!(handle.propose_as(caller, command, trace));
@@ -126,7 +131,7 @@ mod tests {
         shared::testing,
     };
 
-    /// Notes each sleep, and ends it at once.
+    /// A clock that records each sleep and ends it at once.
     #[derive(Default)]
     struct HastyClock {
         now: Mutex<Duration>,

@@ -1,19 +1,20 @@
 //! The only way from a client's request to the driver.
 //!
-//! The services have a [`Gate`] and no [`Handle`]; only the pages of plain HTTP and the comparison of data have their own. Each method
-//! that reads or changes data takes the client's [`Credentials`] and what it wants to do, or a value that only such a method makes.
-//! [`Auth::permit`] decides.
+//! The services have a [`Gate`] and no [`Handle`]. Only the plain HTTP pages and the corruption check have a handle of
+//! their own. Each method that reads or changes data takes either the client's [`Credentials`] and the action, or a
+//! proof that only such a method returns. [`Auth::permit`] makes the decision.
 //!
-//! | request | decided by |
-//! |---|---|
-//! | a read | the users and roles of the state that is read |
-//! | the keys of a lease | the cluster's present ones, in the state that has these keys |
-//! | a revocation | the cluster's present ones; then those at its place in the log |
-//! | another write to keys or leases | this member's, so that it does not fill the log in vain; then those at its place in the log |
-//! | what only root may change | the cluster's present ones; `admit` has the exceptions for a member that has never seen a user |
-//! | a new watch, the renewal of a lease | this member's |
+//! Each kind of request is checked against the users and roles of a particular state:
+//! - A read is checked in the state that is read.
+//! - The keys of a lease are checked in the cluster's current state, which is also the state that they are read from.
+//! - A revocation is checked in the cluster's current state, and again at its place in the log.
+//! - Any other write to keys or leases is checked in this member's state, so that it does not fill the log in vain, and
+//!   again at its place in the log.
+//! - A change that only root may make is checked in the cluster's current state. `admit` has the exceptions for a
+//!   member that has never seen a user.
+//! - A new watch and the renewal of a lease are checked in this member's state.
 //!
-//! May use `config`, `long_work`, `runtime` and `shared`.
+//! This module may use `config`, `long_work`, `runtime` and `shared`.
 mod credentials;
 mod leases;
 mod long_writes;
@@ -113,23 +114,25 @@ impl Gate {
         error
     }
 
-    /// A view that includes every write which any member acknowledged before this call. Only what the action names may be read from it.
+    /// A linearizable read: checks the caller's permissions, and returns a view that includes every write that any
+    /// member acknowledged before this call. Only what the action names may be read from the view.
     pub async fn read(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         let view = self.handle.read_for(action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
     }
 
-    /// A view of this member's own state, which may lag behind the leader's. It is limited to the action, too.
+    /// A serializable read: checks the caller's permissions, and returns a view of this member's own state, which may
+    /// lag behind the leader's. Only what the action names may be read from the view.
     pub async fn view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         let view = self.own_view(who, action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
     }
 
-    /// The same before the decision. It is new enough to know the client's token.
+    /// Like [`Gate::view`], but without the permission check. The view is new enough to know the client's token.
     async fn own_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
-        // Operators may watch how a member catches up.
+        // Inspection does not wait, so that operators can watch a member catch up.
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
         }
@@ -141,7 +144,8 @@ impl Gate {
         Ok(view)
     }
 
-    /// For an action that may name a lease. In a preview that may have keys which it has lost, so a denial waits for the whole state.
+    /// Checks an action that may name a lease. In a preview the lease may still have keys that it has lost, so a denial
+    /// is checked again against the complete state.
     async fn decide_with_leases(
         &self,
         mut view: View,
@@ -158,8 +162,8 @@ impl Gate {
         self.decide(&view.auth, &view.leases, who, action)
     }
 
-    /// Waits until this member's own state may decide. After its start it goes through old states, in which other rights held, and it may
-    /// not know that the last entries are committed.
+    /// Waits until this member's own state is recent enough to check permissions. After a start the member replays old
+    /// states, in which other permissions held, and it may not know that the last entries are committed.
     async fn ready(&self) -> Result<(), RequestError> {
         if self.handle.has_caught_up() {
             return Ok(());
@@ -173,12 +177,13 @@ impl Gate {
         Ok(())
     }
 
-    /// A linearizable read of the rights, and of no keys, for a call that outlasts a change of the leader.
+    /// Reads the users and roles linearizably, but no keys. The read is retried if the leader changes.
     async fn present(&self) -> Result<View, RequestError> {
         self.present_for(Action::Inspect).await
     }
 
-    /// The same, with the rights to the lease that the action renews or revokes. A preview has these only if it is asked for them.
+    /// Like [`Gate::present`], but the view can also check permissions on the lease that the action renews or revokes.
+    /// A preview can do that only if it is asked for that lease.
     async fn present_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         let read = match action {
             Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
@@ -187,12 +192,12 @@ impl Gate {
         self.read_across_elections(read).await
     }
 
-    /// A linearizable read of what the action names. Nothing is decided yet.
+    /// A linearizable read of what the action names, which is retried if the leader changes. It checks no permissions.
     async fn read_across_elections(&self, read: Action<'_>) -> Result<View, RequestError> {
         let end = self.clock.now() + Duration::from_millis(self.handle.limits.request_timeout_ms);
         let mut result = self.handle.read_for(read).await;
         while matches!(result, Err(RequestError::LeaderChanged)) {
-            // Each read would have the whole time again.
+            // Limit the retry to the remaining time, because each read would otherwise get a whole timeout again.
             let timeout = self.clock.sleep(end.saturating_sub(self.clock.now()));
             result = match select(pin!(self.handle.read_for(read)), timeout).await {
                 Either::Left((result, _)) => result,
@@ -202,7 +207,7 @@ impl Gate {
         result
     }
 
-    /// The cluster's present users and roles.
+    /// The cluster's current users and roles.
     pub async fn present_auth(&self) -> Result<Arc<Auth>, RequestError> {
         Ok(self.present().await?.auth.clone())
     }
@@ -210,12 +215,13 @@ impl Gate {
     pub async fn admit(&self, who: &Credentials, command: Command) -> Result<Admitted, RequestError> {
         use Command::*;
         let own_state_suffices = match command {
-            // These are decided again when they are applied.
+            // These commands are checked again when they are applied.
             Put(_) | Delete(_) | Txn(_) | LogIn { .. } => true,
             LeaseGrant { .. } => self.handle.has_caught_up(),
-            // While a revocation and a grant of its id are in the log, a lease does not expire. So that needs the right to the lease.
+            // A lease does not expire while the log holds a revocation and a new grant of its id. So even proposing a
+            // revocation needs permission on the lease.
             LeaseRevoke { .. } => self.handle.has_caught_up() && !self.handle.auth().is_enabled(),
-            // Programs compact regularly, so a cluster without users does not pay for a second round.
+            // Programs compact regularly, so a cluster without users skips the extra round trip to the leader.
             Compact { .. } => self.handle.has_caught_up() && !self.handle.auth().is_used(),
             _ => self.decides_for_root(),
         };
@@ -223,19 +229,20 @@ impl Gate {
         Ok(Admitted { caller, command })
     }
 
-    /// For a change that is no command.
+    /// Checks that the caller is root, for a change that is not a command.
     pub async fn admit_root(&self, who: &Credentials) -> Result<Root, RequestError> {
         self.decide_change(who, Action::Administer, self.decides_for_root()).await.map(|_| Root(()))
     }
 
-    /// Whether this member permits what only root may change without asking the leader. It does if it has never seen a user, and
-    /// knows no other leader. So an operator who has lost the quorum gets the reason at once.
+    /// Whether this member permits root-only changes without asking the leader. It does so if it has never seen a user
+    /// and knows no other leader. That way an operator who has lost the quorum gets the real reason at once.
     fn decides_for_root(&self) -> bool {
         let has_other_leader = ![MemberId(0), self.handle.member].contains(&self.handle.status().leader);
         !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
     }
 
-    /// This member may lag, so it refuses nothing before it has caught up with the leader.
+    /// Checks the permissions for a change. This member may lag, so it refuses nothing until it has caught up with the
+    /// leader.
     async fn decide_change(
         &self,
         who: &Credentials,
@@ -252,11 +259,12 @@ impl Gate {
         let is_large =
             matches!(action, Action::Propose(command @ Command::Txn(_)) if command.operations() > STEP_WORK_MAX);
         match Box::pin(self.present_for(action)).await {
-            // It may name 100,000 leases. Another thread checks the rights to these when it is applied.
+            // A large transaction may name 100,000 leases. Another thread checks the permissions on them when it is
+            // applied.
             Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
-            // After a timeout the client could not know that nothing was proposed.
+            // Return a definite error, because a timeout would not tell the client that nothing was proposed.
             Err(_) => Err(RequestError::NoLeader),
         }
     }
@@ -273,11 +281,12 @@ impl Gate {
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }
 
-    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or could not be.
+    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or
+    /// could not be.
     pub async fn raise_no_space(&self, _: &Admitted) -> Result<bool, RequestError> {
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: self.handle.member };
         let is_new = !self.handle.view_for(Action::Inspect).await?.alarms.iter().any(|raised| raised == alarm);
-        // Without the alarm the next request finds out again.
+        // If raising the alarm fails, the next request finds the store full again.
         let raise = self.handle.propose(Command::RaiseAlarm(alarm), TraceId(0));
         Ok(is_new && raise.await.is_ok_and(|answer| answer.result.is_ok()))
     }

@@ -1,4 +1,5 @@
-//! Tells the operator who was refused. A client that tries again and again does not fill the log, nor does it hide the others.
+//! Logs which callers were refused. The lines are rate-limited, so that a client that keeps retrying neither fills the
+//! log nor hides other clients.
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use detcd_core::error::RequestError;
@@ -6,12 +7,12 @@ use parking_lot::Mutex;
 
 /// The time between two lines about one connection.
 const CONNECTION_PAUSE: Duration = Duration::from_secs(60);
-/// On average, the time between two lines about any.
+/// The average time between two lines about all connections together.
 const MEMBER_PAUSE: Duration = Duration::from_secs(1);
-/// So many lines may come at once.
+/// The most lines that may come at once.
 const BURST: u32 = 20;
 
-/// Of one connection.
+/// The rate limit for logging the refusals of one connection.
 #[derive(Default)]
 pub struct Refusals {
     address: Option<SocketAddr>,
@@ -21,9 +22,9 @@ pub struct Refusals {
 
 #[derive(Default)]
 struct Budget {
-    /// Each line adds a pause to it.
+    /// The time up to which the member's budget of lines is used. Each line adds one pause.
     used_until: Duration,
-    /// Refusals without a line, since the last one.
+    /// The number of refusals that were not logged since the last line.
     suppressed: u64,
 }
 
@@ -44,7 +45,7 @@ impl Refusals {
         tracing::warn!(target: "auth", user, "remote-addr" = address, suppressed, "refused a call: {error}{advice}");
     }
 
-    /// Returns how many refusals were left out before this one. `None` if it is left out, too.
+    /// Decides whether to log a refusal. Returns how many were suppressed before it, or `None` if it is suppressed too.
     fn take_turn(&self, now: Duration) -> Option<u64> {
         let mut silent_until = self.silent_until.lock();
         let mut member = self.member.lock();

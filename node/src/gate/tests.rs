@@ -1,4 +1,4 @@
-//! Which calls wait while the driver has only a preview.
+//! Tests which calls wait while the driver has only a preview.
 use std::{
     collections::VecDeque,
     pin::pin,
@@ -28,7 +28,8 @@ use crate::shared::{
     tokens::simple,
 };
 
-/// Ann may write only the key of the first lease. The long command deletes that of the second, and adds one to the fourth.
+/// The key of each lease. Ann may write only the first. The long command deletes the second lease's key, and adds a key
+/// to the fourth lease.
 const KEYS: [&str; 3] = ["own", "deleted", "foreign"];
 
 fn apply(state: &mut StateMachine, command: Command) -> Response {
@@ -112,7 +113,7 @@ impl Member {
     }
 }
 
-/// For each of the four leases.
+/// The expected result of `run` for each of the four leases.
 const EXPECTED: [(Option<RequestError>, bool); 4] = [
     (None, false),
     (None, true),

@@ -1,4 +1,5 @@
-//! A stream of watches. As in etcd, a watch is checked when it is created, and goes on if its user loses the right.
+//! A stream of watches. As in etcd, a watch is checked when it is created, and keeps running if its user loses the
+//! permission.
 use std::sync::Arc;
 
 use detcd_core::{
@@ -12,7 +13,7 @@ use detcd_core::{
 use super::{Credentials, Gate};
 use crate::shared::{inbox::DriverInput, watch_queue::WatchQueue};
 
-/// The stream ends when this is dropped.
+/// A client's stream of watches, which ends when this is dropped.
 pub struct Watches {
     gate: Gate,
     who: Credentials,
@@ -23,7 +24,7 @@ pub struct Watches {
 }
 
 impl Gate {
-    /// Waits until this member can judge the client's watches.
+    /// Waits until this member's state is recent enough to check the client's permissions for watches.
     pub async fn prepare_for_watches(&self, who: &Credentials) -> Result<(), RequestError> {
         self.ready().await?;
         if !self.is_ahead(who, self.handle.status().applied) {
@@ -46,7 +47,7 @@ impl Gate {
 }
 
 impl Watches {
-    /// Passes a request to the driver. A watch that the client may not have is answered as canceled.
+    /// Passes a request to the driver. A watch that the client has no permission for is answered as canceled.
     pub fn request(&mut self, request: Request) {
         let Request::Create(create) = request else { return self.push(request) };
         let start = create.start;
@@ -75,8 +76,8 @@ impl Watches {
         self.gate.handle.is_full()
     }
 
-    /// Whether a watch was admitted by users and roles that had changed while this member was down. The stream must end then, before it
-    /// sends another update. To be called after the updates were taken.
+    /// Whether a watch was admitted by users and roles that had changed while this member was down. The stream must end
+    /// then, before it sends another update. To be called after the updates were taken.
     pub fn is_outdated(&self) -> bool {
         let Some(then) = &self.admitted_early_by else { return false };
         let present = self.gate.handle.auth();
@@ -91,7 +92,8 @@ impl Drop for Watches {
     }
 }
 
-/// etcd's client compares these texts, and logs in again after the first three.
+/// The reason that is sent when a watch is refused. etcd's client compares these texts, and logs in again after any of
+/// the first three.
 fn reason(error: RequestError) -> &'static str {
     match error {
         RequestError::InvalidToken => "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",

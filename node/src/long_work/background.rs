@@ -6,12 +6,12 @@ use crate::runtime::{
     tasks::spawn_blocking,
 };
 
-/// For work that the node's next step waits for. In the simulator it takes no time.
+/// Runs work that the node's next step waits for. In the simulator it takes no time.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     spawn_blocking(work).await.expect("the work does not panic, and the runtime is running")
 }
 
-/// For a long read, which gives way to everything else. Returns `None` if the runtime shuts down.
+/// Runs a long read at low priority. Returns `None` if the runtime shuts down.
 pub async fn read<T: Send + 'static>(threads: &dyn Threads, read: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (done, result) = oneshot::channel();
     threads.run(Computation::Read, Box::new(move || drop(done.send(read()))));

@@ -1,4 +1,4 @@
-//! A budget: so many units of something that requests share, such as threads or bytes of memory.
+//! A budget is a fixed number of units of something that requests share, such as threads or bytes of memory.
 use std::{pin::pin, sync::Arc};
 
 use futures::future::{Either, select};
@@ -10,7 +10,7 @@ use tokio::sync::{
 use super::background;
 use crate::runtime::{host::Threads, tasks};
 
-/// Clones share the units. A request for more than all units gets all, so that it runs alone.
+/// A budget, whose units all clones share. A request for more than the total gets all units, so that it runs alone.
 #[derive(Clone)]
 pub struct Budget {
     free: Arc<Semaphore>,
@@ -23,13 +23,13 @@ impl Budget {
         Budget { free: Arc::new(Semaphore::new(total as usize)), total }
     }
 
-    /// Waits for so many units. Callers get them in the order in which they asked.
+    /// Waits for this many units. Callers get them in the order in which they asked.
     pub async fn acquire(&self, units: usize) -> Permit {
         let permit = self.free.clone().acquire_many_owned(self.capped(units)).await;
         Permit(permit.expect("the semaphore is never closed"))
     }
 
-    /// `None` if the caller would have to wait.
+    /// Takes this many units, or returns `None` if the caller would have to wait.
     pub fn try_acquire(&self, units: usize) -> Option<Permit> {
         self.free.clone().try_acquire_many_owned(self.capped(units)).ok().map(Permit)
     }
@@ -43,9 +43,11 @@ impl Budget {
         units.min(self.total as usize) as u32
     }
 
-    /// Starts work on a thread with the usual priority once it has one unit, unless the receiver is dropped before that.
+    /// Starts work on a thread of normal priority as soon as one unit is free, unless the receiver is dropped before
+    /// that.
     ///
-    /// The caller holds no permit. Otherwise a stream whose client reads nothing, and which therefore is not polled, could keep one for ever.
+    /// The permit is not held by the caller, because a stream whose client reads nothing is not polled, and could keep
+    /// it for ever.
     pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
         if let Some(permit) = self.try_acquire(1) {
             return tasks::spawn_blocking(move || (work(), permit).0);
@@ -62,7 +64,7 @@ impl Budget {
         result
     }
 
-    /// The same, and waits for the result.
+    /// Like [`Budget::spawn`], but waits for the result.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         self.spawn(work).await.expect("the work does not panic, and the runtime is running")
     }
@@ -73,13 +75,13 @@ impl Budget {
 pub struct Permit(OwnedSemaphorePermit);
 
 impl Permit {
-    /// Gives back all but so many units.
+    /// Gives back all but this many units.
     pub fn shrink(&mut self, units: usize) {
         drop(self.0.split(self.0.num_permits().saturating_sub(units)));
     }
 
-    /// Runs a long read on another thread. The permit is released when the read has ended, even if the caller is gone by
-    /// then. Returns `None` if the runtime shuts down.
+    /// Runs a long read on another thread. The permit is released when the read has ended, even if the caller is gone
+    /// by then. Returns `None` if the runtime shuts down.
     pub async fn run<T: Send + 'static>(
         self,
         threads: &dyn Threads,

@@ -2,7 +2,8 @@
 use detcd_core::{limits::ANSWER_RECORDS_MAX, state_machine::Response as Outcome};
 use tonic::Status;
 
-/// Reads the deferred ranges, and adds their records to `records`. Nested transactions could ask for all keys thousands of times.
+/// Reads the deferred ranges, and adds their number of records to `records`. That number is limited, because nested
+/// transactions could ask for all keys thousands of times.
 pub fn read_all(outcome: &mut Outcome, records: &mut usize) -> Result<(), Status> {
     match outcome {
         Outcome::Txn { responses, .. } => {

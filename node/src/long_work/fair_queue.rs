@@ -1,17 +1,18 @@
-//! Limits how long work for thousands of clients keeps a thread from everything else. This work is to send large answers and the
-//! events of watches, to write much to sockets, and to begin and end watch streams and connections.
+//! Limits how long work for thousands of clients can keep a thread from everything else. Such work includes sending
+//! large answers and watch events, long writes to sockets, and opening and closing watch streams and connections.
 //!
-//! One thread serves many connections, and each task there runs until it has to wait. If a thousand clients each received
-//! 64 KiB, all others would wait for a thousand such tasks. So only a limited number of bytes is sent in a round, in the order
-//! in which the tasks asked. Work that sends nothing counts as many bytes as could be sent in its time. The next round begins
-//! when everything else that was ready has run, and the runtime has looked for I/O.
+//! One thread serves many connections, and each task there runs until it has to wait. If a thousand clients each
+//! received 64 KiB, all others would wait for a thousand such tasks. So only a limited number of bytes is sent in a
+//! round, in the order in which the tasks asked. Work that sends nothing is charged as many bytes as could be sent in
+//! the same time. The next round begins when everything else that was ready has run, and the runtime has looked for
+//! I/O.
 //!
-//! If several threads serve connections, each has rounds of its own. Answers, watch events and new connections have separate
-//! [`FairQueue`]s, so that they do not wait for each other.
+//! If several threads serve connections, each has rounds of its own. Answers, watch events and new connections have
+//! separate [`FairQueue`]s, so that they do not wait for each other.
 //!
-//! If the thread had to wait for a processor during a round, other threads or processes need it, too. Then the next round begins
-//! after a pause. The kernel prefers threads that have slept, so what arrives meanwhile is handled sooner. The driver also pauses
-//! in this way between steps that only watches wait for.
+//! If the thread had to wait for a CPU during a round, other threads or processes need that CPU too, so the next round
+//! begins after a pause. The kernel favours threads that have slept, so whatever arrives during the pause is handled
+//! sooner. The driver pauses in the same way between steps that only watches wait for.
 use std::{
     collections::BTreeMap,
     future::poll_fn,
@@ -25,9 +26,9 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use crate::runtime::{host::Clock, tasks};
 
-/// Bytes that have their turn in one round. To encode, encrypt and write them takes about a millisecond.
+/// The bytes that get their turn in one round. Encoding, encrypting and writing them takes about a millisecond.
 const ROUND_BYTES: usize = 128 << 10;
-/// Added to the bytes of each request, because short messages also cost time.
+/// This is added to the bytes of each request, because short messages also cost time.
 const REQUEST_BYTES: u64 = 2 << 10;
 /// Rounds are measured together until they have taken this long. Only then may a pause follow.
 const SHORT_ROUNDS: Duration = Duration::from_micros(500);
@@ -42,9 +43,9 @@ pub struct FairQueue {
 /// The rounds of one thread.
 #[derive(Default)]
 struct Rounds {
-    /// All bytes that tasks have asked for.
+    /// The total number of bytes that tasks have asked to send.
     asked: u64,
-    /// Requests whose first byte is before this one may go on.
+    /// A request may proceed if its first byte's position in that total is below this.
     allowed: u64,
     /// The tasks that wait, by the first byte of each.
     waiting: BTreeMap<u64, Waker>,
@@ -61,7 +62,7 @@ impl FairQueue {
         FairQueue { threads: Arc::default(), clock }
     }
 
-    /// The rounds of the present thread. No task moves to another one.
+    /// The rounds of the current thread. No task moves to another one.
     fn rounds(&self) -> MappedMutexGuard<'_, Rounds> {
         let thread = thread::current().id();
         MutexGuard::map(self.threads.lock(), |threads| {
@@ -102,10 +103,10 @@ impl FairQueue {
         poll_fn(|cx| self.poll(&mut place, bytes, cx)).await;
     }
 
-    /// Begins a round after the other, until nothing waits.
+    /// Runs one round after another, until nothing waits.
     async fn run(self) {
-        // When the measured rounds began, and the processor time that the thread had used until then. The first round is not
-        // measured, because most often no other follows.
+        // This holds when the measured rounds began, and the thread's CPU time at that moment. The first round is not
+        // measured, because usually no other follows.
         let mut begun: Option<(Duration, Duration)> = None;
         loop {
             tasks::yield_now().await;
@@ -132,10 +133,11 @@ impl FairQueue {
     }
 }
 
-/// The pause after rounds that took `time`, while their thread had a processor for `running`. There is none if no other thread
-/// wanted the processor. Otherwise the rounds take at least a quarter of the time, and other work gets the rest.
+/// The pause after rounds that took `time`, while their thread was on a CPU for `running`. There is none if no other
+/// thread wanted the CPU. Otherwise the rounds take at least a quarter of the time, and other work gets the rest.
 ///
-/// There is also none if a single task is waiting, such as a snapshot for one client: the pauses would only make it slower.
+/// There is also none if a single task is waiting, such as a snapshot for one client: the pauses would only make it
+/// slower.
 fn pause(time: Duration, running: Duration, waiting: usize) -> Option<Duration> {
     (waiting > 1 && running < time.mul_f64(0.9)).then_some((time * 3).min(PAUSE_MAX))
 }

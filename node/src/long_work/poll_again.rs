@@ -1,4 +1,4 @@
-//! How a task with much work lets others run in between.
+//! Lets a task with a lot of work yield to others.
 use std::{pin::pin, task::Context};
 
 use crate::runtime::tasks;

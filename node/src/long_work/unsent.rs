@@ -1,10 +1,12 @@
-//! The room for answers that clients have not taken yet. It is limited, so that clients which do not read cost little.
+//! Accounts for the memory ("room") of answers that clients have not read yet. It is limited, so that clients that do
+//! not read cost little.
 //!
-//! Until it is sent, an answer only refers to the store's records. So it needs eight bytes for each record. It also needs room for two
-//! encoded chunks, because that many can wait in its connection. Short answers are not counted.
+//! Until it is sent, an answer only refers to the store's records. So it needs eight bytes for each record. It also
+//! needs room for two encoded chunks, because that many can wait in its connection. Short answers are not counted.
 //!
-//! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So clients that
-//! do not read can only hold up very large answers of others. A connection on which nothing is taken for a while is closed.
+//! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So
+//! clients that do not read can only hold up very large answers of others. A connection on which nothing is taken for a
+//! while is closed.
 use std::{
     pin::pin,
     sync::{
@@ -25,17 +27,17 @@ use crate::runtime::host::Clock;
 /// The room for the answers of one connection. Clones share it.
 #[derive(Clone)]
 pub struct Unsent {
-    /// The bytes of all connections.
+    /// The room that all connections share, in bytes.
     shared: Budget,
     connection: Arc<Connection>,
 }
 
 struct Connection {
-    /// The bytes of this connection alone.
+    /// The room that this connection has to itself, in bytes.
     own: Budget,
-    /// Parts of answers that were made for the client so far.
+    /// The number of answer parts that were made for the client so far.
     made: AtomicUsize,
-    /// Those that the client has taken so far.
+    /// The number of answer parts that the client has taken so far.
     taken: AtomicUsize,
 }
 
@@ -63,7 +65,7 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-/// Counts a part of an answer, and that the client has taken it when this is dropped.
+/// Counts one part of an answer as made, and as taken by the client when this is dropped.
 struct Part(Arc<Connection>);
 
 impl Part {
@@ -86,7 +88,7 @@ impl Default for Unsent {
 }
 
 impl Unsent {
-    /// `shared_max`: the bytes that all connections share.
+    /// Creates the accounting. `shared_max` is the number of bytes that all connections share.
     pub fn new(shared_max: usize) -> Unsent {
         Unsent { shared: Budget::new(shared_max), connection: Connection::new() }
     }
@@ -95,7 +97,7 @@ impl Unsent {
         Unsent { connection: Connection::new(), ..self.clone() }
     }
 
-    /// Waits for room for so many bytes. An answer that is larger than the shared room waits for all of it.
+    /// Waits for room for this many bytes. An answer that is larger than the shared room waits for all of it.
     pub async fn room(&self, bytes: usize) -> Room {
         let shared = self.shared.acquire(bytes);
         let permit = if bytes > UNSENT_BYTES_PER_CONNECTION_MAX {
@@ -123,7 +125,8 @@ impl Unsent {
         })
     }
 
-    /// Waits until the client takes no part of an answer for [`ANSWER_TIMEOUT_MS`], although there is one for it.
+    /// Resolves once the client has taken no part of an answer for [`ANSWER_TIMEOUT_MS`], even though one was waiting
+    /// for it.
     pub async fn abandoned(&self, clock: &dyn Clock) {
         let mut before = None;
         loop {
@@ -146,7 +149,7 @@ impl Connection {
 }
 
 impl Room {
-    /// Gives back what is not needed for so many bytes.
+    /// Gives back all room beyond this many bytes.
     pub fn shrink(&mut self, bytes: usize) {
         self.permit.shrink(bytes);
     }

@@ -1,7 +1,8 @@
-//! A member's long writes and large ones wait before they enter the log, because everything after them in the log waits for them.
+//! Queues a member's long writes and large writes before they enter the log, because everything after them in the log
+//! has to wait for them.
 //!
-//! Transactions with many operations also wait before they are decoded. Decoded, they take up to 30 times the memory, and
-//! decoding them would slow down the one that is in the log.
+//! Transactions with many operations also wait before they are decoded. Decoded, they take up to 30 times the memory,
+//! and decoding them would slow down the one that is in the log.
 use std::pin::pin;
 
 use detcd_core::{
@@ -13,23 +14,23 @@ use futures::future::{Either, select};
 
 use super::budget::{Budget, Permit};
 
-/// Bytes of the messages with many operations that are decoded at a time, unless it is a single one.
+/// The most bytes of messages with many operations that are decoded at a time. A single message may exceed it.
 const DECODED_TXNS_BYTES_MAX: usize = 1 << 20;
 
-/// Of all connections of a member.
+/// The queues that all connections of a member share.
 pub struct WriteQueues {
     long: Budgets,
     large: Budgets,
     decoding: Budgets,
-    /// For callers that are not logged in although they must be, so that they cannot fill the queue of the users.
+    /// A separate queue for callers that must log in but have not, so that they cannot fill the users' queue.
     anonymous_decoding: Budgets,
 }
 
-/// Those of one queue.
+/// The budgets of one queue.
 struct Budgets {
-    /// In writes for the long ones, and otherwise in bytes.
+    /// The budget for requests that have left the queue. It counts writes for the long ones, and bytes otherwise.
     in_flight: Budget,
-    /// In bytes of memory.
+    /// The memory for requests that wait in the queue, in bytes.
     waiting: Budget,
 }
 
@@ -44,7 +45,8 @@ impl Default for WriteQueues {
     fn default() -> WriteQueues {
         let memory = || Budget::new(WAITING_WRITES_BYTES_MAX);
         let of_writes = memory();
-        // If messages shared the memory of writes, they could leave no room for the transaction that they wait for.
+        // Decoding has its own memory. If waiting messages shared the memory of writes, they could leave no room for
+        // the transaction that they wait for.
         let decoding = || Budgets { in_flight: Budget::new(DECODED_TXNS_BYTES_MAX), waiting: memory() };
         WriteQueues {
             long: Budgets { in_flight: Budget::new(1), waiting: of_writes.clone() },
@@ -56,7 +58,7 @@ impl Default for WriteQueues {
 }
 
 impl WriteQueues {
-    /// Waits until a request that takes so much `memory` may go on. Fails at once if too much waits already.
+    /// Waits until a request that takes this much `memory` may proceed. Fails at once if too much is already waiting.
     pub async fn wait(
         &self,
         queue: Queue,

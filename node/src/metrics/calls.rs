@@ -114,7 +114,7 @@ impl Method {
     }
 }
 
-/// The durations of calls. The bounds are those of Prometheus' libraries.
+/// The histogram bounds for call durations, which are the defaults of Prometheus' client libraries.
 struct Handling;
 
 impl Bounds for Handling {
@@ -124,9 +124,9 @@ impl Bounds for Handling {
 /// A call in progress. It counts as canceled if it is dropped before its end.
 pub struct Call {
     metrics: Arc<Metrics>,
-    /// `None` once the call has ended.
+    /// The method, or `None` once the call has ended.
     method: Option<Method>,
-    /// When it began. `None` if calls are not measured.
+    /// When the call began. `None` if calls are not measured.
     begun: Option<(Arc<dyn Clock>, Duration)>,
 }
 
@@ -240,7 +240,7 @@ impl http_body::Body for RequestBody {
 
 pub struct Calls {
     started: [AtomicU64; METHODS.len()],
-    /// Messages of streams in both directions. All other requests and responses have one.
+    /// The numbers of messages received and sent on streams. All other requests and responses have exactly one.
     received: [AtomicU64; METHODS.len()],
     sent: [AtomicU64; METHODS.len()],
     handled: [[AtomicU64; GRPC_CODES.len()]; METHODS.len()],

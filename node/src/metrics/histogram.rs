@@ -12,7 +12,7 @@ pub trait Bounds {
 }
 
 pub struct Histogram<B> {
-    /// One for each bound, and one for longer durations.
+    /// The counts: one bucket for each bound, and one for longer durations.
     buckets: Box<[AtomicU64]>,
     micros: AtomicU64,
     bounds: PhantomData<B>,
@@ -38,12 +38,12 @@ impl<B: Bounds> Histogram<B> {
         self.render_series(name, "", out);
     }
 
-    /// What stands before all series of a histogram.
+    /// Writes the `HELP` and `TYPE` lines that come before all series of a histogram.
     pub fn render_head(name: &str, help: &str, out: &mut String) {
         let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} histogram\n");
     }
 
-    /// One series. `label` is empty, or such as `To="1"`.
+    /// Writes one series. `label` is empty, or a label such as `To="1"`.
     pub fn render_series(&self, name: &str, label: &str, out: &mut String) {
         let comma = if label.is_empty() { "" } else { "," };
         let braces = if label.is_empty() { String::new() } else { format!("{{{label}}}") };

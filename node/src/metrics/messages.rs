@@ -1,6 +1,6 @@
 //! Counts the messages of gRPC streams.
 
-/// What each message begins with: whether it is compressed, and its length in four bytes.
+/// The size of the prefix of each message: one byte that says whether it is compressed, and four for its length.
 const PREFIX_BYTES: usize = 5;
 
 /// Finds the beginnings of messages in the bytes of a stream.
@@ -8,7 +8,7 @@ const PREFIX_BYTES: usize = 5;
 pub struct Messages {
     prefix: [u8; PREFIX_BYTES],
     prefix_len: usize,
-    /// Bytes of the present message that are still to come.
+    /// Bytes of the current message that are still to come.
     rest: usize,
 }
 

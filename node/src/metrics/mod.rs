@@ -1,6 +1,6 @@
 //! The node's metrics, in Prometheus' text format and under etcd's names.
 //!
-//! May use `config` and `runtime`.
+//! This module may use `config` and `runtime`.
 mod calls;
 mod histogram;
 mod messages;
@@ -44,7 +44,7 @@ use crate::{
     runtime::host::ProcessStats,
 };
 
-/// The fsyncs of the log. The bounds are etcd's.
+/// The histogram bounds for WAL fsyncs, which are the same as etcd's.
 pub struct Fsyncs;
 
 impl Bounds for Fsyncs {
@@ -52,7 +52,7 @@ impl Bounds for Fsyncs {
         &[1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1_024.0, 2_048.0, 4_096.0, 8_192.0];
 }
 
-/// The steps of the driver. None should take more than 5 ms.
+/// The histogram bounds for the driver's steps. No step should take more than 5 ms.
 struct Steps;
 
 impl Bounds for Steps {
@@ -99,7 +99,8 @@ pub struct Metrics {
     pub unhealthy_answers: AtomicU64,
     pub calls: Calls,
     pub operations: Operations,
-    /// Reads whose confirmation by a quorum took too long, and those that failed for another reason.
+    /// The number of reads whose confirmation by a quorum timed out. `failed_reads` counts reads that failed for
+    /// another reason.
     slow_reads: AtomicU64,
     failed_reads: AtomicU64,
     /// When this leader last sent a heartbeat to a member, and in which term.
@@ -112,9 +113,9 @@ pub struct Metrics {
     failed_promotions: Counters,
     pub requests: Requests,
     failed_streams: Counters,
-    /// Ranges in the answers to clients.
+    /// The number of ranges that were answered.
     ranges: AtomicU64,
-    /// Transactions that only read.
+    /// The number of read-only transactions with more than one range.
     read_txns: AtomicU64,
     txns: AtomicU64,
     put_bytes: AtomicU64,
@@ -126,10 +127,10 @@ pub struct Metrics {
     alarms: Mutex<Alarms>,
     features: Vec<Feature>,
     checks: Mutex<BTreeMap<[&'static str; 2], Checked>>,
-    /// Answers of `/metrics` that are being made, and all of them.
+    /// The number of `/metrics` requests that are being answered. `scrapes` counts all of them.
     scrapes_in_progress: AtomicU64,
     scrapes: AtomicU64,
-    /// By member.
+    /// The traffic with each peer.
     peers: Mutex<BTreeMap<MemberId, Arc<Traffic>>>,
 }
 
@@ -198,25 +199,26 @@ impl Metrics {
         }
     }
 
-    /// A received snapshot is not needed.
+    /// Records that a received snapshot was dropped because it is not needed.
     pub fn snapshot_dropped(&self) {
         self.is_installing.store(0, Relaxed);
     }
 
-    /// A client asks the leader about a lease, or renews it. Other members send such calls to the leader.
+    /// Records that a client renews a lease or asks about one. Renewals count only on the leader, to which other
+    /// members forward them.
     pub fn lease_called(&self, renews: bool) {
         let is_renewal = renews && self.is_leader.load(Relaxed) == 1;
         self.renewed_leases.fetch_add(u64::from(is_renewal), Relaxed);
     }
 
-    /// A range was answered, apart from those in transactions.
+    /// Records that a range outside a transaction was answered.
     pub fn range_read(&self, is_good: bool, took: Duration) {
         self.ranges.fetch_add(1, Relaxed);
         let Operations { ranges, failed_ranges, .. } = &self.operations;
         (if is_good { ranges } else { failed_ranges }).record(took);
     }
 
-    /// A transaction with so many ranges only reads.
+    /// Records a read-only transaction with this many ranges.
     pub fn txn_read(&self, ranges: usize) {
         self.ranges.fetch_add(ranges as u64, Relaxed);
         self.read_txns.fetch_add(u64::from(ranges > 1), Relaxed);
@@ -228,7 +230,7 @@ impl Metrics {
         }
     }
 
-    /// A linearizable read was answered.
+    /// Records that a linearizable read was answered.
     pub fn read_answered(&self, error: Option<RequestError>) {
         match error {
             None | Some(RequestError::Stopped) => {}
@@ -237,7 +239,7 @@ impl Metrics {
         }
     }
 
-    /// This leader sends a heartbeat. As in etcd, it is late after two intervals.
+    /// Records that this leader sends a heartbeat. As in etcd, it counts as late after two intervals.
     pub fn heartbeat_sent(&self, to: MemberId, term: Term, now: Duration) {
         let before = self.heartbeats.lock().insert(to, (term, now));
         let is_late =
@@ -245,7 +247,7 @@ impl Metrics {
         self.late_heartbeats.fetch_add(u64::from(before.is_some_and(is_late)), Relaxed);
     }
 
-    /// This member, as the leader, was asked to promote a learner.
+    /// Records the result of asking this member, as the leader, to promote a learner.
     pub fn promotion_answered(&self, error: Option<RequestError>) {
         match error {
             None => drop(self.promoted_learners.fetch_add(1, Relaxed)),
@@ -254,14 +256,14 @@ impl Metrics {
         }
     }
 
-    /// The next request of a client's stream could not be received. `api` is as etcd calls it.
+    /// Records that the next request on a client's stream could not be received. `api` is etcd's name for the API.
     pub fn stream_failed(&self, api: &str, status: &tonic::Status) {
         if status.code() != tonic::Code::Cancelled {
             self.failed_streams.count(format!("API=\"{api}\",Type=\"receive\""));
         }
     }
 
-    /// The result of a check of `/livez` or `/readyz`, which is `kind`.
+    /// Records the result of a health check. `kind` is `livez` or `readyz`.
     pub fn checked(&self, kind: &'static str, name: &'static str, is_good: bool) {
         let mut checks = self.checks.lock();
         let checked = checks.entry([kind, name]).or_default();
@@ -290,13 +292,13 @@ impl Metrics {
         self.is_learner.store(u64::from(status.is_learner), Relaxed);
     }
 
-    /// So many bytes were written to the log, with an fsync.
+    /// Records that this many bytes were written to the WAL and synced.
     pub fn log_synced(&self, bytes: u64, took: Duration) {
         self.log_bytes.fetch_add(bytes, Relaxed);
         self.fsync.record(took);
     }
 
-    /// The driver did its work for one wake-up, and took so long.
+    /// Records how long the driver worked for one wake-up.
     pub fn driver_ran(&self, time: Duration) {
         self.driver_steps.record(time);
         if time > SLOW_STEP {
@@ -433,7 +435,7 @@ impl Metrics {
         out
     }
 
-    /// Metrics whose labels say what they are about.
+    /// Writes the metrics that have labels.
     fn render_states(&self, out: &mut String) {
         self.requests.render(out);
         let failures = "Requests of streams that could not be received.";

@@ -1,4 +1,4 @@
-//! How long operations take that are rare or long: ranges, hashes, snapshots, and the fsyncs of snapshots' files.
+//! The durations of rare or long operations: ranges, hashes, snapshots, and the fsyncs of snapshot files.
 use std::{sync::Arc, time::Duration};
 
 use super::{
@@ -7,7 +7,7 @@ use super::{
 };
 use crate::runtime::host::Clock;
 
-// The bounds are etcd's.
+// All bounds below are the same as etcd's.
 
 pub struct Ranges;
 
@@ -36,7 +36,7 @@ impl Bounds for Reads {
     ];
 }
 
-/// Snapshots between members.
+/// The histogram bounds for snapshot transfers between members.
 pub struct Transfers;
 
 impl Bounds for Transfers {

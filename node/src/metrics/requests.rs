@@ -8,9 +8,10 @@ use std::{
 use http::HeaderMap;
 use parking_lot::{Mutex, RwLock};
 
-/// Versions that are counted by their own name. A client can send any text, and each would stay in memory.
+/// The most versions that are counted under their own name. There is a limit because a client can send any text, and
+/// each one would stay in memory.
 const VERSIONS_MAX: usize = 32;
-/// Counts the versions beyond that, and those with characters that no version has.
+/// The label for versions beyond that limit, and for those with characters that no version has.
 const OTHER: &str = "other";
 
 #[derive(Default)]
@@ -68,12 +69,12 @@ impl Requests {
 pub struct Counters(Mutex<BTreeMap<String, u64>>);
 
 impl Counters {
-    /// `labels`: such as `To="1"`.
+    /// Counts one event with these labels, such as `To="1"`.
     pub fn count(&self, labels: String) {
         *self.0.lock().entry(labels).or_default() += 1;
     }
 
-    /// As etcd, exports nothing before the first event.
+    /// Writes the counters. Like etcd, it exports nothing before the first event.
     pub fn render(&self, name: &str, help: &str, out: &mut String) {
         let counters = self.0.lock();
         if counters.is_empty() {

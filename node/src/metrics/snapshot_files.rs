@@ -1,4 +1,4 @@
-//! Measures the fsyncs of snapshots' files.
+//! Measures the fsyncs of snapshot files.
 use std::{io, path::Path, sync::Arc};
 
 use super::{Fsyncs, Metrics, Operations, Timer, histogram::Histogram};

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::runtime::host::Clock;
 
-/// The bounds are etcd's.
+/// The histogram bounds for round trips, which are the same as etcd's.
 struct RoundTrips;
 
 impl Bounds for RoundTrips {
@@ -29,9 +29,9 @@ impl Bounds for RoundTrips {
 pub struct Traffic {
     pub sent_bytes: AtomicU64,
     pub received_bytes: AtomicU64,
-    /// Messages that were dropped.
+    /// The number of messages that were dropped.
     pub sent_failures: AtomicU64,
-    /// Times at which the stream from the peer had an unreadable message.
+    /// How often the stream from the peer had an unreadable message.
     pub received_failures: AtomicU64,
     /// Whether this member receives the peer's messages.
     pub is_active: AtomicBool,
@@ -47,7 +47,7 @@ impl Traffic {
     }
 }
 
-/// Snapshots in one direction.
+/// The counters for snapshot transfers in one direction.
 #[derive(Default)]
 pub struct Snapshots {
     in_progress: AtomicU64,
@@ -125,7 +125,7 @@ pub fn render(own: MemberId, peers: &BTreeMap<MemberId, Arc<Traffic>>, out: &mut
     }
 }
 
-/// `direction` and `label` are etcd's names.
+/// Writes the snapshot metrics for one direction. `direction` and `label` are the words that etcd's metrics use.
 fn render_snapshots(
     peers: &BTreeMap<MemberId, Arc<Traffic>>,
     direction: &str,

@@ -6,17 +6,17 @@ use crate::runtime::{
     tasks,
 };
 
-/// Time after a failure, such as too many open files.
+/// The pause after `accept` fails, for example because too many files are open.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Accepts connections for as long as the node runs. `from`: whose they are, for the log.
+/// Accepts connections for as long as the node runs. `from` says in log lines who connects, such as "a client".
 pub async fn accept(listener: &mut dyn Listener, clock: &dyn Clock, from: &str, mut serve: impl FnMut(Io, Origin)) {
     loop {
         match listener.accept_with_origin().await {
             Ok((io, origin)) => {
                 serve(io, origin);
-                // Everything that is ready goes on before the next connection begins. Otherwise a thousand new clients would make all
-                // others wait.
+                // Let all other ready tasks run before accepting the next connection. Otherwise a thousand new clients
+                // would make all others wait.
                 tasks::yield_now().await;
             }
             Err(error) => {

@@ -1,7 +1,7 @@
 //! Collects what a connection's task writes during one poll, and sends it together.
 //!
-//! hyper writes the trailers of a gRPC answer separately from its data, and a large answer in frames of 16 KiB. Each write would cost a
-//! packet and wake the client, which takes longer than to copy it.
+//! hyper writes the trailers of a gRPC answer separately from its data, and a large answer in frames of 16 KiB. Each
+//! write would cost a packet and wake the client, which takes longer than copying the bytes.
 use std::{
     future::{Future, poll_fn},
     io,
@@ -15,15 +15,16 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection::SHORT_BYTES_MAX;
 
-/// Of a batch that has a long write: seven frames. A batch of short writes stays short, so that it waits for no turn.
+/// The size limit of a batch that contains a long write: seven frames. A batch of short writes is kept short, so that
+/// it never has to wait for a turn in the fair queue.
 const LONG_BYTES_MAX: usize = 120 << 10;
-/// Longer writes are not copied.
+/// A write of more bytes than this is not copied into the batch.
 const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// A byte stream whose writes are sent at the end of the poll at the latest. Flushing it does nothing.
 pub struct BatchedWrites<T>(Arc<Mutex<Stream<T>>>);
 
-/// Both are the same stream.
+/// A clone refers to the same stream.
 impl<T> Clone for BatchedWrites<T> {
     fn clone(&self) -> BatchedWrites<T> {
         BatchedWrites(self.0.clone())
@@ -32,7 +33,8 @@ impl<T> Clone for BatchedWrites<T> {
 
 struct Stream<T> {
     io: T,
-    /// At most [`LONG_BYTES_MAX`] bytes. Without any it has no memory, because most connections are idle.
+    /// The batch, which has at most [`LONG_BYTES_MAX`] bytes. While it is empty it holds no memory, because most
+    /// connections are idle.
     unsent: Vec<u8>,
     /// False if `io` may still buffer bytes of earlier writes, as TLS does.
     is_flushed: bool,
@@ -48,7 +50,7 @@ impl<T: AsyncWrite + Unpin> BatchedWrites<T> {
         let mut task = pin!(serve(self.clone()));
         poll_fn(|cx| {
             let output = task.as_mut().poll(cx);
-            // The task's next write or read finds an error, too.
+            // An error can be ignored here, because the task's next write or read finds it too.
             let _ = self.0.lock().poll_send(cx);
             output
         })
@@ -101,7 +103,8 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for BatchedWrites<T> {
             return Pin::new(&mut stream.io).poll_write_vectored(cx, slices);
         }
         if stream.unsent.len() + bytes > COPIED_BYTES_MAX {
-            // More is likely to follow, and a list that grows step by step is copied each time.
+            // Reserve the full size, because more is likely to follow, and a vector that grows step by step is copied
+            // each time.
             stream.unsent.reserve_exact(LONG_BYTES_MAX - stream.unsent.len());
         }
         slices.iter().for_each(|slice| stream.unsent.extend_from_slice(slice));

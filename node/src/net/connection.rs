@@ -15,13 +15,13 @@ use crate::{
     metrics::Metrics,
 };
 
-/// Writes of up to so many bytes do not wait for their turn.
+/// Writes of up to this many bytes do not wait for their turn.
 pub const SHORT_BYTES_MAX: usize = 8 << 10;
-/// The end of a connection counts as this many bytes, because it takes some 50 us to close a socket.
+/// The end of a connection counts as this many bytes, because it takes about 50 microseconds to close a socket.
 const END_BYTES: usize = 32 << 10;
 /// A new connection takes about this many polls until its first request is answered.
 const FIRST_POLLS: usize = 8;
-/// Each of them counts as this many bytes.
+/// In the fair queue, each of those first polls counts as this many bytes.
 const FIRST_POLL_BYTES: usize = 24 << 10;
 
 /// Serves a connection. At first it takes turns with other new ones, because thousands of clients may connect at once.
@@ -37,16 +37,16 @@ pub async fn begin_fairly<C: Future>(connection: C, fair_queue: FairQueue) -> C:
     .await
 }
 
-/// A client's connection. Long writes take turns. Otherwise hyper would send everything that a client has room for, while all others wait. The ends
-/// of connections take turns, too, because thousands may end at once.
+/// A client's connection. Long writes take turns. Otherwise hyper would send everything that a client has room for,
+/// while all others wait. The ends of connections take turns, too, because thousands may end at once.
 pub struct Connection {
     io: NotSilent,
     fair_queue: FairQueue,
-    /// For the next write.
+    /// The next write's place in the fair queue.
     place: Place,
-    /// For the end of what the client sends.
+    /// The place in the fair queue for handling the end of the client's data.
     end: Place,
-    /// Whether the next write has had its turn already. The socket had no room then.
+    /// Whether the next write has already had its turn, and found no room in the socket.
     has_turn: bool,
     metrics: Arc<Metrics>,
 }
@@ -56,7 +56,7 @@ impl Connection {
         Connection { io, fair_queue, place: Place::default(), end: Place::default(), has_turn: false, metrics }
     }
 
-    /// Writes so many bytes with `write`, once it is their turn.
+    /// Writes this many bytes with `write`, once it is their turn.
     fn poll_in_turn(
         &mut self,
         bytes: usize,
@@ -127,8 +127,8 @@ mod tests {
         Connection::new(NotSilent::new(Box::new(io), Box::pin(std::future::pending())), fair_queue, Arc::default())
     }
 
-    /// Two such writes begin in the first round. Without a yield no further round begins, so the second write succeeds only if it
-    /// needs no new turn.
+    /// Two writes of this size begin in the first round. No further round begins without a yield, so the second write
+    /// succeeds only if it needs no new turn.
     #[tokio::test]
     async fn a_write_that_found_no_room_keeps_its_turn() {
         let (mut client, server) = duplex(1);

@@ -1,4 +1,4 @@
-//! How a member stops without failing calls: it asks its clients to go elsewhere, answers the calls in progress, and only then stops.
+//! Graceful shutdown: a member asks its clients to go elsewhere, answers the calls in progress, and only then stops.
 use std::{convert::Infallible, future::Future, pin::pin, time::Duration};
 
 use futures::{
@@ -13,7 +13,7 @@ use crate::runtime::host::{BoxFuture, Clock};
 #[derive(Clone)]
 pub struct ShutdownSignal {
     sent: Shared<BoxFuture<'static, ()>>,
-    /// Dropped with the last copy of the signal.
+    /// This is dropped with the last copy of the signal, which tells the sender that all connections have ended.
     _connections: mpsc::Sender<Infallible>,
 }
 
@@ -45,7 +45,7 @@ impl ShutdownSignal {
 impl ShutdownSender {
     /// Asks all connections to end. Returns once they have, or after this time.
     pub async fn send(mut self, clock: &dyn Clock, within: Duration) {
-        let _ = self.signal.send(()); // there may be no connection
+        let _ = self.signal.send(()); // There may be no connection to receive it.
         select(pin!(self.connections.recv()), clock.sleep(within)).await;
     }
 }

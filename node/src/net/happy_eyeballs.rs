@@ -14,7 +14,7 @@ const HEAD_START: Duration = Duration::from_millis(250);
 
 /// Returns the first success of these attempts, or else the error of the first attempt. `None` if there are none.
 ///
-/// They are preferred in their order, but none waits for a silent one.
+/// Earlier attempts are preferred, but a silent one does not hold up the next.
 pub async fn first_answer<T, E>(
     attempts: Vec<BoxFuture<'_, Result<T, E>>>,
     sleep: impl Fn(Duration) -> Sleep,
@@ -50,7 +50,7 @@ mod tests {
 
     use super::*;
 
-    /// `silent`, `refused` and anything else, which answers.
+    /// Tries these addresses. `silent` never answers, `refused` fails, and any other one answers.
     async fn try_all(addresses: &[&'static str]) -> Option<Result<&'static str, String>> {
         let attempts = addresses.iter().enumerate().map(|(number, &address)| match address {
             "silent" => Box::pin(pending()) as BoxFuture<'_, _>,

@@ -17,23 +17,24 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::http2::frames::Parser;
 use crate::runtime::host::{Clock, Io, Sleep};
 
-/// A connection that fails with [`io::ErrorKind::TimedOut`] if the other side does not show in time whether it speaks HTTP/1 or
-/// HTTP/2. hyper waits for that without a limit; for everything later it has timeouts.
+/// A connection that fails with [`io::ErrorKind::TimedOut`] if the other side does not show in time whether it speaks
+/// HTTP/1 or HTTP/2. hyper waits for that without a limit; for everything later it has timeouts.
 pub struct NotSilent {
     io: Io,
     parser: Parser,
-    /// `None` once the protocol is known.
+    /// The timeout, or `None` once the protocol is known.
     timeout: Option<Sleep>,
     /// Bytes received so far.
     received: Arc<AtomicU64>,
 }
 
-/// hyper's timer for the heads of HTTP/1 requests. It starts at the first byte of a head. Between two requests a client may be silent for as
-/// long as it wants, as with etcd. Load balancers keep idle connections for minutes, and a request could just miss the end of one.
+/// hyper's timer for the heads of HTTP/1 requests. It starts at the first byte of a head. Between two requests a client
+/// may be silent for as long as it wants, as with etcd. Load balancers keep idle connections for minutes, and a request
+/// could be sent just as the member closes one.
 pub struct HeadTimer {
     clock: Arc<dyn Clock>,
     received: Arc<AtomicU64>,
-    /// The first head began before hyper asked for its timer.
+    /// Whether the next head is the first one, which began before hyper asked for its timer.
     is_first: AtomicBool,
 }
 
@@ -43,7 +44,7 @@ struct HeadSleep {
     received: Arc<AtomicU64>,
     /// Bytes received before the head.
     before: u64,
-    /// Present once the head has begun.
+    /// The timer, which starts once the head has begun.
     sleep: Option<Sleep>,
 }
 
@@ -52,7 +53,7 @@ impl NotSilent {
         NotSilent { io, parser: Parser::default(), timeout: Some(timeout), received: Arc::default() }
     }
 
-    /// To be called before anything is received.
+    /// Makes the timer for this connection. Must be called before anything is received.
     pub fn head_timer(&self, clock: Arc<dyn Clock>) -> HeadTimer {
         HeadTimer { clock, received: self.received.clone(), is_first: AtomicBool::new(true) }
     }
@@ -82,7 +83,7 @@ impl hyper::rt::Sleep for HeadSleep {}
 impl Future for HeadSleep {
     type Output = ();
 
-    /// hyper polls it after everything that it received.
+    /// Starts the timer once bytes have arrived. That works because hyper polls this after everything that it receives.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = &mut *self;
         if this.received.load(Relaxed) == this.before {

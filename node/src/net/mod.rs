@@ -1,6 +1,6 @@
 //! Connections, below the protocols of clients and peers: how they begin, write and end.
 //!
-//! May use `long_work`, `metrics` and `runtime`.
+//! This module may use `long_work`, `metrics` and `runtime`.
 pub(crate) mod accept;
 pub(crate) mod batched_writes;
 pub(crate) mod connection;

@@ -75,7 +75,7 @@ where
 {
     let io = host.net.connect(ConnectionKind::Peer, url).await?;
     let (sender, connection) = http1::handshake(TokioIo::new(io)).await?;
-    // The request under way gets its error.
+    // The connection's error can be dropped, because the request under way gets it too.
     tasks::spawn(connection.map(drop));
     Ok(sender)
 }

@@ -1,14 +1,15 @@
-//! Recognises members whose data is not what it was, before any raft message is exchanged.
+//! Detects members whose data has been replaced or lost, before any raft message is exchanged.
 //!
 //! Each request for a message stream, and each answer, carries the identities of the data directories that its sender
 //! knows, its own among them ([`IDENTITIES`]). Both sides compare them with what they remember. They are in conflict if
 //! - a member was set up anew with its old flags, or from a backup, while others kept running;
 //! - the cluster was set up anew while one of its old members was away.
 //!
-//! A directory that etcd wrote has no identity yet. It is in conflict with a cluster in which its member has never run ([`HAVE_RUN`]).
+//! A directory that etcd wrote has no identity yet. It is in conflict with any cluster in which its member has never
+//! run ([`HAVE_RUN`]).
 //!
-//! Members in conflict exchange no raft message. A member stops if the conflict leaves it without a quorum ([`verdict`]),
-//! because it would serve data that differs from that of the others.
+//! Members in conflict exchange no raft message. A member stops if the conflict leaves it without a quorum
+//! ([`verdict`]), because it would serve data that differs from that of the others.
 //!
 //! etcd's members send no such headers. They are accepted as they are.
 use std::time::Duration;
@@ -23,14 +24,14 @@ use crate::{
     storage::directory_id::{DirectoryId, Identities, Identity, Sender},
 };
 
-/// `MEMBER=DIRECTORY.RUN,MEMBER=DIRECTORY.RUN`, in hexadecimal.
+/// The header with the identities that the sender knows: `MEMBER=DIRECTORY.RUN,MEMBER=DIRECTORY.RUN`, in hexadecimal.
 pub const IDENTITIES: &str = "X-Detcd-Identities";
-/// The sender's [`DirectoryId::runs`].
+/// The header with the sender's [`DirectoryId::runs`].
 const RUNS: &str = "X-Detcd-Runs";
-/// The revision with which the sender's log began, if it knows: see [`DirectoryId::first_revision`].
+/// The header with the revision at which the sender's log began, if it knows that: see [`DirectoryId::first_revision`].
 const FIRST_REVISION: &str = "X-Detcd-First-Revision";
-/// `MEMBER,MEMBER`, in hexadecimal: those that have run in the sender's cluster, as far as it has applied its log. Only a member sends it
-/// that has been in the cluster from its beginning.
+/// The header with the members that have run in the sender's cluster, as far as it has applied its log:
+/// `MEMBER,MEMBER`, in hexadecimal. It is sent only by members that have been in the cluster from the beginning.
 const HAVE_RUN: &str = "X-Detcd-Have-Run";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +58,8 @@ pub struct Seen {
     last: Duration,
 }
 
-/// What a member tells its peers. Removed members are left out, because their ids never return.
+/// The value of [`IDENTITIES`] that this member sends. Removed members are left out, because their ids are never
+/// reused.
 pub fn identities(own: MemberId, directory: &DirectoryId, is_removed: impl Fn(MemberId) -> bool) -> String {
     let mut ids = directory.peers();
     ids.retain(|member, _| !is_removed(*member));
@@ -105,14 +107,15 @@ fn parse(header: &str) -> Option<Identities> {
     header.split(',').map(identity).collect()
 }
 
-/// Compares what a peer's request or answer says with what this member remembers. Raft messages may be exchanged with the
-/// peer only if this returns `Ok`.
+/// Compares what a peer's request or answer says with what this member remembers. Raft messages may be exchanged with
+/// the peer only if this returns `Ok`.
 pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), String> {
     // A peer of another cluster, such as one that was started with wrong flags, says nothing about this cluster.
     if !headers.contains_key(IDENTITIES) || cluster_id(headers) != Some(context.cluster) {
         return Ok(());
     }
-    // It may run on a copy of this member's directory, and would seem to know a newer run of it.
+    // The sender is another member than expected. It may be running on a copy of this member's directory, and would
+    // then seem to know a newer run of it.
     if let Some(other) = hex(headers, "X-Server-From").map(MemberId).filter(|sender| *sender != peer.id) {
         return Err(format!("member {other} runs in its place; check its peer URLs and its data directory"));
     }
@@ -123,13 +126,15 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     conflict.map_or(Ok(()), |conflict| Err(conflict.to_string()))
 }
 
-/// The same comparison for a member that does not run yet.
+/// Makes the comparison of [`check`] for a member that is not running yet.
 pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers: &HeaderMap) -> Option<Conflict> {
     find_conflict(own, directory, first_revision(headers), peer, &known_to(headers))
         .or_else(|| never_ran(own, directory, headers))
 }
 
-/// A peer that lags very far behind says the same. It is refused, too, until it has caught up or a quorum has accepted this member.
+/// Reports a conflict if this directory just came from etcd, and the peer says that this member has never run. A peer
+/// that lags very far behind says the same. It is refused too, until it has caught up or a quorum has accepted this
+/// member.
 fn never_ran(own: MemberId, directory: &DirectoryId, headers: &HeaderMap) -> Option<Conflict> {
     let mut have_run = headers.get(HAVE_RUN).filter(|_| directory.is_just_from_etcd())?.to_str().ok()?.split(',');
     (!have_run.any(|id| id == own.to_string())).then_some(Conflict::NeverRan)
@@ -139,9 +144,9 @@ fn first_revision(headers: &HeaderMap) -> Option<i64> {
     headers.get(FIRST_REVISION)?.to_str().ok()?.parse().ok()
 }
 
-/// Remembers the identity of a peer that has accepted this member. Before that it must not be remembered: the peer could be
-/// an older copy of itself, which learns this from what its peers remember. Raft messages are read from a peer only after
-/// this returns `Ok`.
+/// Remembers the identity of a peer that has accepted this member. It must not be remembered any earlier, because the
+/// peer could be an older copy of itself, and it finds that out from what its peers remember. Raft messages are read
+/// from a peer only after this returns `Ok`.
 pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), String> {
     if !headers.contains_key(IDENTITIES) {
         return Ok(());
@@ -154,7 +159,7 @@ pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Re
     theirs.retain(|member, _| *member == peer.id || *member != context.member && membership.get(*member).is_some());
     let runs = headers.get(RUNS).and_then(|runs| runs.to_str().ok()?.parse().ok());
     let sender = Some(Sender { member: peer.id, runs });
-    // A task of its own, because a half-written file must not be left when the connection breaks.
+    // Write in a separate task, so that a broken connection cannot leave a half-written file.
     let directory = context.directory.clone();
     let remembered =
         tasks::spawn_for(async move { directory.remember(&theirs, sender, |id| membership.is_removed(id)).await })
@@ -166,7 +171,7 @@ pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Re
     }
 }
 
-/// What the sender knows, without removed members: their ids never return.
+/// The identities that the sender knows, without removed members, whose ids are never reused.
 fn current_identities(context: &Context, headers: &HeaderMap) -> Identities {
     let (mut identities, membership) = (known_to(headers), context.table.lock().membership.clone());
     identities.retain(|member, _| !membership.is_removed(*member));
@@ -199,7 +204,7 @@ fn find_conflict(
 }
 
 impl Conflict {
-    /// What the operator of a member does that has stopped because of this.
+    /// The advice for the operator of a member that has stopped because of this conflict.
     fn advice(self) -> &'static str {
         match self {
             Conflict::OlderCopy => {
@@ -225,7 +230,7 @@ impl Peer {
     pub(super) fn lasting_conflict(&self, now: Duration, limits: &Limits) -> Option<Conflict> {
         let Seen { conflict, first, last } = (*self.conflict.lock())?;
         let lasts = (last.saturating_sub(first)).as_millis() as u64 >= limits.directory_conflict_ms;
-        // Peers dial again ten times a second.
+        // Peers redial ten times a second, so a conflict that has not been seen for this long is over.
         let is_over = (now.saturating_sub(last)).as_millis() as u64 >= limits.peer_read_timeout_ms;
         (lasts && !is_over).then_some(conflict)
     }
@@ -234,17 +239,21 @@ impl Peer {
 /// What the connections and conflicts with its peers mean for this member.
 #[derive(Debug, Default)]
 pub struct Verdict {
-    /// A quorum exchanges raft messages with this member.
+    /// Whether a quorum exchanges raft messages with this member.
     pub is_accepted: bool,
-    /// The member must stop, because its data is not that of the others.
+    /// The failure with which this member must stop, if its data does not belong with the others'.
     pub failure: Option<Failure>,
 }
 
-/// - A peer that knows this member with a newer copy proves that this member has forgotten something. So does a peer that
-///   knows it with another directory, unless a quorum has accepted this one: then the peer is a leftover of an older cluster.
-/// - If a quorum is in conflict with this member, this member is the leftover.
+/// Decides whether this member is accepted, or must stop.
 ///
-/// `peers` come with their lasting conflicts.
+/// A peer that remembers a newer copy of this member's directory proves that this member has lost data. So does a peer
+/// that remembers a different directory, unless a quorum has accepted the current one. In that case the peer is left
+/// over from an older cluster.
+///
+/// If a quorum is in conflict with this member, then this member is the one that is left over.
+///
+/// Each of `peers` comes with its lasting conflict, if it has one.
 pub fn verdict<'a>(
     own: MemberId,
     membership: &Membership,
@@ -262,7 +271,7 @@ pub fn verdict<'a>(
             conflicts.push((peer, conflict, is_voter));
         }
     }
-    // A member that is its only voter accepts itself. That proves nothing.
+    // At least one peer must be connected, because a sole voter that accepts itself proves nothing.
     let is_accepted = connected > 0 && connected + usize::from(voters.contains(&own)) >= quorum;
     let proves_loss = |(_, conflict, _): &&(&Peer, Conflict, bool)| match conflict {
         Conflict::OlderCopy => true,

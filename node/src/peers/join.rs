@@ -1,12 +1,13 @@
-//! What a member without a log asks the others in `--initial-cluster` before it takes part.
+//! What a member without a log asks the others in `--initial-cluster` before it takes part. etcd's counterparts are
+//! `GetClusterFromRemotePeers` and `isMemberBootstrapped` in `server/etcdserver/cluster_util.go`.
 //!
 //! - A member that joins (`--initial-cluster-state existing`) asks for the list of members until one list has its own
 //!   peer URLs. A peer whose log lags behind does not list the new member yet, so one answer proves nothing. If the new
 //!   member takes the place of a removed one at the same URLs, a lagging peer still lists the removed one.
 //! - A member that bootstraps a cluster (`--initial-cluster-state new`) asks whether it has done so before. If its disk
 //!   was lost, it has also lost its votes and the entries that it acknowledged. With its old id it could then elect a
-//!   leader that lacks acknowledged writes. It also asks which cluster the others are in. Beside an existing one it would
-//!   wait for ever in a cluster of its own.
+//!   leader that lacks acknowledged writes. It also asks which cluster the others are in. If they are in an existing
+//!   cluster, it would otherwise wait for ever in a cluster of its own.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,7 +28,7 @@ use crate::{
     storage::directory_id::Identities,
 };
 
-/// Time between two rounds of questions.
+/// The time between two rounds of requests.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// What a peer says of the cluster that this member joins.
@@ -35,13 +36,13 @@ pub struct FoundCluster {
     /// The id of this member and of the cluster.
     pub metadata: Metadata,
     pub members: Vec<Member>,
-    /// The data directories of the members. To be remembered before any other peer is contacted: otherwise this member
-    /// would believe a member that was set up anew, if it met that one first.
+    /// The identities of the members' data directories. They must be remembered before any other peer is contacted.
+    /// Otherwise this member would trust a member that was set up anew, if it met that one first.
     pub identities: Identities,
 }
 
-/// Asks until a peer lists this member. `id` is set if it was started before, but stopped before it had heard from its cluster. Its
-/// URLs may be others since then.
+/// Asks the peers until one lists this member. `id` is set if this member was started before, but stopped before it
+/// heard from its cluster. Its URLs may have changed since then.
 pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) -> Result<FoundCluster, Failure> {
     let own = sorted(&config.advertise_peer_urls);
     let others = other_urls(config);
@@ -79,7 +80,7 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
     }
 }
 
-/// This member's id according to `answer`, which is one of `all`, or why that answer does not tell it.
+/// Finds this member's id in `answer`, which is one of `all`. An error says why that answer does not establish it.
 fn own_id(
     answer: &Answer,
     all: &[Result<Answer, AskError>],
@@ -99,12 +100,13 @@ fn own_id(
             "lists member {id} with these URLs, but that member has run before; if its data is lost, remove it and add it again"
         ));
     }
-    // Only the initial members have a name before they start, and one that was added came after them.
+    // Only the initial members have a name before they start. So a member at these URLs without a name was added later,
+    // and replaces this one.
     let mut listed = all.iter().flatten().flat_map(|answer| &answer.members).filter(is_own);
     if !name.is_empty() && listed.any(|member| member.name.is_empty()) {
         return Err(format!("still lists member {id}, which had these URLs before"));
     }
-    // Of a majority, at least one member knows whether the initial member was replaced.
+    // In any majority, at least one member knows whether the initial member was replaced.
     let answered = all.iter().flatten().count();
     let is_confirmed = answered == all.len() || 2 * answered > answer.members.len();
     if !name.is_empty() && !is_confirmed && !is_last_round {
@@ -115,9 +117,9 @@ fn own_id(
     Ok(*id)
 }
 
-/// Fails if a peer knows that this member has run before, or is in a cluster that this member should join. Returns the data
-/// directories that the peers know. A peer that does not answer proves nothing: data directories are compared again
-/// before the first raft message.
+/// Fails if a peer knows that this member has run before, or is in a cluster that this member should join. Returns the
+/// data directories that the peers know. A peer that does not answer proves nothing: data directories are compared
+/// again before the first raft message.
 pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata) -> Result<Identities, Failure> {
     let (urls, deadline) = (other_urls(config), deadline(config, host));
     loop {
@@ -128,8 +130,8 @@ pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata
             if answer.says_has_run(own.member) {
                 return Err(Failure::AlreadyBootstrapped { member: own.member, url: url.clone() });
             }
-            // A peer that was left over from an older cluster with the same URLs does not prevent the new cluster. But if most of the
-            // others are in another cluster, this member was in it, too, and has lost its disk.
+            // A peer that was left over from an older cluster with the same URLs does not prevent the new cluster. But
+            // if most of the others are in another cluster, this member was in it, too, and has lost its disk.
             let is_left_over = answer.says_has_run_at(&config.advertise_peer_urls) && 2 * elsewhere <= urls.len();
             if answer.cluster != own.cluster && !is_left_over {
                 return Err(Failure::OtherCluster { url: url.clone(), theirs: answer.cluster, own: own.cluster });
@@ -173,7 +175,8 @@ impl Answer {
         self.members.iter().any(|member| sorted(&member.peer_urls) == urls && self.says_has_run(member.id))
     }
 
-    /// A member publishes its client URLs when it runs, and its peers remember its data directory.
+    /// Whether the answer shows that this member has run: it has published its client URLs, or the peer remembers its
+    /// data directory.
     fn says_has_run(&self, id: MemberId) -> bool {
         let published = self.members.iter().any(|member| member.id == id && member.has_run());
         published || self.identities.contains_key(&id)

@@ -1,4 +1,4 @@
-//! Connections with the other members: etcd's peer protocol over HTTP/1.1.
+//! Connections with the other members: etcd's peer protocol over HTTP/1.1 (`server/etcdserver/api/rafthttp`).
 //!
 //! Each member dials every other member and *receives* over the connection that it dialled: the answer to its GET is an
 //! endless stream of raft messages. So two members have two streams, one for each direction.
@@ -9,12 +9,12 @@
 //! A peer's messages wait in [`Outgoing`], up to a number of bytes. Beyond it, or while the peer has no stream open,
 //! messages are dropped and the replica is told. Raft sends again what matters.
 //!
-//! Snapshots are requests of their own (`snapshot.rs`), one at a time to each peer.
+//! Each snapshot is sent in a separate request (`snapshot.rs`), one at a time to each peer.
 //!
 //! A member that joins must talk to peers before its log lists them, and its peers must talk to it before theirs does.
 //! Such peers are *remotes*. They are dialled like members until the log says whether they are.
 //!
-//! May use `config`, `error`, `gate`, `long_work`, `metrics`, `net`, `runtime`, `shared` and `storage`.
+//! This module may use `config`, `error`, `gate`, `long_work`, `metrics`, `net`, `runtime`, `shared` and `storage`.
 pub mod calls;
 mod client;
 mod identity;
@@ -77,7 +77,7 @@ pub struct Leader {
     pub urls: Vec<String>,
 }
 
-/// Messages with clients' requests that may wait for a connection to the leader.
+/// The most messages with clients' proposals that may wait for a connection to the leader.
 const PROPOSALS_MAX: usize = 1_000;
 
 /// What the tasks that talk to peers share.
@@ -101,7 +101,7 @@ pub struct Context {
 /// The peers that this member dials.
 #[derive(Default)]
 struct PeerTable {
-    /// As of the last conf change that is durably committed.
+    /// The membership as of the last conf change that is durably committed.
     membership: Arc<Membership>,
     /// Peer URLs of remotes: see the head of this module.
     remotes: BTreeMap<MemberId, Vec<String>>,
@@ -117,9 +117,9 @@ pub struct Peer {
     incoming: Incoming,
     /// Aborts the snapshot that is being sent to the peer, if there is one.
     sending: Mutex<Option<AbortHandle>>,
-    /// Snapshots that did not arrive.
+    /// The number of snapshots that did not reach the peer.
     snapshots_lost: AtomicUsize,
-    /// The peer is no longer a member. Its connections end.
+    /// Whether the peer is no longer a member, so that its connections must end.
     gone: AtomicBool,
     /// How the peer's data is in conflict with this member's.
     conflict: Mutex<Option<identity::Seen>>,
@@ -129,14 +129,14 @@ pub struct Peer {
 /// The stream from a peer to this member.
 #[derive(Default)]
 struct Incoming {
-    /// Whether anything came since the last tick.
+    /// Whether anything has arrived since the last tick.
     heard: AtomicBool,
-    /// Ticks since anything came, counted while the stream is up.
+    /// The ticks since anything arrived, counted while the stream is up.
     silent_ticks: AtomicU64,
-    /// The stream is to be closed and dialled again.
+    /// Whether the stream must be closed and dialled again.
     cut: AtomicBool,
     waker: AtomicWaker,
-    /// The run of the peer's process that answered last. `None` if the peer does not say, as etcd's members.
+    /// The run of the peer's process that answered last. `None` if the peer does not report one, as with etcd members.
     run: Mutex<Option<Arc<str>>>,
     /// Since when the stream has been up, by this member's clock.
     since: Mutex<Option<Duration>>,
@@ -150,8 +150,8 @@ impl Incoming {
         self.waker.wake();
     }
 
-    /// Whether the peer's process started again since it was in `run`, at the time `then`. For a peer that does not say
-    /// its run, a new connection counts as a new process.
+    /// Whether the peer's process has restarted since the time `then`, when its run was `run`. For a peer that does not
+    /// report its run, a new connection counts as a new process.
     fn has_restarted(&self, run: Option<&str>, then: Duration) -> bool {
         match (run, self.run.lock().as_deref()) {
             (Some(then), Some(now)) => then != now,
@@ -165,7 +165,7 @@ impl Incoming {
         self.since.lock().is_some_and(|since| since > then)
     }
 
-    /// The peer's process asks for a stream from this run. Returns whether it may have one.
+    /// Decides whether this run of the peer's process may have the stream that it asks for.
     ///
     /// If the stream to this member comes from another run, that run has usually ended without closing the stream,
     /// because its machine lost power. So the stream is dialled again. If the other run answers once more, two
@@ -185,7 +185,8 @@ impl Incoming {
     }
 }
 
-/// Header of requests and answers: the run of the member's process. etcd's members neither send nor read it.
+/// The header in requests and answers that identifies the run of the member's process. etcd members neither send nor
+/// read it.
 const RUN_HEADER: &str = "X-Detcd-Run";
 
 impl Context {
@@ -279,7 +280,7 @@ impl Peer {
         urls.get(attempt % urls.len().max(1)).cloned().unwrap_or_default()
     }
 
-    /// All of the peer's URLs. The first is that of this attempt.
+    /// All of the peer's URLs, starting with the one for this attempt.
     fn urls(&self, attempt: usize) -> Vec<String> {
         let mut urls = self.urls.lock().clone();
         let first = attempt % urls.len().max(1);
@@ -288,7 +289,7 @@ impl Peer {
     }
 }
 
-/// See [`Peers::proposals`].
+/// A proposal that waits for a connection: see [`Peers::proposals`].
 struct WaitingProposal {
     message: Message,
     /// The term in which the client made the request.
@@ -296,7 +297,7 @@ struct WaitingProposal {
     ticks_left: u64,
 }
 
-/// The driver's way to the peers.
+/// The driver's interface to the peers.
 pub struct Peers {
     context: Context,
     membership: Arc<Membership>,
@@ -304,14 +305,14 @@ pub struct Peers {
     /// Members to which a message was dropped. The replica is told at the next tick: if it were told at once, it would
     /// only send again.
     unreachable: Vec<MemberId>,
-    /// Clients' requests for a leader that has no stream from this member. After a start it takes a moment until all members are connected.
-    /// Raft repeats all other messages, but not these.
+    /// Clients' proposals for a leader that has no stream from this member yet. After a start it takes a moment until
+    /// all members are connected. Raft resends all other messages, but not these.
     proposals: Vec<WaitingProposal>,
-    /// Whether it is remembered that a quorum has accepted this member's data directory.
+    /// Whether this member has recorded that a quorum accepted its data directory.
     was_accepted: bool,
     /// For how many ticks a quorum has accepted this run without a break, and no peer has refused it.
     accepted_ticks: u64,
-    /// After so many, any peer that refuses this run has had the time to say so.
+    /// After this many ticks, any peer that refuses this run has had time to say so.
     lasting_ticks: u64,
 }
 
@@ -343,7 +344,7 @@ impl Peers {
         self.context.connect(&mut table);
     }
 
-    /// The peers that are connected, and those that have been for so long that they count as healthy.
+    /// The peers that are connected, and those that have been connected long enough to count as healthy.
     pub fn connectivity(&self, now: Duration) -> replica::Peers {
         let healthy_after_ms = self.context.handle.limits.peer_healthy_after_ms;
         let table = self.context.table.lock();
@@ -362,7 +363,7 @@ impl Peers {
         tasks::spawn(snapshot::send(self.context.clone(), message, snapshot));
     }
 
-    /// Queues a message for the peer that it names, or drops it. `term`: the present one.
+    /// Queues a message for the peer that it names, or drops it. `term` returns the current term.
     pub fn send(&mut self, message: &Message, term: impl FnOnce() -> Term) {
         let id = message.to();
         if self.push(message) {
@@ -390,8 +391,8 @@ impl Peers {
         table.peers.get(&message.to()).is_some_and(|peer| peer.outgoing.push(message, bytes_max))
     }
 
-    /// Sends what waits for the leader. Requests of an earlier term are dropped, because their clients hear that they may be lost, and may
-    /// have made them again.
+    /// Sends the proposals that wait for the leader. Proposals from an earlier term are dropped, because their clients
+    /// are told that they may be lost, and may have retried them.
     fn retry_proposals(&mut self, term: Term) {
         for mut waiting in std::mem::take(&mut self.proposals) {
             if waiting.term == term && waiting.ticks_left > 0 && !self.push(&waiting.message) {
@@ -401,8 +402,8 @@ impl Peers {
         }
     }
 
-    /// Keeps quiet streams alive, ends silent and stuck ones, and stops this member if its data is not that of the
-    /// others.
+    /// Keeps quiet streams alive, ends silent and stuck ones, and stops this member if its data does not belong with
+    /// the others'.
     pub fn tick(&mut self, handle: &Handle, term: Term) {
         self.retry_proposals(term);
         handle.push_all(self.unreachable.drain(..).map(DriverInput::Unreachable));
@@ -423,14 +424,14 @@ impl Peers {
             if verdict.is_accepted && verdict.failure.is_none() { self.accepted_ticks + 1 } else { 0 };
         if self.accepted_ticks == self.lasting_ticks {
             let directory = self.context.directory.clone();
-            // If it cannot be written, the runs stay.
+            // If the file cannot be written, the old runs simply stay in it.
             tasks::spawn(async move { drop(directory.forget_old_runs().await) });
         }
         handle.push_all(verdict.failure.map(DriverInput::Fail));
         if verdict.is_accepted && !self.was_accepted {
             self.was_accepted = true;
             let directory = self.context.directory.clone();
-            // If it cannot be written, it is written after the next start.
+            // If the file cannot be written now, it is written after the next start.
             tasks::spawn(async move { drop(directory.set_accepted().await) });
         }
     }

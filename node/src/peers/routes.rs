@@ -1,4 +1,4 @@
-//! The paths of the port for peers. `SECURITY.md` says what each hands out.
+//! The paths on the peer port. `SECURITY.md` says what each one reveals.
 use http::Method;
 
 use super::{
@@ -24,7 +24,7 @@ pub enum Route {
     Repair,
 }
 
-/// A path that ends with a slash is followed by the id of a member.
+/// The routing table. A path that ends with a slash is followed by a member id.
 const ROUTES: [(Method, &str, Route); 15] = [
     (Method::GET, "/raft/stream/message/", Route::Stream),
     (Method::GET, appends::PATH, Route::Appends),

@@ -1,12 +1,13 @@
-//! The peer listener: checks which member asks for a stream, then sends it every raft message that is meant for it.
-//! Also answers what else members ask each other.
+//! The peer listener: checks which member asks for a stream, then sends it every raft message that is meant for it. It
+//! also answers all other calls between members.
 //!
-//! A member of etcd acts on these statuses, so on these paths no other case may have them:
+//! An etcd member acts on the statuses below, so these paths must not return them in any other case. They never return
+//! 403, because a removed member also dials a stream, and gets 410 there.
 //!
 //! | status | path | what etcd does |
 //! |---|---|---|
-//! | 403 | `/raft`, `/raft/snapshot` | ends as removed. No answer has this status, because a removed member also dials a stream |
-//! | 410 | a stream | ends as removed |
+//! | 403 | `/raft`, `/raft/snapshot` | stops, as a removed member |
+//! | 410 | a stream | stops, as a removed member |
 //! | 204 | `/raft` | counts the receiver of the message as running |
 //! | 404 | `/leases`, `/leases/internal` | tells its client that the lease has expired |
 //! | 404, 412 | `/members/promote/` | tells its client that there is no such learner, or that it is not ready |
@@ -67,7 +68,8 @@ pub async fn serve(context: Context, mut listener: Box<dyn Listener>) {
     .await;
 }
 
-/// Answers peers while `start` reads this member's data or creates it. `has_data`: the member has a cluster already.
+/// Answers peers while `start` reads this member's data or creates it. `has_data` says whether the member already has a
+/// cluster.
 ///
 /// Members that bootstrap a cluster together ask each other whether there is one. If none of them answered before it
 /// has started, all would wait for each other.
@@ -83,7 +85,8 @@ pub async fn answer_while_starting<T>(
         let status =
             if asks_for_members && !has_data { StatusCode::NOT_FOUND } else { StatusCode::SERVICE_UNAVAILABLE };
         let mut answer = text(status, reason.to_owned());
-        // This connection would go on answering so after the start, and etcd uses its connections again.
+        // Close the connection, because it would keep giving this answer after the start, and etcd reuses its
+        // connections.
         answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         answer
     };
@@ -94,8 +97,8 @@ pub async fn answer_while_starting<T>(
     }
 }
 
-/// How long a new connection may be silent if room is short. etcd keeps one that it has dialled for a request, also if another one
-/// became free first and took that request.
+/// How long a new connection may stay silent when the member is short of connections. etcd keeps a connection that it
+/// dialled for a request, even if another one became free first and took that request.
 const CROWDED_SILENCE_MAX: Duration = Duration::from_millis(200);
 
 async fn accept_peers<F>(
@@ -118,7 +121,8 @@ async fn accept_peers<F>(
     accept(listener, &*clock, "a peer", |io, origin| {
         let (answer, mut builder) = (answer.clone(), builder.clone());
         let io = NotSilent::new(io, clock.sleep(if origin.is_crowded { CROWDED_SILENCE_MAX } else { timeout }));
-        // etcd keeps up to 1,024 idle connections to each peer. If room is short, a connection therefore ends after its answer.
+        // etcd keeps up to 1,024 idle connections to each peer. So when the member is short of connections, each new
+        // one is closed after its answer.
         builder.http1().timer(NodeTimer(clock.clone())).keep_alive(!origin.is_crowded);
         tasks::spawn(async move {
             let service = service_fn(move |request| {
@@ -168,7 +172,7 @@ async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answ
         None => Err(not_found()),
     };
     let mut response = answer.map_or_else(|(status, reason)| text(status, reason), Response::new);
-    // As in etcd, these answers do not say whose they are. There may be very many.
+    // As in etcd, answers about leases have no headers that identify the sender. There may be very many of them.
     if is_about_lease {
         return response;
     }
@@ -181,8 +185,8 @@ async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answ
     response
 }
 
-/// Without this check a web site could act as a member, if the visitor's machine reaches this port. No member sends these headers, and a
-/// script cannot make a browser leave out both.
+/// Whether a browser sent the request. Without this check a web site could act as a member, if its visitor's machine
+/// can reach this port. No member sends these headers, and a script cannot make a browser leave out both.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || headers.contains_key(ACCEPT_LANGUAGE)
 }
@@ -228,7 +232,7 @@ async fn answer(context: &Context, route: Route, request: Request<Incoming>) -> 
         Route::Members => Ok(Answer::json(members(&context.table.lock().membership))),
         Route::Version => Ok(Answer::json(version_json(&context.handle))),
         Route::Downgrade => {
-            // As in etcd, the answer is as new as any write that was acknowledged.
+            // As in etcd, this is a linearizable read.
             let failed = |error| (StatusCode::INTERNAL_SERVER_ERROR, format!("failed linearized read: {error}\n"));
             let view = context.handle.read().await.map_err(failed)?;
             Ok(Answer::Text(Full::new(view.downgrade.unwrap_or_default().target.is_some().to_string().into())))
@@ -275,7 +279,8 @@ async fn snapshot(context: &Context, request: Request<Incoming>) -> Result<Answe
     }
 }
 
-/// The caller must name a member. As for raft messages, only TLS between peers proves that it is one.
+/// Sends a copy of this member's data for a repair. The caller must name itself as a member. As with raft messages,
+/// only TLS between peers proves that it is one.
 async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejection> {
     check_cluster(context, headers)?;
     let from = hex(headers, "X-Server-From").map(MemberId).ok_or_else(unknown_sender)?;
@@ -291,10 +296,11 @@ async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejectio
     copied.map(Answer::Pieces).map_err(|reason| (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"))
 }
 
-/// Another member asks on behalf of its client, because only the leader knows whether the learner has caught up.
+/// Promotes a learner for another member's client, because only the leader knows whether the learner has caught up.
 async fn promote(context: &Context, headers: &HeaderMap, learner: MemberId) -> Result<Answer, Rejection> {
     let gate = Gate::new(context.handle.clone(), &context.host);
-    // The name needs no proof: a caller that may use the peer port and knows the cluster id can also send entries of the log.
+    // The certificate name needs no proof, because a caller that can use the peer port and knows the cluster id can
+    // also send log entries.
     let trusts_name = context.handle.issuer.config.trusts_certificates && check_cluster_id(context, headers).is_ok();
     let who = promote::credentials(headers, trusts_name);
     let promoted = async { gate.change(&gate.admit_root(&who).await?, ConfChange::Promote(learner), TraceId(0)).await };
@@ -331,7 +337,8 @@ fn text(status: StatusCode, text: String) -> Response<Answer> {
     response
 }
 
-/// The peer that asks for a stream. Checks the request in etcd's order. Then, as etcd does not, compares the two members' data directories.
+/// Finds the peer that asks for a stream. It checks the request in etcd's order (`streamHandler` in
+/// `server/etcdserver/api/rafthttp/http.go`). Then, unlike etcd, it compares the two members' data directories.
 fn receiver(context: &Context, request: &Request<Incoming>) -> Result<Arc<Peer>, Rejection> {
     let from = routes::id_in(request.uri().path());
     let headers = request.headers();
@@ -389,7 +396,8 @@ fn check_cluster_id(context: &Context, headers: &HeaderMap) -> Result<(), Reject
     if fits { Ok(()) } else { Err((StatusCode::PRECONDITION_FAILED, "cluster ID mismatch\n".into())) }
 }
 
-/// Checks that each side has at least the version that the other side demands. A missing header means version 2.0.
+/// Checks that each side has at least the version that the other side demands, as etcd's `checkVersionCompatibility`
+/// does. A missing header means version 2.0.
 fn check_version(headers: &HeaderMap) -> Result<(), Rejection> {
     let version = |name| {
         let text = headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("2.0.0");

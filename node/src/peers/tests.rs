@@ -21,7 +21,7 @@ use crate::{
     storage::directory_id::Beginning,
 };
 
-/// Every connection succeeds, but the peer is removed meanwhile.
+/// A network on which every connection succeeds, but the peer is removed meanwhile.
 struct Removes(Arc<Peer>);
 
 impl Net for Removes {
@@ -89,7 +89,7 @@ async fn a_copy_of_this_member_at_the_url_of_a_peer_is_no_reason_to_stop() {
     let peer = Peer::new(MemberId(7), urls(1));
     assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("runs in its place"));
     assert_eq!(*peer.conflict.lock(), None);
-    // The same from the peer itself means that the copy has taken part.
+    // The same header from the peer itself means that the copy has taken part.
     headers.insert("X-Server-From", 7.into());
     assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("a newer copy"));
 }
@@ -99,7 +99,7 @@ async fn a_snapshot_that_fails_is_next_sent_to_another_url() {
     let asked = Arc::<Asked>::default();
     let context = context(asked.clone()).await;
     let peer = Arc::new(Peer::new(MemberId(2), urls(3)));
-    context.table.lock().peers.insert(MemberId(1), peer); // the message names member 1
+    context.table.lock().peers.insert(MemberId(1), peer); // The message is addressed to member 1.
     for _ in 0..4 {
         snapshot::send(context.clone(), testing::snapshot_message(1), snapshot(1)).await;
     }
@@ -107,7 +107,7 @@ async fn a_snapshot_that_fails_is_next_sent_to_another_url() {
     assert_eq!(*asked.0.lock(), [first.clone(), second, third, first]);
 }
 
-/// The first connection hangs, the others are refused.
+/// A network on which the first connection hangs, and the others are refused.
 #[derive(Default)]
 struct FirstHangs(AtomicUsize);
 

@@ -40,7 +40,7 @@ pub trait Disk: Send + Sync + 'static {
     /// The names in `dir`, sorted. [`io::ErrorKind::NotFound`] if the directory does not exist.
     fn list<'a>(&'a self, dir: &'a Path) -> BoxFuture<'a, io::Result<Vec<String>>>;
     fn open<'a>(&'a self, path: &'a Path, how: Open) -> BoxFuture<'a, io::Result<Arc<dyn File>>>;
-    /// Replaces `to` if it exists.
+    /// Renames a file, and replaces `to` if it exists.
     fn rename<'a>(&'a self, from: &'a Path, to: &'a Path) -> BoxFuture<'a, io::Result<()>>;
     /// Removes a file, or a directory that is empty.
     fn remove<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
@@ -60,15 +60,15 @@ pub trait Disk: Send + Sync + 'static {
     }
 }
 
-/// Released on drop.
+/// A lock on a file or directory, which is released on drop.
 pub type Lock = Box<dyn Send + Sync>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Open {
     /// An existing file, for reading.
     Read,
-    /// An existing file, for reading and writing. It is locked: [`io::ErrorKind::WouldBlock`] if another process holds
-    /// the lock.
+    /// An existing file, for reading and writing. Opening locks it, and fails with [`io::ErrorKind::WouldBlock`] if
+    /// another process holds the lock.
     Write,
     /// A new, empty file, for reading and writing, locked as with `Write`. [`io::ErrorKind::AlreadyExists`] if the file
     /// exists.
@@ -89,12 +89,12 @@ pub trait File: Send + Sync + 'static {
     fn write_at(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>>;
     /// Truncates the file, or extends it with zeros.
     fn set_len(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
-    /// Extends the file with zeros to at least `len` bytes and reserves the space. If the file system cannot reserve any,
-    /// a later `write_sync` below `len` may have to wait for space.
+    /// Extends the file with zeros to at least `len` bytes and reserves the space. If the file system cannot reserve
+    /// any, a later `write_sync` below `len` may have to wait for space.
     fn allocate(&self, len: u64) -> BoxFuture<'_, io::Result<()>>;
     /// Makes the file's bytes and length durable.
     fn sync(&self) -> BoxFuture<'_, io::Result<()>>;
-    /// `write_at` followed by `sync`, as one operation. The log uses it for every batch.
+    /// `write_at` followed by `sync`, as one operation. The WAL uses it for every batch.
     fn write_sync(&self, offset: u64, data: Vec<u8>) -> BoxFuture<'_, io::Result<()>>;
 }
 
@@ -111,9 +111,10 @@ pub enum ConnectionKind {
     Peer,
 }
 
-/// Connections. A URL is `http://host:port` or, where the host supports them, one with `https`, `unix` or `unixs`. The host does the TLS
-/// handshakes and verifies certificates, so every stream that it returns is authenticated as configured. A connect fails if the
-/// other machine does not accept it within [`Config::peer_connect_timeout`](crate::config::Config::peer_connect_timeout).
+/// Connections. A URL is `http://host:port` or, where the host supports them, one with `https`, `unix` or `unixs`. The
+/// host does the TLS handshakes and verifies certificates, so every stream that it returns is authenticated as
+/// configured. A connect fails if the other machine does not accept it within
+/// [`Config::peer_connect_timeout`](crate::config::Config::peer_connect_timeout).
 pub trait Net: Send + Sync + 'static {
     fn listen<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>>;
     fn connect<'a>(&'a self, role: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Io>>;
@@ -128,7 +129,7 @@ pub trait Listener: Send + 'static {
     /// The next connection. Rejected and silent connections are skipped and delay no other.
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Io>>;
 
-    /// The same, with what is known of the other side. The default knows nothing.
+    /// Like [`Listener::accept`], but also returns what is known about the other side. The default knows nothing.
     fn accept_with_origin(&mut self) -> BoxFuture<'_, io::Result<(Io, Origin)>> {
         Box::pin(async { Ok((self.accept().await?, Origin::default())) })
     }
@@ -138,28 +139,28 @@ pub trait Listener: Send + 'static {
 #[derive(Debug, Default)]
 pub struct Origin {
     pub address: Option<SocketAddr>,
-    /// The common name in its verified certificate, unless that is empty.
+    /// The common name in the other side's verified certificate, unless that name is empty.
     pub certificate_name: Option<String>,
-    /// Whether the host had little room for further connections when it accepted this one.
+    /// Whether the host was close to its limit of connections when it accepted this one.
     pub is_crowded: bool,
 }
 
-/// Threads beside the one that runs the node.
+/// The threads other than the one that runs the node.
 pub trait Threads: Send + Sync + 'static {
     /// Runs the task that serves a client's connection.
     fn serve(&self, connection: BoxFuture<'static, ()>) {
         super::tasks::spawn(connection);
     }
 
-    /// Runs a long computation. A read gives way to the node's own thread if there are too few cores. Previews and writes
-    /// keep their priority, because other calls wait for them.
+    /// Runs a long computation. A read gives way to the node's own thread if there are too few cores. Previews and
+    /// writes keep their priority, because other calls wait for them.
     fn run(&self, kind: Computation, work: Box<dyn FnOnce() + Send>);
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Computation {
     Read,
-    /// The preview of a write, which takes a small part of its time.
+    /// The preview of a write, which takes a fraction of the write's time.
     Preview,
     Write,
 }
@@ -172,7 +173,7 @@ pub trait Clock: Send + Sync + 'static {
     fn wall(&self) -> Duration;
     fn sleep(&self, time: Duration) -> Sleep;
 
-    /// The processor time that this thread has used. `None` if it is not measured.
+    /// The CPU time that this thread has used. `None` if it is not measured.
     fn thread_time(&self) -> Option<Duration> {
         None
     }
@@ -200,9 +201,9 @@ pub trait Probe: Send + Sync + 'static {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Profile {
-    /// Where the processor spends this time, from now on.
+    /// A CPU profile that starts now and covers this much time.
     Cpu(Duration),
-    /// Where the memory in use was allocated.
+    /// A heap profile, which shows where the memory in use was allocated.
     Heap,
 }
 
@@ -220,11 +221,11 @@ pub struct Memory {
 pub struct ProcessStats {
     pub resident_bytes: u64,
     pub virtual_bytes: u64,
-    /// `u64::MAX` if there is no limit.
+    /// The limit on virtual memory, or `u64::MAX` if there is none.
     pub virtual_bytes_max: u64,
     pub open_files: u64,
     pub files_max: u64,
-    /// What the machine or container has received and sent.
+    /// The bytes that the machine or container has received. `sent_bytes` counts the other direction.
     pub received_bytes: u64,
     pub sent_bytes: u64,
     pub cpu_seconds: f64,

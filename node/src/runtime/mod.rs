@@ -1,6 +1,6 @@
 //! What a node runs on: the [`host::Host`] with its disk, network and clock, and tasks and timers on it.
 //!
-//! Uses no other part of the node.
+//! This module uses no other part of the node.
 pub mod host;
 pub(crate) mod poll_on_wake;
 pub mod spawner;

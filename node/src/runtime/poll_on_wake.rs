@@ -1,4 +1,4 @@
-//! Spares a busy task the polls of a future that seldom makes progress.
+//! Saves a busy task from polling a future that rarely makes progress.
 use std::{
     future::poll_fn,
     pin::pin,
@@ -26,7 +26,7 @@ impl Wake for Signal {
     }
 }
 
-/// Polls the future only if it was woken itself.
+/// Awaits the future, but polls it only after its own waker was woken.
 pub async fn poll_on_wake<F: Future>(future: F) -> F::Output {
     let mut future = pin!(future);
     let signal = Arc::new(Signal { is_woken: AtomicBool::new(true), task: AtomicWaker::new() });

@@ -8,7 +8,7 @@ use futures::FutureExt;
 
 use super::tasks;
 
-/// A future that can end at once needs no task.
+/// hyper's executor. It polls each future once, because one that ends at once needs no task.
 #[derive(Clone, Copy)]
 pub struct Spawner;
 

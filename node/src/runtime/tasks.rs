@@ -18,7 +18,7 @@ pub fn start_with(start: Start) {
 }
 
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
-    // In a box, so that tokio's part is compiled once, and not for each task.
+    // Box the task, so that tokio's generic code is compiled once instead of for each task.
     let task = task.boxed();
     match START.get() {
         None => drop(tokio::spawn(task)),
@@ -26,7 +26,8 @@ pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     }
 }
 
-/// Starts a task whose result somebody waits for. There is none if the task panics, or ends with its process.
+/// Starts a task, and returns a receiver for its result. There is no result if the task panics, or ends with its
+/// process.
 pub fn spawn_for<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> Receiver<T> {
     let (sender, result) = oneshot::channel();
     spawn(async move { drop(sender.send(task.await)) });

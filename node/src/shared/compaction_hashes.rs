@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use crate::runtime::host::{Computation, Threads};
 
-/// As in etcd.
+/// The number of hashes that are kept, as in etcd.
 const HASHES_MAX: usize = 10;
 
 #[derive(Clone, Default)]
@@ -17,7 +17,7 @@ pub struct CompactionHashes(Arc<Mutex<Hashes>>);
 
 #[derive(Default)]
 struct Hashes {
-    /// The oldest first.
+    /// The hashes of the last compactions, oldest first.
     last: Vec<HistoryHash>,
     /// Compactions that are still to be hashed: the store after each, and the revision of the one before.
     waiting: VecDeque<(Store, Revision)>,
@@ -25,8 +25,9 @@ struct Hashes {
 }
 
 impl CompactionHashes {
-    /// Begins to hash what the last compaction of `store` found. The one before it was at `previous`. One compaction is hashed at a
-    /// time. If more than [`HASHES_MAX`] wait, the oldest is left out, because each keeps a version of the store in memory.
+    /// Starts hashing the history that the last compaction of `store` covered. `previous` is the revision of the
+    /// compaction before. One compaction is hashed at a time. If more than [`HASHES_MAX`] wait, the oldest is skipped,
+    /// because each keeps a version of the store in memory.
     pub fn compute(&self, threads: &dyn Threads, store: Store, previous: Revision) {
         let mut hashes = self.0.lock();
         hashes.waiting.push_back((store, previous));
@@ -41,7 +42,7 @@ impl CompactionHashes {
         }
     }
 
-    /// Returns whether a compaction was waiting.
+    /// Hashes the next waiting compaction. Returns false if there was none.
     fn compute_next(&self) -> bool {
         let mut hashes = self.0.lock();
         let Some((store, previous)) = hashes.waiting.pop_front() else {
@@ -58,13 +59,14 @@ impl CompactionHashes {
         true
     }
 
-    /// The hash of the compaction at this revision, if it is one of the last. Revision 0 means the present one, which is no compaction.
+    /// The hash of the compaction at this revision, if it is one of the last. Revision 0 means the current revision, so
+    /// it never matches a compaction.
     pub fn get(&self, revision: Revision) -> Option<HistoryHash> {
         let is_wanted = |hash: &HistoryHash| hash.revision == revision && revision != Revision(0);
         self.0.lock().last.iter().copied().find(is_wanted)
     }
 
-    /// The oldest first.
+    /// All hashes that are kept, oldest first.
     pub fn all(&self) -> Vec<HistoryHash> {
         self.0.lock().last.clone()
     }

@@ -62,7 +62,7 @@ pub enum DriverInput {
     View {
         reply: Reply<Newest>,
     },
-    /// The same for a reader that needs more than a preview.
+    /// Like `View`, but for a reader that needs more than a preview.
     WholeView {
         reply: Reply<View>,
     },
@@ -96,7 +96,7 @@ pub enum DriverInput {
         message: Message,
         snapshot: Snapshot,
     },
-    /// A long command was applied beside the driver.
+    /// A long command was applied on another thread.
     Applied(AppliedLongCommand),
     Previewed(PreviewedLongCommand),
     SnapshotSent {
@@ -119,22 +119,22 @@ pub enum DriverInput {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseCall {
     KeepAlive,
-    /// Asks how long it has left.
+    /// Asks how long the lease has left.
     TimeToLive,
 }
 
 /// A lease on the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaseState {
-    /// In seconds.
+    /// The TTL that was granted, in seconds.
     pub granted_ttl: i64,
     /// The whole seconds that are left.
     pub ttl_left: i64,
 }
 
 impl LeaseState {
-    /// The id may have been granted anew since the keys were read. So this takes the time to live that belongs to the keys, and
-    /// reports no more time left than that.
+    /// Adjusts the state to the grant whose keys were read. The id may have been granted again since then, so this
+    /// takes that grant's TTL, and reports no more time left than that.
     pub fn of_grant(self, granted_ttl: i64) -> LeaseState {
         LeaseState { granted_ttl, ttl_left: self.ttl_left.min(granted_ttl) }
     }
@@ -147,11 +147,12 @@ struct Inbox {
     view: OfferedView,
 }
 
-/// Access to the driver, for what the member does by itself. Requests of clients go through the [`Gate`](crate::gate::Gate).
+/// Access to the driver, for what the member does by itself. Requests of clients go through the
+/// [`Gate`](crate::gate::Gate).
 #[derive(Clone)]
 pub struct Handle {
     inbox: Arc<Inbox>,
-    /// One thread lists the keys of large leases.
+    /// Allows one thread at a time to list the keys of large leases.
     listing: Budget,
     pub overview: Overview,
     pub repair: Arc<RepairOrder>,
@@ -178,7 +179,7 @@ impl Handle {
         self.push_all([input]);
     }
 
-    /// The driver sleeps only while the inbox is empty, so only the first input must wake it.
+    /// Adds inputs to the inbox. The driver sleeps only while the inbox is empty, so only the first input must wake it.
     pub fn push_all(&self, new: impl IntoIterator<Item = DriverInput>) {
         let was_empty = {
             let mut inputs = self.inbox.inputs.lock();
@@ -191,8 +192,8 @@ impl Handle {
         }
     }
 
-    /// Takes all inputs. Swaps the inbox's queue with `into`, which must be empty. So both buffers are used again. The driver's waker is
-    /// registered first, so that any later input wakes the driver.
+    /// Takes all inputs. Swaps the inbox's queue with `into`, which must be empty. So both buffers are used again. The
+    /// driver's waker is registered first, so that any later input wakes the driver.
     pub(crate) fn drain(&self, cx: &mut Context<'_>, into: &mut VecDeque<DriverInput>) {
         self.inbox.waker.register(cx.waker());
         std::mem::swap(&mut *self.inbox.inputs.lock(), into);
@@ -236,18 +237,18 @@ impl Handle {
         }
     }
 
-    /// Lists them on another thread.
+    /// Lists the keys of a lease on another thread.
     pub async fn keys_of(&self, threads: &dyn Threads, Lease { keys, .. }: Lease) -> Result<LeaseKeys, RequestError> {
         let are_few = keys.len() <= self.limits.inline_range_keys_max;
         let list = move || keys.iter().map(|key| &**key).collect();
-        // Even a few keys may be long.
+        // Use another thread even for a few keys, because they may be long.
         if are_few {
             return Ok(background::run(list).await);
         }
         self.listing.acquire(1).await.run(threads, list).await.ok_or(RequestError::Stopped)
     }
 
-    /// Hashes this member's history up to `revision` on another thread; 0 is the present revision.
+    /// Hashes this member's history up to `revision` on another thread; 0 is the current revision.
     pub async fn hash(&self, threads: &dyn Threads, revision: Revision) -> Result<HistoryHash, RequestError> {
         if let Some(hash) = self.compaction_hashes.get(revision) {
             return Ok(hash);
@@ -279,7 +280,8 @@ impl Handle {
         self.read_for(Action::Administer).await
     }
 
-    /// Like [`Handle::read`], but only the parts that the action reads are current. So it seldom waits for a long command.
+    /// Like [`Handle::read`], but only the parts that the action reads are current. So it seldom waits for a long
+    /// command.
     pub async fn read_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         if self.is_full() {
             return Err(RequestError::TooManyRequests);
@@ -293,7 +295,7 @@ impl Handle {
         self.view_for(Action::Administer).await
     }
 
-    /// See [`Handle::read_for`].
+    /// Like [`Handle::view`], but only the parts that the action reads are current: see [`Handle::read_for`].
     pub async fn view_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         if let Some(view) = self.inbox.view.get() {
             return Ok(view);

@@ -1,6 +1,7 @@
 //! The keys of a lease, on their way to a client.
 //!
-//! There may be a million. So they stay in one buffer, as an answer has them, and the thread that serves the client handles no single key.
+//! A lease may have a million keys. So they are kept in one buffer, already encoded for the answer, and the thread that
+//! serves the client never handles them one by one.
 use bytes::Bytes;
 
 use crate::proto::{etcdserverpb::LeaseTimeToLiveResponse, wire};
@@ -19,7 +20,7 @@ impl<'a> FromIterator<&'a [u8]> for LeaseKeys {
 }
 
 impl LeaseKeys {
-    /// What follows the other fields of a `LeaseTimeToLiveResponse`.
+    /// The encoded keys, which follow the other fields of a `LeaseTimeToLiveResponse`.
     pub fn encoded(self) -> Bytes {
         self.0
     }

@@ -1,6 +1,7 @@
-//! What the driver shares with the other tasks of its member: the inbox through which they reach it, and what it publishes.
+//! What the driver shares with the other tasks of its member: the inbox through which they reach it, and what it
+//! publishes.
 //!
-//! May use `storage` and the parts below it.
+//! This module may use `storage` and the parts below it.
 mod compaction_hashes;
 pub mod inbox;
 pub mod lease_keys;

@@ -1,7 +1,7 @@
-//! The view with which serializable reads go on without the driver, on any thread and without a lock.
+//! The view that lets serializable reads proceed without the driver, on any thread and without a lock.
 //!
-//! The driver offers it when it pauses, and withdraws it before its next step. So the view is never behind an answer of this member, and
-//! writes need not copy what it shares with the state machine. Without readers nothing is offered.
+//! The driver offers it when it pauses, and withdraws it before its next step. So the view is never behind an answer of
+//! this member, and writes need not copy what it shares with the state machine. Without readers nothing is offered.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering::Relaxed},
@@ -18,9 +18,9 @@ pub struct OfferedView {
 }
 
 impl OfferedView {
-    /// `None` if the reader must ask the driver.
+    /// The published view, or `None` if the reader must ask the driver.
     pub fn get(&self) -> Option<Arc<StateMachine>> {
-        // Readers on many cores should not all write to one place.
+        // Load before storing, so that readers on many cores do not all write to one cache line.
         if !self.is_wanted.load(Relaxed) {
             self.is_wanted.store(true, Relaxed);
         }

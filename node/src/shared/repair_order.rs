@@ -11,9 +11,10 @@ use tokio::sync::Notify;
 pub struct RepairOrder {
     given: Notify,
     failed: Notify,
-    /// Whether a new start would remove all other members.
+    /// Whether repairs are forbidden, because a restart would remove all other members.
     is_forbidden: AtomicBool,
-    /// From when on a check may give the order, by this member's clock. `None` if only an operator may.
+    /// The earliest time, by this member's clock, at which a corruption check may order a repair. `None` if only an
+    /// operator may.
     automatic_from: Mutex<Option<Duration>>,
 }
 
@@ -29,12 +30,12 @@ impl RepairOrder {
         *self.automatic_from.lock() = Some(from);
     }
 
-    /// For a member with `--force-new-cluster`.
+    /// Forbids repairs, for a member that runs with `--force-new-cluster`.
     pub fn forbid(&self) {
         self.is_forbidden.store(true, Relaxed);
     }
 
-    /// The repair could not begin. The next check then raises an alarm.
+    /// Records that the repair could not begin. The next corruption check then raises an alarm.
     pub fn fail(&self) {
         *self.automatic_from.lock() = None;
         self.failed.notify_one();
@@ -44,7 +45,7 @@ impl RepairOrder {
         self.failed.notified().await;
     }
 
-    /// The error says why the member refuses.
+    /// Orders a repair. An error says why the member refuses.
     pub fn give(&self, by: OrderedBy, now: Duration) -> Result<(), &'static str> {
         match (by, *self.automatic_from.lock()) {
             _ if self.is_forbidden.load(Relaxed) => return Err("it runs with --force-new-cluster; restart it without"),

@@ -1,4 +1,5 @@
-//! What every task may know of its member without asking the driver. It has no keys and no values, and reading it takes no lock.
+//! What every task may know of its member without asking the driver. It has no keys and no values, and reading it takes
+//! no lock.
 use std::sync::{
     Arc, OnceLock,
     atomic::{AtomicBool, AtomicU64, Ordering},
@@ -16,7 +17,7 @@ use detcd_core::{
 use super::{compaction_hashes::CompactionHashes, tokens::Issuer};
 use crate::long_work::fair_queue::FairQueue;
 
-/// As of the driver's last iteration.
+/// What the driver published at the end of its last iteration.
 struct Published {
     status: Status,
     cluster_version: Option<Arc<str>>,
@@ -37,9 +38,9 @@ impl Published {
 
 struct Shared {
     published: ArcSwap<Published>,
-    /// As of the driver's last step.
+    /// The users and roles as of the driver's last step.
     auth: ArcSwap<Auth>,
-    /// Set when the first linearizable read after the start has succeeded.
+    /// The users and roles at the moment when the first linearizable read after the start succeeded.
     auth_when_caught_up: OnceLock<Arc<Auth>>,
     next_number: AtomicU64,
     has_known_leader: AtomicBool,
@@ -54,8 +55,8 @@ pub struct Overview {
     pub cluster: ClusterId,
     pub compaction_hashes: CompactionHashes,
     pub issuer: Arc<Issuer>,
-    /// The watch streams and the driver's work for watches take turns with each other. Otherwise the driver would make events much faster
-    /// than the streams send them, if one thread runs both.
+    /// The watch streams and the driver's work for watches take turns with each other. Otherwise the driver would make
+    /// events much faster than the streams send them, if one thread runs both.
     pub watch_fair_queue: FairQueue,
 }
 
@@ -105,7 +106,7 @@ impl Overview {
         self.shared.published.load().membership.clone()
     }
 
-    /// It is at least as new as any answer or event that this member has sent.
+    /// The users and roles. They are at least as new as any answer or event that this member has sent.
     pub fn auth(&self) -> Arc<Auth> {
         self.shared.auth.load_full()
     }
@@ -155,7 +156,8 @@ impl Overview {
         self.shared.auth_when_caught_up.get_or_init(|| self.auth());
     }
 
-    /// Whether this member started without having seen an election, and has not caught up since. Its store may be empty.
+    /// Whether this member started without having seen an election, and has not caught up since. Its store may be
+    /// empty.
     pub fn is_new(&self) -> bool {
         self.shared.at_start.term <= Term(1) && !self.has_caught_up()
     }

@@ -43,7 +43,7 @@ use crate::{
     storage::directory_id::{Beginning, DirectoryId},
 };
 
-/// Files in memory. Every operation completes at once and is durable.
+/// A disk with files in memory. Every operation completes at once and is durable.
 #[derive(Default)]
 pub struct Memory {
     pub files: Mutex<BTreeMap<PathBuf, Arc<Mutex<Vec<u8>>>>>,
@@ -257,7 +257,7 @@ impl Clock for TimesOut {
     }
 }
 
-/// Accepts one connection, then none.
+/// A listener that accepts one connection, and then no more.
 pub struct Once(pub Option<Io>);
 
 impl Listener for Once {

@@ -23,7 +23,7 @@ pub struct WatchQueue {
 #[derive(Default)]
 struct Waiting {
     updates: VecDeque<WatchUpdate>,
-    /// The approximate size of all their responses.
+    /// The approximate size of the responses for all waiting updates.
     bytes: usize,
 }
 

@@ -1,5 +1,5 @@
-//! Decides when a checkpoint is due, and writes it in a task of its own. The driver then installs it between two writes
-//! of the log.
+//! Decides when a checkpoint is due, and writes it in a task of its own. The driver then installs it between two WAL
+//! writes.
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -60,11 +60,13 @@ impl Checkpoints {
         if applied == in_use || self.snapshots.is_damaged() {
             return self.snapshots.is_damaged();
         }
-        // `db` still claims to be complete, from the last stop. Without this checkpoint, a copy of it would soon lack newer writes.
+        // `db` is still marked as complete from the last stop. Without this checkpoint a copy of it would pass for a
+        // backup, although it would soon lack newer writes.
         if self.snapshots.claims_to_be_complete() {
             return true;
         }
-        // An older etcd refuses a log that raises the cluster version beyond its own, even if a later entry lowers it again.
+        // An older etcd refuses a log that raises the cluster version beyond its own, even if a later entry lowers it
+        // again.
         let is_downgrading = state_machine.downgrade.unwrap_or_default().target.is_some();
         if is_downgrading && state_machine.cluster_version != self.cluster_version {
             return true;
@@ -93,8 +95,8 @@ impl Checkpoints {
         index
     }
 
-    /// Takes the result of writing a checkpoint. An error, such as a full disk, does not stop the member, because the
-    /// log still has everything.
+    /// Handles the result of writing a checkpoint. An error, such as a full disk, does not stop the member, because the
+    /// WAL still has everything.
     pub fn written(&mut self, index: Index, result: io::Result<Written>, now: Millis) -> Option<NodeEvent> {
         match result {
             Ok(written) => {
@@ -170,7 +172,7 @@ impl Checkpoints {
         });
     }
 
-    /// Removes segments in a task of its own, because a disk may take long to free much space.
+    /// Removes WAL segments in a separate task, because a disk may take long to free a lot of space.
     pub fn remove_segments(&self, obsolete: Vec<(u64, PathBuf)>) {
         if obsolete.is_empty() {
             return;

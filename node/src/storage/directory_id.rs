@@ -1,21 +1,23 @@
 //! Identifies a member's data directory, and remembers those of the other members.
 //!
-//! Raft trusts a member to remember its votes and the entries that it acknowledged. A member whose disk was replaced has
-//! forgotten them, yet it comes back with the same id when it is started with its old flags. So each data directory has
-//! an identity, and members remember each other's. `peers/identity.rs` compares them.
+//! Raft trusts a member to remember its votes and the entries that it acknowledged. A member whose disk was replaced
+//! has forgotten them, yet it comes back with the same id when it is started with its old flags. So each data directory
+//! has an identity, and members remember each other's. `peers/identity.rs` compares them.
 //!
-//! An identity has two parts. The *directory* is a random number from its creation. The *run* is a random number from each
-//! start. A directory knows all its runs. If a peer remembers a run that the directory does not know, the directory is an
-//! older copy of itself. A copy that was made since the last start cannot be told from the original in this way.
+//! An identity has two parts. The *directory* is a random number chosen at its creation. The *run* is a random number
+//! chosen at each start. A directory knows all its runs. If a peer remembers a run that the directory does not know,
+//! then the directory is an older copy. A copy that was made since the last start cannot be told from the original in
+//! this way.
 //!
-//! The data is *confirmed* once a comparison has found the same data on all members. That ends with each snapshot from another member, which
-//! would pass wrong data on. So confirmed members that agree are independent witnesses.
+//! The data is *confirmed* once a comparison has found the same data on all members. Each snapshot from another member
+//! ends the confirmation, because it could pass on wrong data. So confirmed members that agree are independent
+//! witnesses.
 //!
 //! All this is in `member/directory.json` in the data directory. etcd ignores that file.
 //!
 //! Invariants:
 //! - A peer's identity is durable here before any raft message of that peer is processed.
-//! - A run of which a peer has told itself is replaced only by a later one, if the peer counts its runs.
+//! - A run that a peer has reported for itself is replaced only by a later run, provided that the peer counts its runs.
 //! - The end of a confirmation is durable before a snapshot of another member is used.
 //! - The file is replaced as a whole: it is either as before a change or as after it.
 use std::{
@@ -39,9 +41,11 @@ use crate::{
     runtime::host::{Disk, File, Open, is_full},
 };
 
-/// Runs that a directory remembers. If there were more, a peer that remembers an older one is believed.
+/// The number of runs that a directory remembers. Once it has forgotten some, it believes a peer that names a run it
+/// does not know.
 const RUNS_MAX: usize = 1_000;
-/// Further runs that it remembers while no quorum accepts it. Beyond these it drops one from their middle, which no peer knows.
+/// The number of further runs that a directory remembers while no quorum accepts it. Beyond that it drops one from the
+/// middle of these, which no peer knows.
 const UNACCEPTED_RUNS_MAX: usize = 200;
 
 /// A data directory in one of its runs.
@@ -54,22 +58,22 @@ pub struct Identity {
 /// The last known identity of each member.
 pub type Identities = BTreeMap<MemberId, Identity>;
 
-/// The member that tells of identities, its own among them.
+/// The member that reports a list of identities, which includes its own.
 #[derive(Debug, Clone, Copy)]
 pub struct Sender {
     pub member: MemberId,
-    /// Its [`DirectoryId::runs`]. Earlier releases do not tell them.
+    /// The sender's [`DirectoryId::runs`]. Earlier releases do not send it.
     pub runs: Option<usize>,
 }
 
 /// How a directory came to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Beginning {
-    /// With a new cluster, whose store had this revision.
+    /// The directory was created with a new cluster, whose store had this revision.
     WithCluster(i64),
-    /// Its member has not run before.
+    /// The directory's member joined a cluster, and has not run before.
     Joined,
-    /// Its member has run before, as etcd.
+    /// The directory's member has run before, as etcd.
     FromEtcd,
 }
 
@@ -88,10 +92,10 @@ struct Content {
     forgot_runs: bool,
     /// Whether a quorum has exchanged raft messages with this directory.
     accepted: bool,
-    /// See the head of this module.
+    /// Whether the data is confirmed: see the head of this module.
     #[serde(default)]
     confirmed: bool,
-    /// By member id.
+    /// The identities of the peers, by member id.
     peers: BTreeMap<u64, Identity>,
 }
 
@@ -99,9 +103,11 @@ pub struct DirectoryId {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     content: Mutex<Content>,
-    /// Held while the file is written, so that writes follow each other. It is true if a change has failed, which the file may have nevertheless.
+    /// This lock is held while the file is written, so that writes do not overlap. Its value is true after a failed
+    /// change, which may still have reached the file.
     writing: tokio::sync::Mutex<bool>,
-    /// The most runs that each peer has told of. They need not be durable, because no connection outlasts this process.
+    /// The highest number of runs that each peer has reported. It need not be durable, because no connection outlasts
+    /// this process.
     runs_of_peers: Mutex<BTreeMap<MemberId, usize>>,
     /// The index of the newest snapshot that another member has sent in this run.
     copied_until: Mutex<Index>,
@@ -194,7 +200,8 @@ impl DirectoryId {
         Identity { directory: content.directory, run: *content.runs.last().expect("a run has begun") }
     }
 
-    /// How many runs this directory knows. Of two runs the later one has more, until the directory forgets runs and believes any.
+    /// How many runs this directory knows. A later run has a higher count than an earlier one, until the directory
+    /// forgets runs. From then on it believes any run anyway.
     pub fn runs(&self) -> usize {
         self.content.lock().runs.len()
     }
@@ -210,7 +217,8 @@ impl DirectoryId {
         self.content.lock().accepted
     }
 
-    /// Whether its member has run as etcd, and no quorum has accepted it since. Then no peer knows its identity.
+    /// Whether this directory's member has run as etcd, and no quorum has accepted it since. No peer knows its identity
+    /// then.
     pub fn is_just_from_etcd(&self) -> bool {
         let content = self.content.lock();
         content.from_etcd && !content.accepted
@@ -220,8 +228,8 @@ impl DirectoryId {
         self.change(|content| content.accepted = true).await
     }
 
-    /// To be called only once a quorum has accepted this run for some time. Otherwise an older copy that is refused again and again would
-    /// come to believe every run.
+    /// Forgets the runs beyond `RUNS_MAX`. To be called only once a quorum has accepted this run for some time.
+    /// Otherwise an older copy that is refused again and again would end up believing every run.
     pub async fn forget_old_runs(&self) -> io::Result<()> {
         self.change(|content| {
             let old = content.runs.len().saturating_sub(RUNS_MAX);
@@ -254,12 +262,13 @@ impl DirectoryId {
         }
     }
 
-    /// All members had the same data as this one, at a time when it had applied at least this index. That says nothing of a later snapshot.
+    /// Records that all members had the same data as this one, at a time when it had applied at least this index. That
+    /// does not confirm a snapshot that was received later.
     pub async fn confirm(&self, applied: Index) -> io::Result<()> {
         self.change(|content| content.confirmed |= applied >= *self.copied_until.lock()).await
     }
 
-    /// Writes the file only if it may differ from the new content.
+    /// Changes the content. The file is written only if it may differ from the new content.
     async fn change(&self, change: impl FnOnce(&mut Content)) -> io::Result<()> {
         let mut has_failed = self.writing.lock().await;
         let mut content = self.content.lock().clone();
@@ -282,9 +291,9 @@ impl DirectoryId {
         self.content.lock().peers.iter().map(|(member, identity)| (MemberId(*member), *identity)).collect()
     }
 
-    /// Remembers the members that are not known yet, and the run of `sender`. They are durable when this returns `Ok(true)`. Returns
-    /// `false`, and remembers nothing, if one of the members is already known with another directory. Forgets removed members,
-    /// because their ids never return.
+    /// Remembers the members that are not known yet, and the run of `sender`. They are durable when this returns
+    /// `Ok(true)`. Returns `false`, and remembers nothing, if one of the members is already known with another
+    /// directory. Forgets removed members, because their ids are never reused.
     pub async fn remember(
         &self,
         told: &Identities,
@@ -293,10 +302,10 @@ impl DirectoryId {
     ) -> io::Result<bool> {
         if self.news(told, sender).is_empty() {
             self.count_runs(sender);
-            return Ok(true); // without the lock, because a disk that hangs must not cut off peers that are known
+            return Ok(true); // Return without taking the lock, because a disk that hangs must not cut off known peers.
         }
         let _writing = self.writing.lock().await;
-        // Others may have written meanwhile.
+        // Check again, because other tasks may have written meanwhile.
         let new = self.news(told, sender);
         let mut content = self.content.lock().clone();
         let differs = |(member, identity): (&MemberId, &Identity)| {
@@ -309,7 +318,7 @@ impl DirectoryId {
         content.peers.retain(|member, _| !is_removed(MemberId(*member)));
         content.peers.extend(new.iter().map(|(member, identity)| (member.0, *identity)));
         match self.write(&content).await {
-            // Only the runs are new. With a full disk the member is still needed for a quorum.
+            // Only runs are new, so ignore the error. A member with a full disk is still needed for a quorum.
             Err(error) if is_full(&error) && !is_new => return Ok(true),
             result => result?,
         }
@@ -318,8 +327,9 @@ impl DirectoryId {
         Ok(true)
     }
 
-    /// What the file lacks of `told`. What a sender says of the runs of others may be out of date, and so is a message of an earlier
-    /// run that the network has delayed.
+    /// The identities in `told` that the file lacks. A new run counts only if the sender reports it for itself, because
+    /// what it says about the runs of others may be out of date. So is a delayed message from an earlier run of the
+    /// sender.
     fn news(&self, told: &Identities, sender: Option<Sender>) -> Identities {
         let current = sender.filter(|sender| {
             sender
@@ -349,7 +359,8 @@ impl DirectoryId {
         self.sync_dir().await
     }
 
-    /// Makes the rename of the last process durable. If its sync has failed, that needs a new change of one of its two names.
+    /// Makes the previous process's rename durable. If its directory sync failed, a new sync helps only after one of
+    /// the rename's two names has changed again.
     async fn sync_name(&self) -> io::Result<()> {
         self.create_temporary().await?;
         self.sync_dir().await
@@ -370,13 +381,13 @@ impl DirectoryId {
     }
 }
 
-/// Two lines: the checksum of the second one, and the content as JSON.
+/// Formats the file as two lines: the checksum of the second line, and the content as JSON.
 fn format(content: &Content) -> String {
     let json = serde_json::to_string(content).expect("the content is plain data");
     format!("{:08x}\n{json}\n", crc32c::crc32c(json.as_bytes()))
 }
 
-/// `None` if the text is not what `format` writes.
+/// Parses the file. Returns `None` if the text is not what `format` writes.
 fn parse(bytes: &[u8]) -> Option<Content> {
     let (checksum, json) = std::str::from_utf8(bytes).ok()?.strip_suffix('\n')?.split_once('\n')?;
     (checksum == format!("{:08x}", crc32c::crc32c(json.as_bytes()))).then(|| serde_json::from_str(json).ok())?
@@ -406,7 +417,7 @@ mod tests {
         assert_ne!(open(&Arc::default(), 9).await.own().directory, first.own().directory);
     }
 
-    /// `sender`, which has had so many runs, tells that member 2 is in this run.
+    /// Has `sender`, which has had this many runs, report that member 2 is in this run.
     async fn tell(directory: &DirectoryId, sender: u64, runs: Option<usize>, run: u64) {
         let told = Identities::from([(MemberId(2), Identity { directory: 20, run })]);
         let sender = Sender { member: MemberId(sender), runs };

@@ -1,4 +1,4 @@
-//! Operations on a [`Disk`] that the log and the snapshots share, and their errors.
+//! Operations on a [`Disk`] that the WAL and the snapshots share, and their errors.
 use std::{io, path::Path};
 
 use crate::{
@@ -33,8 +33,8 @@ pub async fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
         if let Some(parent) = missing.parent()
             && let Err(error) = disk.sync_dir(parent).await
         {
-            // A later sync may succeed without writing the name. So the next start has to create it again.
-            // Without permission to read the parent, no start could sync it.
+            // A later sync may succeed without writing the name, so remove the directory and let the next start create
+            // it again. That is pointless without permission to read the parent, because no start could sync it.
             if error.kind() != io::ErrorKind::PermissionDenied {
                 let _ = disk.remove(missing).await;
             }

@@ -1,15 +1,15 @@
-//! What a member keeps on disk: the write-ahead log, and snapshots that replace its beginning.
+//! What a member keeps on disk: the write-ahead log (WAL), and snapshots that replace its beginning.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `wal.rs` | appends batches to the log and starts new segments |
+//! | `wal/mod.rs` | appends batches to the log and starts new segments |
 //! | `wal/segment.rs` | creates the file of a segment, and rewrites the last one after a restart |
 //! | `wal/replay.rs` | turns the records of the segments back into a log |
-//! | `snapshots.rs` | the directory of snapshots: writes checkpoints, and says which snapshot is in use |
+//! | `snapshots/mod.rs` | the directory of snapshots: writes checkpoints, and says which snapshot is in use |
 //! | `snapshots/encoder.rs` | a snapshot as the bytes of a file |
 //! | `snapshots/load.rs` | a file as a state machine |
 //! | `snapshots/receive.rs` | stores a snapshot that a leader sends |
-//! | `checkpoint.rs` | decides when a checkpoint is due, and writes it beside the driver |
+//! | `checkpoint.rs` | decides when a checkpoint is due, and writes it in the background |
 //! | `repair.rs` | replaces the snapshot by a peer's, before the member starts |
 //! | `survey.rs` | looks at the directory of a running etcd |
 //! | `disk.rs` | what the log and the snapshots share: directories, errors |
@@ -31,10 +31,10 @@
 //! 3. The final name of the snapshot.
 //! 4. The removal of the segments before the record.
 //!
-//! Here the record comes first, because the log before it may be of another history, and does not fit the new snapshot.
-//! After a crash between steps 2 and 3, the restart completes step 3.
+//! Here the record comes first, because the log before it may belong to another history, and then does not fit the new
+//! snapshot. After a crash between steps 2 and 3, the restart completes step 3.
 //!
-//! May use `config`, `error`, `long_work`, `metrics` and `runtime`.
+//! This module may use `config`, `error`, `long_work`, `metrics` and `runtime`.
 pub mod checkpoint;
 pub mod directory_id;
 mod disk;
@@ -78,8 +78,8 @@ pub struct WriteResult {
     pub obsolete: Vec<(u64, PathBuf)>,
 }
 
-/// Whether the member has a log. Fails if it had one: the data directory gets its id after the log. Also fails
-/// if the id is damaged, because opening the log changes it.
+/// Whether the member has a WAL. Fails if the WAL was lost, which shows because the data directory gets its id only
+/// after the WAL exists. Also fails if the id file is damaged, which is checked now because opening the WAL changes it.
 pub async fn exists(config: &Config, disk: &dyn Disk) -> Result<bool, Failure> {
     if !segments(disk, &config.wal_dir()).await?.is_empty() {
         directory_id::check(disk, &config.data_dir).await?;
@@ -133,7 +133,8 @@ impl Storage {
             }
             _ => Failure::Log { path: dir, reason: error.to_string() },
         };
-        // Term 1 has no leader. So the log and this snapshot are as `etcdutl snapshot restore` made them, which leaves the table empty.
+        // Term 1 has no leader. So the log and this snapshot are still as `etcdutl snapshot restore` made them, and
+        // that command leaves the table of members empty.
         let is_restored = recovered.hard_state.term == Term(1) && start > Index(0);
         if restored.map_err(failed)? && !is_restored {
             tracing::warn!(
@@ -157,7 +158,7 @@ impl Storage {
         Ok((Storage { wal, snapshots }, metadata, recovered))
     }
 
-    /// Measures the log's fsyncs for the metrics.
+    /// Measures the WAL's fsyncs for the metrics.
     pub(crate) fn time_syncs(&mut self, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) {
         self.wal.sync_timer = Some(SyncTimer { clock, metrics });
     }
@@ -201,10 +202,10 @@ impl Storage {
     }
 
     /// Makes a checkpoint the snapshot from which the member restarts. If its files cannot get their final names, the
-    /// member goes on without this checkpoint, because the log still has everything.
+    /// member goes on without this checkpoint, because the WAL still has everything.
     ///
     /// # Errors
-    /// The log could not be written. The member must stop.
+    /// Fails if the WAL could not be written. The member must then stop.
     pub async fn install_checkpoint(&mut self, written: &Written) -> Result<WriteResult, Failure> {
         let (index, mut result) = (written.record.index, WriteResult::default());
         let failed = match self.snapshots.install_checkpoint(written).await {
@@ -229,8 +230,8 @@ impl Storage {
         Ok(result)
     }
 
-    /// Writes a checkpoint before the member stops, unless the last one has everything. Then a copy of `member/snap/db` is a backup, as
-    /// with etcd. If this fails, the member stops nevertheless, because the log has everything.
+    /// Writes a checkpoint before the member stops, unless the last one has everything. Then a copy of `member/snap/db`
+    /// is a backup, as with etcd. If this fails, the member stops nevertheless, because the log has everything.
     pub async fn write_last_checkpoint(&mut self, snapshot: Snapshot) -> Result<WriteResult, Failure> {
         let (index, in_use) = (snapshot.0.applied(), self.snapshots.index_in_use());
         if index < in_use || index == in_use && (index == Index(0) || self.snapshots.claims_to_be_complete()) {
@@ -263,8 +264,8 @@ impl WriteResult {
     }
 }
 
-/// The log after the newest of the given snapshots that the log confirms. Without any, a `db` is of the last snapshot record or
-/// newer, because it is written before the record.
+/// Opens the WAL after the newest of the given snapshots that it confirms. If it confirms none but there is a `db`,
+/// reading starts at the last snapshot record. `db` is at least that new, because it is written before the record.
 async fn open_wal(
     config: &Config,
     disk: Arc<dyn Disk>,

@@ -7,9 +7,9 @@
 //! ```
 //!
 //! The order in which things become durable:
-//! 1. The end of the log, as at any start, and the peer's snapshot, under the name of a received one.
-//! 2. The log's record that its entries are committed. If the log lacks its last entry, the log goes on from the snapshot, as
-//!    after one from a leader.
+//! 1. The end of the WAL, as at any start. Then the peer's snapshot, under the name of a received one.
+//! 2. The WAL record that marks the snapshot's entries as committed. If the log lacks the snapshot's last entry, the
+//!    log restarts from the snapshot, as it does after one from a leader.
 //! 3. The new names of both snapshots.
 //! 4. The removal of the order.
 //!
@@ -59,13 +59,13 @@ pub async fn is_ordered(config: &Config, disk: &dyn Disk) -> Result<bool, Failur
     }
 }
 
-/// When a repair was last tried, since the Unix epoch.
+/// The time of the last attempt at a repair, since the Unix epoch.
 pub async fn last_attempt(config: &Config, disk: &dyn Disk) -> Option<Duration> {
     let bytes = read_whole(&*disk.open(&member_dir(config).join(LAST), Open::Read).await.ok()?).await.ok()?;
     str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
 }
 
-/// Whether the failure is one of the snapshot in use.
+/// Whether a repair could fix this failure, which is the case if it concerns the snapshot in use.
 pub fn could_mend(failure: &Failure) -> bool {
     matches!(failure, Failure::DamagedFile { path, .. } | Failure::Disk { action: "read", path, .. } if is_snapshot(path))
 }
@@ -85,7 +85,8 @@ impl Patient {
         let log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
         snapshots.remove_temporary_files().await?;
         let mut patient = Patient { disk, member_dir: member_dir(config), log, snapshots };
-        // The log goes on from this one. A snapshot of the same index that is received now would take its name.
+        // Install a received snapshot that the log already follows, because a new one with the same index would
+        // overwrite it.
         if patient.snapshots.has_received(patient.log_start()).await? {
             patient.log.wal.rewrite_tail().await?;
             patient.replace(patient.log_start()).await?;
@@ -106,7 +107,7 @@ impl Patient {
         self.log.start.index
     }
 
-    /// Of all members that the log knows, this one among them.
+    /// The peer URLs of all members that the log knows, including this one.
     pub fn peer_urls(&self) -> BTreeSet<String> {
         self.log.start.peer_urls(&self.log.recovered.entries)
     }
@@ -138,10 +139,11 @@ impl Patient {
         replaced.map_err(|error| Failure::InstallSnapshot { path: self.snapshots.dir().to_owned(), error })
     }
 
-    /// Notes the time of this attempt, removes the order, and closes the files. `wall` is the time since the Unix epoch.
+    /// Notes the time of this attempt, removes the order, and closes the files. `wall` is the time since the Unix
+    /// epoch.
     pub async fn finish(self, wall: Duration) -> Result<(), Failure> {
         let last = self.member_dir.join(LAST);
-        let _ = self.disk.remove(&last).await; // there may be none
+        let _ = self.disk.remove(&last).await; // The file may not exist.
         let noted =
             async { self.disk.open(&last, Open::Create).await?.write_sync(0, wall.as_secs().to_string().into()).await };
         // A member must be able to start on a full disk.

@@ -22,7 +22,7 @@ use crate::{
 
 #[derive(Debug, Clone, Default)]
 pub struct Survey {
-    /// Whose log it has, if it has one.
+    /// The member and cluster that the directory's WAL belongs to, if it has one.
     pub owner: Option<Metadata>,
     /// The size of `db`. A member of detcd has none before its first checkpoint.
     pub data_bytes: u64,
@@ -56,7 +56,7 @@ impl Survey {
     }
 }
 
-/// Each segment begins with a checksum and with the ids.
+/// Reads the ids of the member and the cluster. Each segment begins with a checksum record and then these ids.
 async fn owner(disk: &dyn Disk, dir: &Path) -> Result<Option<Metadata>, Failure> {
     let Some((sequence, first)) = segments(disk, dir).await?.pop() else { return Ok(None) };
     let path = dir.join(segment_name(sequence, first));

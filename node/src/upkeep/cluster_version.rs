@@ -1,7 +1,8 @@
-//! Keeps the cluster version at what all members can do. Operators' tools and members of etcd read it.
+//! Keeps the cluster version at the highest version that all members support. Operators' tools and etcd members read
+//! it. etcd's counterpart is `server/etcdserver/version/monitor.go`.
 //!
-//! The leader changes it. A new cluster begins with that of its first leader. Data that was taken over brings the version of its etcd.
-//! While an operator has a downgrade going on, its target counts.
+//! Only the leader changes the version. A new cluster begins with the version of its first leader, and data that was
+//! taken over from etcd keeps the version that it had. During a downgrade, the downgrade's target counts.
 use std::time::Duration;
 
 use detcd_core::{
@@ -16,7 +17,7 @@ use crate::{
     shared::{inbox::Handle, status::Overview},
 };
 
-/// As in etcd.
+/// The interval between two checks of the members' versions, as in etcd.
 const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 
 pub async fn keep_up_to_date(host: Host, handle: Handle) {
@@ -37,7 +38,7 @@ pub async fn keep_up_to_date(host: Host, handle: Handle) {
         {
             tracing::info!(target: "node", %present, new = %wanted, "changing the cluster version to what all members can do");
             let command = Command::ClusterVersion { version: wanted.to_string() };
-            // The next check finds out again.
+            // If the proposal fails, the next check repeats it.
             let _ = handle.propose(command, TraceId(0)).await;
         }
     }
@@ -50,7 +51,8 @@ async fn lowest_version(host: &Host, handle: &Handle, own: MinorVersion) -> Opti
     Some(versions?.into_iter().fold(own, MinorVersion::min))
 }
 
-/// Whether every member can apply entries about downgrades. One that cannot would end, also after each restart.
+/// Whether every member can apply entries about downgrades. One that cannot would stop, and stop again after each
+/// restart.
 pub async fn all_know_downgrades(host: &Host, overview: &Overview) -> bool {
     ask_others(host, overview, DOWNGRADE_PATH).await.is_some()
 }

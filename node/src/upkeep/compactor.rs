@@ -1,4 +1,5 @@
-//! Compacts the store automatically, as etcd's `--auto-compaction-mode` and `--auto-compaction-retention` say. Only the leader compacts.
+//! Compacts the store automatically, as etcd's `--auto-compaction-mode` and `--auto-compaction-retention` say. Only the
+//! leader compacts. etcd's counterpart is `server/etcdserver/api/v3compactor`.
 use std::{collections::VecDeque, time::Duration};
 
 use detcd_core::{
@@ -13,7 +14,8 @@ use crate::{config::Retention, runtime::host::Host, shared::inbox::Handle};
 const INTERVAL_MAX: Duration = Duration::from_secs(3_600);
 /// Time between two compactions, if a number of revisions is kept.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
-/// Samples of the revision in each interval, if history is kept for a time. A failed compaction is tried again at the next sample.
+/// Samples of the revision in each interval, if history is kept for a time. A failed compaction is tried again at the
+/// next sample.
 const SAMPLES: u32 = 10;
 
 pub async fn run(host: Host, handle: Handle, retention: Retention) {
@@ -42,9 +44,9 @@ pub async fn run(host: Host, handle: Handle, retention: Retention) {
 /// Decides when to compact, and up to which revision. All times are on the same clock.
 struct Schedule {
     retention: Retention,
-    /// The revision at the last samples, the oldest first.
+    /// The time and revision of the last samples, oldest first.
     samples: VecDeque<(Duration, Revision)>,
-    /// No compaction before this time.
+    /// The earliest time for the next compaction.
     due: Duration,
     last: Revision,
 }
@@ -72,13 +74,13 @@ impl Schedule {
         }
     }
 
-    /// Notes the present revision. Returns the revision to compact to, if a compaction is due.
+    /// Notes the current revision. Returns the revision to compact to, if a compaction is due.
     fn sample(&mut self, now: Duration, revision: Revision) -> Option<Revision> {
         let to = match self.retention {
             Retention::Revisions(kept) => Revision(revision.0 - kept),
             Retention::Time(time) => {
                 self.samples.push_back((now, revision));
-                // The newest sample that is old enough.
+                // Find the newest sample that is old enough.
                 while self.samples.get(1).is_some_and(|(at, _)| *at + time <= now) {
                     self.samples.pop_front();
                 }

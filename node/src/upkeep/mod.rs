@@ -1,6 +1,7 @@
-//! What a member does without a client's request: compactions, checks of its data, repairs, alarms and the cluster version.
+//! What a member does without a client's request: compactions, checks of its data, repairs, alarms and the cluster
+//! version.
 //!
-//! May use `peers` and the parts below it.
+//! This module may use `peers` and the parts below it.
 pub(crate) mod cluster_version;
 pub(crate) mod compactor;
 pub(crate) mod corruption;

@@ -1,4 +1,5 @@
-//! Says what would go wrong if this member took the place of the etcd with the same flags. That etcd still runs, and nothing is changed.
+//! Says what would go wrong if this member took the place of the etcd with the same flags. That etcd keeps running
+//! during the check, which changes nothing.
 use std::time::Duration;
 
 use detcd_core::{
@@ -26,11 +27,12 @@ use crate::{
 const OLDEST: MinorVersion = MinorVersion { major: 3, minor: 6 };
 const NEWEST: MinorVersion = MinorVersion { major: 3, minor: 7 };
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// etcd needs about a second for each GB.
+/// The timeout for a member's hash. etcd needs about a second for each GB.
 const HASH_TIMEOUT: Duration = Duration::from_secs(60);
-/// etcd's followers reject a question about a revision that they do not have yet.
+/// The time that followers get to catch up, because etcd's followers reject a request for a revision that they do not
+/// have yet.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Memory that a member needs beside one and a half times its data, in bytes.
+/// The memory that a member needs in addition to one and a half times its data, in bytes.
 const BASE_MEMORY_BYTES: u64 = 256_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,7 +44,7 @@ pub enum Finding {
     Problem(String),
 }
 
-/// `memory_bytes`: what the member may use, if that is known.
+/// Runs all checks. `memory_bytes` is the memory that the member may use, if that is known.
 pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if config.force_new_cluster {
@@ -74,7 +76,7 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
     findings
 }
 
-/// `own` is the member with the peer URLs of the flags.
+/// Checks that the data directory belongs to `own`, the member that has the peer URLs given in the flags.
 fn judge_owner(config: &Config, survey: &Survey, cluster: ClusterId, own: Option<&Member>) -> Finding {
     let (dir, urls) = (config.data_dir.display(), config.advertise_peer_urls.join(","));
     match (own, survey.owner) {
@@ -122,7 +124,7 @@ fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>) -> Ve
     findings
 }
 
-/// As the first member lists them that answers.
+/// The cluster's id and members, as listed by the first member that answers.
 async fn find_members(config: &Config, host: &Host) -> Result<(ClusterId, Membership), String> {
     let mut urls: Vec<_> = config.advertise_peer_urls.iter().collect();
     let listed = config.initial_cluster.iter().flat_map(|member| &member.peer_urls);

@@ -1,7 +1,7 @@
-//! Replaces a member's data by that of its peers, before the member starts.
+//! Replaces a member's data with a copy from a peer, before the member starts.
 //!
-//! A running member that is to be repaired leaves an order in its directory, stops, and starts again. So nothing in memory survives
-//! that was made from the wrong data. The log stays, because it has the member's votes and promises.
+//! A running member that is to be repaired leaves an order in its directory, stops, and starts again. So nothing in
+//! memory that was derived from the wrong data survives. The WAL stays, because it has the member's votes and promises.
 use std::time::Duration;
 
 use detcd_core::{
@@ -28,15 +28,17 @@ use crate::{
     },
 };
 
-/// Time between two rounds of questions.
+/// The time between two rounds of requests to the peers.
 const RETRY: Duration = Duration::from_millis(500);
-/// A member that differs again so soon after a repair has a fault that an operator must see.
+/// The shortest time between two automatic repairs. A member that differs again this soon has a fault that an operator
+/// must see.
 const AUTOMATIC_PAUSE: Duration = Duration::from_secs(3_600);
 
-/// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and the operator allows it.
+/// Opens a member's data. Repairs it first if that was ordered, or if its snapshot is damaged and the operator allows
+/// it.
 ///
-/// If it gets no such data in time, the member goes on as it would without a repair. Otherwise the cluster could lack a quorum
-/// for good.
+/// If the member gets no trustworthy data in time, it continues as it would without a repair. Otherwise the cluster
+/// could lack a quorum for good.
 pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Recovered), Failure> {
     if !repair::is_ordered(config, &*host.disk).await? {
         match Storage::open(config, host.disk.clone()).await {
@@ -54,7 +56,7 @@ pub async fn open(config: &Config, host: &Host) -> Result<(Storage, Metadata, Re
     Storage::open(config, host.disk.clone()).await
 }
 
-/// Says who may order the next repair of a member that starts.
+/// Sets who may order the next repair of a member that is starting.
 pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
     if config.force_new_cluster {
         order.forbid();
@@ -86,7 +88,7 @@ async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Re
     Ok(())
 }
 
-/// A peer's snapshot, and the peer. The error has the reasons of the last round.
+/// Fetches a snapshot from a peer, and returns the peer with it. An error lists the failures of the last round.
 async fn fetch(
     config: &Config,
     host: &Host,
@@ -123,7 +125,8 @@ async fn fetch(
     }
 }
 
-/// Whether a quorum has the same data as the source, or all other voters. Otherwise wrong data could gain a quorum.
+/// Whether the source's data can be trusted: a quorum has the same data, or all other voters do. Otherwise wrong data
+/// could gain a quorum.
 async fn is_trusted(asker: &copy::Asker<'_>, source: MemberId, snapshot: &Snapshot) -> bool {
     let copy::Asker { host, config, ids, .. } = asker;
     let (store, membership) = (snapshot.0.store.clone(), &snapshot.0.membership);

@@ -1,7 +1,8 @@
-//! Raises the alarm NOSPACE before this member's disk is full, or its memory reaches the limit of a control group. Otherwise the
-//! member would end, and again after each start.
+//! Raises the alarm NOSPACE before this member's disk is full, or its memory reaches a cgroup limit. Otherwise the
+//! member would crash, and crash again after each start.
 //!
-//! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the alarm.
+//! With the alarm, members reject whatever would add data. There is still room to delete, to compact and to disarm the
+//! alarm.
 use std::{path::PathBuf, time::Duration};
 
 use detcd_core::{
@@ -31,7 +32,7 @@ pub async fn watch(config: Config, host: Host, handle: Handle) {
         let is_raised = handle.view().await.is_ok_and(|view| view.alarms.iter().any(|raised| raised == alarm));
         if !is_raised {
             tracing::error!(target: "room", reason, "no space is left; rejecting writes until the alarm NOSPACE is disarmed");
-            // Without the alarm the next round finds out again.
+            // If the proposal fails, the next round finds the shortage again.
             let _ = handle.propose(Command::RaiseAlarm(alarm), TraceId(0)).await;
         }
     }
@@ -39,20 +40,22 @@ pub async fn watch(config: Config, host: Host, handle: Handle) {
 
 struct Dirs {
     snap: PathBuf,
-    /// If the log is not in the data directory.
+    /// The WAL directory, if it is not in the data directory.
     wal: Option<PathBuf>,
     segment_bytes: u64,
 }
 
 impl Dirs {
-    /// The next segment of the log and the next snapshot must fit. `data_bytes` is the size of the data.
+    /// Describes a shortage of disk space, if the next WAL segment and the next snapshot would not fit. `data_bytes` is
+    /// the size of the data.
     async fn shortage(&self, host: &Host, data_bytes: u64) -> Option<String> {
         let needed = match self.wal {
             None => vec![(&self.snap, data_bytes + self.segment_bytes)],
             Some(ref wal) => vec![(&self.snap, data_bytes), (wal, self.segment_bytes)],
         };
         for (dir, needed) in needed {
-            // A disk that cannot tell will soon fail the log, which says more.
+            // Ignore errors. A disk that cannot report its free space will soon fail a WAL write, whose error says
+            // more.
             let free = host.disk.free(dir).await.ok().flatten();
             if let Some(free) = free.filter(|free| *free < needed) {
                 return Some(format!(
@@ -65,7 +68,8 @@ impl Dirs {
     }
 }
 
-/// An eighth of the memory is left for the operator's requests, and for a snapshot.
+/// Describes a shortage of memory, if less than an eighth is free. That eighth is left for the operator's requests, and
+/// for a snapshot.
 fn memory_shortage(host: &Host) -> Option<String> {
     let Memory { used, max, limit } = host.probe.memory()?;
     (used > max - max / 8).then(|| {

@@ -24,14 +24,14 @@ pub const CHUNK_BYTES: usize = 64 << 10;
 const LIST_BYTES: usize = 128;
 /// A message of a stream ends with the record that brings its keys and values to this size.
 const STREAMED_BYTES: usize = 512 << 10;
-/// Or with so many records.
+/// A message of a stream also ends once it has this many records.
 const STREAMED_RECORDS: usize = 4_096;
 
-/// A protobuf message, of which long lists of records are not encoded yet.
+/// A protobuf message in which long lists of records are not encoded yet.
 #[derive(Default)]
 pub struct Answer {
     parts: VecDeque<Part>,
-    /// Whether it is several messages, each with gRPC's prefix.
+    /// Whether the answer is several messages, each with gRPC's prefix.
     pub is_stream: bool,
 }
 
@@ -87,7 +87,7 @@ impl Answer {
         answer
     }
 
-    /// Messages of the kind `RangeStreamResponse`. Only the last one has a header and the count.
+    /// Makes a stream of `RangeStreamResponse` messages. Only the last one has a header and the count.
     pub fn range_stream(header: &ResponseHeader, mut result: RangeResult, keys_only: bool) -> Answer {
         let mut stream = Answer { is_stream: true, ..Answer::default() };
         let mut bytes = 0;
@@ -158,7 +158,8 @@ impl Answer {
         answer
     }
 
-    /// Adds what [`Answer::op`] makes of a put without a previous version, and allocates nothing. There may be 160,000.
+    /// Appends the same bytes as [`Answer::op`] would for a put without a previous version, but allocates nothing,
+    /// because a transaction may have 160,000 puts.
     fn put_in_txn(&mut self, revision: i64) {
         let header = ResponseHeader { revision, ..ResponseHeader::default() };
         let put_len = wire::delimited_len(PutResponse::HEADER, header.encoded_len());
@@ -168,8 +169,8 @@ impl Answer {
         wire::put_message(PutResponse::HEADER, &header, bytes);
     }
 
-    /// The response of one operation in a transaction. Its header has a revision and nothing else. That of an inner transaction is
-    /// empty, as in etcd.
+    /// The response of one operation in a transaction. Its header has a revision and nothing else. The header of a
+    /// nested transaction is empty, as in etcd.
     fn op(OpResponse { revision, response }: OpResponse) -> Answer {
         let header = ResponseHeader { revision: revision.0, ..ResponseHeader::default() };
         let (field, response) = match response {
@@ -237,7 +238,7 @@ impl Answer {
         }
     }
 
-    /// The bytes that are left.
+    /// The number of bytes that remain to be sent.
     pub fn len(&self) -> usize {
         let len = |part: &Part| match part {
             Part::Bytes(bytes) => bytes.len(),
@@ -247,7 +248,7 @@ impl Answer {
         self.parts.iter().map(len).sum()
     }
 
-    /// The bytes of memory that it takes until it is sent, together with two chunks on their way to the client.
+    /// The memory that the answer takes until it is sent, in bytes, including two chunks on their way to the client.
     pub fn memory(&self) -> usize {
         let (mut parts, mut longest) = (0, 0);
         for part in &self.parts {
@@ -263,8 +264,8 @@ impl Answer {
         parts + self.len().min(2 * (CHUNK_BYTES + longest))
     }
 
-    /// Takes the next chunk, which follows after `start`. `None` at the end. A chunk exceeds [`CHUNK_BYTES`] by at most one record,
-    /// or by what stands between two long lists of records.
+    /// Takes the next chunk, with `start` in front of it. Returns `None` at the end. A chunk exceeds [`CHUNK_BYTES`] by
+    /// at most one record, or by the fields between two long lists of records.
     pub fn next_chunk(&mut self, start: &[u8]) -> Option<Vec<u8>> {
         self.parts.front()?;
         let mut chunk = Vec::with_capacity(start.len() + self.len().min(CHUNK_BYTES + CHUNK_BYTES / 4));

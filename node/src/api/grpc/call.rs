@@ -1,7 +1,7 @@
 //! A gRPC call, from the path of its request to the status of its response.
 //!
-//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do: deadlines, limits and
-//! etcd's wording of errors about the size.
+//! tonic's generated services run directly on hyper, so this module does what tonic's own transport would do:
+//! deadlines, limits and etcd's wording of errors about message sizes.
 use std::{convert::Infallible, future::ready, sync::Arc, time::Duration};
 
 use detcd_core::{error::RequestError, limits::KEYLESS_MESSAGE_BYTES_MAX};
@@ -26,7 +26,8 @@ use crate::{
     runtime::host::BoxFuture,
 };
 
-/// The methods that a learner answers. Of the ranges it answers only serializable ones, see `services/kv`.
+/// The methods that a learner answers. It answers a range only if that is serializable: see `services/kv`. etcd's check
+/// is `isRPCSupportedForLearner` in `server/etcdserver/api/v3rpc/util.go`.
 const FOR_LEARNERS: [&str; 4] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/RangeStream",
@@ -64,7 +65,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     }
 }
 
-/// Whether the call waits for this member's first leader, and then for a quorum. Those that wait for a lock have no timeout.
+/// Whether the call may wait twice: for this member's first leader, and then for a quorum. Calls that wait for a lock
+/// are left out, because they have no timeout.
 fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
     let path = request.uri().path();
     !api.overview.has_known_leader()
@@ -73,7 +75,8 @@ fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
         && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&path)
 }
 
-/// Gives both waits one request timeout. It ends a little after the wait for the first leader, so that a call that has found none says so.
+/// Runs the call with one request timeout for both waits. The timeout ends a little after the wait for the first leader
+/// would, so that a call that finds no leader reports that instead.
 fn in_one_timeout(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
     let time = Duration::from_millis(api.overview.limits.request_timeout_ms) + 2 * FIRST_LEADER_CHECK;
     let timeout = api.host.clock.sleep(time);

@@ -14,12 +14,12 @@ use crate::{
     proto::etcdserverpb::TxnRequest,
 };
 
-/// The error is that of an invalid transaction. A malformed message has a [`Status`] instead.
+/// A decoded transaction, or the error that makes it invalid. A malformed message gives a [`Status`] instead.
 type Checked = Result<Txn, RequestError>;
 
 /// What a first look at a long message finds.
 enum Content {
-    /// It is long because of its values, and must not wait for the others.
+    /// The message is long only because of its values, so it must not queue behind the other long ones.
     FewOperations(Checked),
     OnlyRanges,
     Other,

@@ -1,7 +1,8 @@
-//! Keeps the work of long and compressed requests from tonic, which would do it on the thread that serves the connection.
+//! Inflates and shortens long or compressed requests before tonic sees them, because tonic would do that work on the
+//! thread that serves the connection.
 //!
-//! A few compressed kilobytes may hold millions of fields that are unknown or repeat an earlier one. Another thread reads such a message,
-//! and tonic gets it without these.
+//! A few compressed kilobytes may hold millions of fields that are unknown or repeat an earlier one. Another thread
+//! reads such a message, and tonic gets it without those fields.
 use bytes::Bytes;
 use futures::stream;
 use http::Request;
@@ -22,14 +23,16 @@ use crate::{
     },
 };
 
-/// A message up to this length stays as it is, if that also holds after inflating it. A stream may bring a hundred of them at once.
+/// A message is passed on unchanged if it has at most this many bytes, both before and after inflating. The limit is
+/// low because a stream may bring a hundred messages at once.
 const SHORT_BYTES: usize = 1 << 10;
 /// tonic's default for the largest message.
 const TONIC_BYTES_MAX: usize = 4 << 20;
 
 type Shorten = fn(Bytes) -> Result<Vec<u8>, Status>;
 
-/// Shortens the messages of a call, if tonic reads them and they may be long. `watch_bytes_max` is the limit of those of watches.
+/// Shortens the messages of a call, if tonic reads them and they may be long. `watch_bytes_max` is the size limit for
+/// the messages of a watch stream.
 pub fn shortened(request: Request<Body>, watch_bytes_max: usize, decoders: &Budget) -> Request<Body> {
     let mut bytes_max = TONIC_BYTES_MAX;
     let shorten: Shorten = match request.uri().path() {
@@ -70,9 +73,9 @@ fn shorten_watch(message: Bytes) -> Result<Vec<u8>, Status> {
 }
 
 struct Messages {
-    /// `None` after its end.
+    /// The request's body, or `None` once it has ended.
     body: Option<Body>,
-    /// What was received and not passed on. It begins with a message.
+    /// The bytes that were received and not passed on yet. They begin at the start of a message.
     rest: Bytes,
     is_gzip: bool,
     bytes_max: usize,
@@ -81,7 +84,8 @@ struct Messages {
 }
 
 impl Messages {
-    /// The next message with its prefix. A wrong prefix and a message that is cut off are passed on, because tonic has the errors for them.
+    /// Returns the next message with its prefix. An invalid prefix or a truncated message is passed on as it is, so
+    /// that tonic reports the error.
     async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         while let Some(body) = &mut self.body {
             if let Some([flag, len @ ..]) = self.rest.first_chunk::<PREFIX_BYTES>().copied() {

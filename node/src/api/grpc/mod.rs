@@ -1,6 +1,6 @@
 //! gRPC for all services: decodes requests, and encodes answers and statuses.
 //!
-//! May use `check`, and no service.
+//! This module may use `check`, but no service.
 pub(crate) mod answer;
 pub(crate) mod call;
 mod decode_txn;

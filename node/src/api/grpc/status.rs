@@ -1,9 +1,9 @@
-//! Request errors as gRPC statuses, with etcd's codes and texts.
+//! Request errors as gRPC statuses, with etcd's codes and texts (`api/v3rpc/rpctypes/error.go`).
 use detcd_core::error::RequestError;
 use tonic::{Code, Status};
 
 pub fn status(error: RequestError) -> Status {
-    // etcd has no name for this error in its API, and passes on the text of its package.
+    // etcd's API has no name for this error, so etcd passes on the text from its `auth` package.
     let prefix = if error == RequestError::UserWithoutPassword { "auth" } else { "etcdserver" };
     Status::new(code(error), format!("{prefix}: {error}"))
 }

@@ -1,5 +1,5 @@
-//! Unary gRPC calls of the services KV and Auth, without tonic's codec. That would encode a whole answer at once, on the thread that
-//! serves the connection.
+//! Serves the unary gRPC calls of the services KV and Auth without tonic's codec, which would encode a whole answer at
+//! once on the thread that serves the connection.
 use std::{
     io::Read,
     pin::Pin,
@@ -24,15 +24,15 @@ use crate::long_work::{
 
 /// Each message begins with a byte that tells whether it is compressed, and its length in four bytes.
 pub const PREFIX_BYTES: usize = 5;
-/// Another thread frees an answer that refers to more memory than this when its client leaves.
+/// If a client leaves while its answer holds more memory than this, another thread frees the answer.
 const DISCARDED_BYTES: usize = 64 << 10;
 
-/// Another thread inflates a compressed message with more bytes, because it may become a thousand times as long.
+/// A compressed message with more bytes than this is inflated on another thread, because it may grow a thousandfold.
 const INFLATED_BYTES_MAX: usize = 256;
-/// Another thread decodes a longer message, because it may have a field in every two bytes.
+/// A message with more bytes than this is decoded on another thread, because it may have a field in every two bytes.
 pub const DECODED_BYTES_MAX: usize = 64 << 10;
 
-/// What a message of this length begins with. Fails if gRPC does not allow a message of this length.
+/// The gRPC prefix for a message of this length. Fails if gRPC does not allow such a long message.
 pub fn prefix(len: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let len = u32::try_from(len).map_err(|_| {
         Status::resource_exhausted(format!(
@@ -58,7 +58,7 @@ where
     Ok(Request::from_parts(metadata, Default::default(), message))
 }
 
-/// The same, but the message is not decoded.
+/// Like [`receive`], but does not decode the message.
 pub async fn receive_bytes(
     request: http::Request<Body>,
     bytes_max: usize,
@@ -119,7 +119,7 @@ impl Received {
     }
 }
 
-/// The first frame is kept as it is, because it usually has the whole message.
+/// Appends a frame. The first frame is kept without a copy, because it usually holds the whole message.
 pub fn append(received: &mut Bytes, frame: Bytes) {
     *received = if received.is_empty() {
         frame
@@ -164,16 +164,16 @@ pub fn response(body: Body) -> http::Response<Body> {
     response
 }
 
-/// An answer that is to be sent, and what its message begins with.
+/// An answer that is ready to be sent, and the gRPC prefix of its message.
 pub struct Sending {
-    /// `None` if the answer is a stream of messages.
+    /// The prefix, or `None` if the answer is a stream of messages.
     pub prefix: Option<[u8; PREFIX_BYTES]>,
     pub answer: Answer,
-    /// `None` for a short answer.
+    /// The extra state of a long answer. `None` for a short one.
     pub long: Option<Long>,
 }
 
-/// What a long answer needs in addition.
+/// The extra state that is needed to send a long answer.
 pub struct Long {
     pub room: Arc<Room>,
     pub fair_queue: FairQueue,
@@ -181,7 +181,7 @@ pub struct Long {
 }
 
 struct ResponseBody {
-    /// `None` once it was sent.
+    /// The gRPC prefix, until it has been sent.
     prefix: Option<[u8; PREFIX_BYTES]>,
     answer: Answer,
     long: Option<Long>,

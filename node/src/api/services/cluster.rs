@@ -1,4 +1,5 @@
-//! The service `etcdserverpb.Cluster`: the list of members, and conf changes.
+//! The service `etcdserverpb.Cluster`: the list of members, and conf changes. etcd serves it in
+//! `server/etcdserver/api/v3rpc/member.go`.
 use std::{sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -103,8 +104,8 @@ impl Api {
         Some(self.header_at(Revision(0)))
     }
 
-    /// Waits until the applied conf changes cannot be lost any more. A client must not see a change before, for the
-    /// same reason for which the change itself is not acknowledged before.
+    /// Waits until the applied conf changes cannot be lost any more. A client must not see a change any earlier, for
+    /// the same reason that the change is not acknowledged earlier.
     async fn wait_for_durable_conf_changes(&self) -> Result<(), Status> {
         let begun = self.host.clock.now();
         loop {

@@ -1,8 +1,9 @@
-//! Clients that want the same lock, or to win the same election.
+//! The code that locks and elections share. A contender is a client that wants the lock, or wants to win the election.
 //!
-//! Each client puts a key below the name of the lock or election, and attaches the key to its lease. The client with the oldest key
-//! has its turn. The others wait until all older keys are gone. etcd's client libraries do the same with the KV service, so clients of
-//! these services and users of those libraries take turns with each other.
+//! Each client puts a key below the name of the lock or election, and attaches the key to its lease. The client with
+//! the oldest key has its turn. The others wait until all older keys are gone. etcd's client libraries do the same with
+//! the KV service (`client/v3/concurrency`), so clients of these services and users of those libraries take turns with
+//! each other.
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -29,7 +30,7 @@ use crate::{
     runtime::{host::BoxFuture, tasks},
 };
 
-/// The time to live of a lease for a client that has none, in seconds (etcd's value).
+/// The TTL of the lease that is granted to a client that brings none, in seconds (etcd's value).
 const LEASE_TTL: i64 = 60;
 
 /// The key of a client that waits for its turn, or has it.
@@ -41,11 +42,11 @@ pub struct Contender {
     pub lease: LeaseId,
 }
 
-/// How a client entered.
+/// The result of a client joining the contenders.
 pub struct Entry {
     pub contender: Contender,
     pub header: ResponseHeader,
-    /// The value that the client's key had before, if it has entered already.
+    /// The previous value of the client's key, if the client was already a contender.
     pub value: Option<Bytes>,
 }
 
@@ -61,14 +62,14 @@ fn hexadecimal(lease: LeaseId) -> String {
     format!("{}{:x}", if lease.0 < 0 { "-" } else { "" }, lease.0.unsigned_abs())
 }
 
-/// An etcd member serves locks and elections through its own client library, whose errors carry no code. So its answers have the status
-/// Unknown. A member that stops says Unavailable nevertheless, so that the client goes elsewhere.
+/// Gives an error the code Unknown, as etcd does. etcd serves locks and elections through its own client library, whose
+/// errors carry no code. A member that is stopping still answers Unavailable, so that the client tries another member.
 pub fn without_code(error: Status) -> Status {
     if error.message() == status(RequestError::Stopped).message() { error } else { Status::unknown(error.message()) }
 }
 
 impl Api {
-    /// Puts the client's key, unless it exists. `lease`: 0 for a new one.
+    /// Puts the client's key, unless it exists. If `lease` is 0, a new lease is granted.
     pub async fn enter(&self, who: &Credentials, name: &[u8], lease: i64, value: Bytes) -> Result<Entry, Status> {
         let lease = self.lease_or_new(who, lease).await?;
         let key: Bytes = [name, b"/", hexadecimal(lease).as_bytes()].concat().into();
@@ -128,7 +129,7 @@ impl Api {
         Ok(self.change(who, txn, trace).await?.0)
     }
 
-    /// Returns the header, whether the compare held, and the record that the transaction read.
+    /// Applies a transaction. Returns the header, whether the compare held, and the record that the transaction read.
     async fn change(
         &self,
         who: &Credentials,
@@ -145,8 +146,8 @@ impl Api {
         Ok((header, succeeded, record))
     }
 
-    /// Waits until all older keys below the name are gone. If `interruption` comes first, or if the client goes away, the contender
-    /// leaves.
+    /// Waits until all older keys below the name are gone. If `interruption` comes first, or if the client goes away,
+    /// the contender leaves.
     pub async fn wait_for_turn(
         &self,
         who: &Credentials,
@@ -164,7 +165,7 @@ impl Api {
         Ok(turn)
     }
 
-    /// Returns [`Turn::held_at`].
+    /// Waits until all older contenders are gone, and returns the value for [`Turn::held_at`].
     async fn older_contenders_gone(
         &self,
         who: &Credentials,
@@ -176,7 +177,7 @@ impl Api {
             let (view, range) = (self.gate.read(who, Action::Read(&keys)).await?, keys.clone());
             // Another call with the same lease may have created the key anew, behind other contenders.
             let has_key = view.store.get(&contender.key).is_some_and(|record| record.created() == created);
-            // On another thread, because there may be very many keys below a short name.
+            // Search on another thread, because there may be very many keys below a short name.
             let (last, now) = background::run(move || {
                 let older = view.store.live(&range).filter(|record| record.created() < created);
                 let last = older.max_by_key(|record| record.created()).map(|last| Bytes::copy_from_slice(last.key()));
@@ -200,16 +201,16 @@ fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
     Op::Put(Put { key, value, lease, previous, ignore_value, ignore_lease })
 }
 
-/// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise those behind it would wait until
-/// its lease expires.
+/// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise the contenders
+/// behind it would wait until its lease expires.
 pub struct Turn {
-    /// A revision at which the contender's key was the oldest. `None` if that key is gone, too.
+    /// A revision at which the contender's key was the oldest. `None` if the contender's own key is gone too.
     pub held_at: Option<Revision>,
     leaving: Option<(Api, Credentials, Contender)>,
 }
 
 impl Turn {
-    /// The client learns that it has its turn.
+    /// Keeps the key, because the client is about to learn that it has its turn.
     pub fn take(mut self) {
         self.leaving = None;
     }
@@ -218,7 +219,7 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         if let Some((api, who, Contender { key, created, .. })) = self.leaving.take() {
-            // If it fails, the key goes with its lease.
+            // If this fails, the key is deleted when its lease expires.
             tasks::spawn(async move { drop(api.leave(&who, &key, created, TraceId(0)).await) });
         }
     }

@@ -1,4 +1,5 @@
-//! The service `v3electionpb.Election`. See `contenders.rs`.
+//! The service `v3electionpb.Election`. See `contenders.rs`. etcd serves it in
+//! `server/etcdserver/api/v3election/election.go`.
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
@@ -35,7 +36,8 @@ fn not_leader() -> Status {
     Status::unknown("election: not leader")
 }
 
-/// An empty key must not reach the log: a member of etcd would write it, and one of detcd would not.
+/// Checks a leader key. An empty key must not reach the log, because an etcd member would write it and a detcd member
+/// would not.
 fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
     match leader {
         None => Err(Status::unknown("\"leader\" field must be provided")),
@@ -46,7 +48,7 @@ fn checked(leader: Option<LeaderKey>) -> Result<LeaderKey, Status> {
 
 #[async_trait]
 impl Election for Api {
-    /// Answers once all older keys are gone. As etcd, it does not check that the client's own key still exists.
+    /// Answers once all older keys are gone. Like etcd, it does not check that the client's own key still exists.
     async fn campaign(&self, request: Request<CampaignRequest>) -> Result<Response<CampaignResponse>, Status> {
         self.check_leader(request.metadata()).await?;
         let who = self.credentials(request.metadata());
@@ -57,7 +59,7 @@ impl Election for Api {
         if before.is_some_and(|before| before != value) {
             let replaced = self.replace_value(&who, &contender, value, TraceId(0)).await.map_err(without_code);
             if let Err(error) = replaced.and_then(|replaced| replaced.ok_or_else(not_leader)) {
-                // The client takes no part, so its key must not keep others waiting.
+                // The client is no longer a candidate, so its key must not keep others waiting.
                 let _ = self.leave(&who, &contender.key, contender.created, TraceId(0)).await;
                 return Err(error);
             }
@@ -93,7 +95,7 @@ impl Election for Api {
 
     type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
 
-    /// Sends the present leader, and then later leaders and values. It may leave out a leader that another one has soon replaced.
+    /// Sends the current leader, and then later leaders and values. It may skip a leader that was replaced quickly.
     async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
         self.check_leader(request.metadata()).await?;
         let who = self.credentials(request.metadata());
@@ -147,7 +149,7 @@ struct Observer {
     api: Api,
     who: Credentials,
     keys: KeyRange,
-    /// The changes of the present leader's key. `None` while no leader is known.
+    /// The changes of the current leader's key. `None` while no leader is known.
     leader: Option<Subscription>,
 }
 

@@ -1,4 +1,5 @@
-//! The service `etcdserverpb.Lease`. Only the leader knows how long a lease has left, so other members ask it.
+//! The service `etcdserverpb.Lease`. Only the leader knows how long a lease has left, so other members ask it. etcd
+//! serves it in `server/etcdserver/api/v3rpc/lease.go`.
 use std::{
     future::{pending, ready},
     pin::pin,
@@ -48,7 +49,7 @@ use crate::{
 
 type Renewals = BoxStream<'static, Result<LeaseKeepAliveResponse, Status>>;
 
-/// The only method with streams, for which tonic reads and writes the messages.
+/// The method `LeaseKeepAlive`. It is this service's only streaming method, so tonic reads and writes its messages.
 struct KeepAlive(Arc<Api>);
 
 impl StreamingService<LeaseKeepAliveRequest> for KeepAlive {
@@ -92,7 +93,7 @@ impl Api {
         self.send(Answer::with_header(&header)).await
     }
 
-    /// Answers the renewals in their order. For a lease that does not exist the answer has the time to live 0.
+    /// Answers the renewals in order. For a lease that does not exist, the answer has a TTL of 0.
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
@@ -100,7 +101,7 @@ impl Api {
         self.check_leader(request.metadata()).await?;
         let interruption = self.interruption(request.metadata()).shared();
         let call = Arc::new((self.clone(), self.credentials(request.metadata())));
-        // What has arrived is answered before the member stops. The error comes after that.
+        // Renewals that have arrived are answered before the member stops. The error follows them.
         let mut requests = request.into_inner();
         let mut interrupted = interruption.clone();
         let requests = stream::poll_fn(move |cx| match requests.poll_next_unpin(cx) {
@@ -139,7 +140,8 @@ impl Api {
         self.send(Answer::encoded(response.encode_to_vec()).followed_by(keys.encoded())).await
     }
 
-    /// Only the time that is left comes from the leader. The keys are of the state whose rights permit them.
+    /// Only the remaining time comes from the leader. The keys come from the same state in which the caller's
+    /// permissions on them were checked.
     async fn time_to_live(
         &self,
         who: &Credentials,
@@ -167,7 +169,7 @@ impl Api {
         self.send(Answer::with_header(&self.header_at(revision)).followed_by(list.await.into())).await
     }
 
-    /// Grants a lease. `id`: 0 for any that is free. Returns its id and its time to live in seconds.
+    /// Grants a lease. If `id` is 0, a free id is chosen. Returns the lease's id and its TTL in seconds.
     pub async fn grant(
         &self,
         who: &Credentials,
@@ -178,7 +180,7 @@ impl Api {
         loop {
             let chosen = if id.0 == 0 { self.new_lease_id() } else { id };
             match self.apply(who, Command::LeaseGrant { id: chosen, ttl }, trace).await {
-                // The client did not choose this id.
+                // The client did not choose this id, so try another one.
                 Err(RequestError::LeaseExists) if id.0 == 0 => {}
                 Ok((header, Outcome::LeaseGrant { id, ttl })) => return Ok((header, id, ttl)),
                 Ok((_, other)) => unreachable!("a grant returns the lease, not {other:?}"),
@@ -194,7 +196,8 @@ impl Api {
     }
 
     async fn keep_alive(&self, who: &Credentials, id: LeaseId) -> Result<LeaseKeepAliveResponse, Status> {
-        // The lease may be revoked right after the renewal, and a header of that moment could show the revision.
+        // Make the header first. The lease may be revoked right after the renewal, and a later header could show the
+        // revision of that revocation.
         let header = Some(self.present_header());
         match self.call_lease(who, id, LeaseCall::KeepAlive).await {
             Ok(LeaseState { granted_ttl: ttl, .. }) => Ok(LeaseKeepAliveResponse { header, id: id.0, ttl }),
@@ -212,7 +215,7 @@ impl Api {
         let here = || self.gate.call_lease_here(&admitted);
         let there = |leader: Leader, within| async move {
             let asking = self.lease_client.ask(&self.host, &leader, id, call, within);
-            // A leader that lost its power does not answer.
+            // Give up once another member leads, because a leader that lost power never answers.
             match select(pin!(asking), pin!(self.another_leads(leader.id))).await {
                 Either::Left((answer, _)) => answer,
                 Either::Right(..) => Err(None),

@@ -1,4 +1,4 @@
-//! The service `v3lockpb.Lock`. See `contenders.rs`.
+//! The service `v3lockpb.Lock`. See `contenders.rs`. etcd serves it in `server/etcdserver/api/v3lock/lock.go`.
 use bytes::Bytes;
 use detcd_core::{
     error::RequestError,
@@ -54,13 +54,15 @@ impl Api {
         lease: i64,
         interruption: BoxFuture<'static, RequestError>,
     ) -> Result<(Contender, ResponseHeader), Status> {
-        // As in etcd, a client that may not see the other contenders does not get in their way.
+        // As in etcd, check permissions first, so that a client that may not see the other contenders does not get in
+        // their way.
         if self.overview.auth().is_enabled() {
             self.gate.read(who, Action::Read(&keys_below(name))).await.map_err(status)?;
         }
         let Entry { contender, .. } = self.enter(who, name, lease, Bytes::new()).await?;
         let turn = self.wait_for_turn(who, name, &contender, interruption).await?;
-        // Clients use this revision as a fencing token. When the contender entered, another one may have held the lock.
+        // Clients use this revision as a fencing token. The revision at which the contender entered would not do,
+        // because another one may have held the lock then.
         let revision = turn.held_at.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
         turn.take();
         Ok((contender, self.header_at(revision)))

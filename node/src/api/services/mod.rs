@@ -1,6 +1,6 @@
 //! One module for each gRPC service, which translates between protobuf messages and the core's types.
 //!
-//! Locks and elections share `contenders` and `subscription`. May use `grpc` and `check`.
+//! Locks and elections share `contenders` and `subscription`. This module may use `grpc` and `check`.
 pub mod auth;
 mod cluster;
 mod contenders;

@@ -1,4 +1,4 @@
-//! A watch that the node opens for a client of another service.
+//! A watch that the node opens internally, on behalf of a client of the lock or election service.
 use std::{collections::VecDeque, future::poll_fn};
 
 use detcd_core::{
@@ -13,12 +13,12 @@ use crate::gate::{Credentials, Gate, Watches};
 /// The changes of a range of keys, from a revision on.
 pub struct Subscription {
     watches: Watches,
-    /// Events that were taken from `watches`, each with the revision of the store as it was sent.
+    /// Events that were taken from `watches`, each with the revision of the store when it was sent.
     events: VecDeque<(Revision, Event)>,
 }
 
 impl Subscription {
-    /// This member must have caught up, as after a linearizable read.
+    /// Opens the watch. This member must have caught up, as it has after a linearizable read.
     pub fn open(
         gate: &Gate,
         who: &Credentials,

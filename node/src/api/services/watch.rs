@@ -1,4 +1,5 @@
-//! The service `etcdserverpb.Watch`: many watches on one stream.
+//! The service `etcdserverpb.Watch`: many watches on one stream. etcd serves it in
+//! `server/etcdserver/api/v3rpc/watch.go`.
 //!
 //! The events of a response are encoded once for all streams that get them, so this module writes the messages itself.
 use std::{
@@ -42,21 +43,24 @@ use crate::{
     runtime::host::{BoxFuture, Sleep},
 };
 
-/// The watch hub is told that it may produce more events when this part of a stream's bytes was sent.
+/// Each time a stream has sent its byte limit divided by this number, it tells the watch hub that it may produce more
+/// events.
 const REPORT_DIVISOR: usize = 16;
 /// Events with more bytes are sent in a frame of their own, so that they need not be copied.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 /// Bytes of short messages in one frame.
 const FRAME_BYTES: usize = 16 << 10;
-/// To open a stream counts like so many bytes that are sent.
+/// In the fair queue, opening a stream counts as much as sending this many bytes.
 const OPEN_BYTES: usize = 32 << 10;
-/// The room for a client's next request at first. It grows when it is needed, and most streams have one short request.
+/// The initial size of the buffer for a client's requests. It grows when needed, and most streams have only one short
+/// request.
 const REQUEST_BUFFER_BYTES: usize = 256;
 /// Bytes of requests after which a stream lets others run.
 const ACCEPTED_BYTES_MAX: usize = 64 << 10;
-/// How long a stream waits before it looks again whether the driver's inbox has room.
+/// How long a stream waits before it checks again whether the driver's inbox has room.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(5);
-/// The client opens the stream again.
+/// The error that ends a stream whose permissions were checked against outdated users or roles. The client then opens
+/// the stream again.
 const OUTDATED: &str = "etcdserver: users or roles have changed while this member was down";
 
 impl Api {
@@ -81,7 +85,7 @@ impl Api {
     }
 }
 
-/// The requests of a client.
+/// Decodes the requests of a client.
 fn decode<B>(body: B, is_gzip: bool, bytes_max: usize) -> Streaming<WatchRequest>
 where
     B: http_body::Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
@@ -95,11 +99,12 @@ where
 struct WatchStream {
     api: Arc<Api>,
     watches: Watches,
-    /// `None` once the client has closed its direction. Its watches go on, as in etcd.
+    /// The client's requests. `None` once the client has closed its direction of the stream; its watches continue, as
+    /// in etcd.
     requests: Option<Streaming<WatchRequest>>,
     /// See [`Api::interruption`].
     interruption: BoxFuture<'static, RequestError>,
-    /// Wakes the stream to look again whether the driver's inbox has room.
+    /// Wakes the stream to check again whether the driver's inbox has room.
     pause: Option<Sleep>,
     /// Bytes of events that were taken from `updates`, but not yet reported to the watch hub.
     delivered: usize,
@@ -107,10 +112,10 @@ struct WatchStream {
     creating: VecDeque<bool>,
     /// The watches that take the events of a revision in fragments.
     fragmented: BTreeSet<WatchId>,
-    /// The encoded events so far of watches for which the rest of a revision is to come.
+    /// The encoded events collected so far, for each watch that is waiting for the rest of a revision.
     incomplete: BTreeMap<WatchId, Vec<Bytes>>,
-    /// Parts of messages that are to be sent next, and short messages after them. Clients that use hyper accept few short
-    /// frames, so one frame has several messages.
+    /// `frames` holds the parts of messages to send next, and `short` collects the short messages that follow them.
+    /// Several messages share a frame, because clients that use hyper accept only a few short frames.
     frames: VecDeque<Bytes>,
     short: Vec<u8>,
     /// The stream's place among those that have something to send.
@@ -142,8 +147,8 @@ impl WatchStream {
         }
     }
 
-    /// Accepts the client's requests, unless too many updates wait for it, or too many requests for the driver. Returns the
-    /// error that ended the stream.
+    /// Accepts the client's requests, unless too many updates are waiting for the client, or too many requests for the
+    /// driver. Returns the error that ended the stream.
     fn accept_requests(&mut self, cx: &mut Context<'_>) -> Result<(), Status> {
         let updates_max = self.api.overview.limits.watch_updates_max;
         let mut bytes = 0;
@@ -233,8 +238,8 @@ impl WatchStream {
         self.add_message(&response, &[])
     }
 
-    /// Adds events once their revision is complete. All fragments follow each other: etcd's Go client drops other responses
-    /// that arrive between them.
+    /// Adds events once their revision is complete. All fragments follow each other: etcd's Go client drops other
+    /// responses that arrive between them.
     fn add_events(&mut self, mut response: WatchResponse, events: &Events) -> Result<(), Status> {
         let watch = WatchId(response.watch_id);
         let mut parts = self.incomplete.remove(&watch).unwrap_or_default();
@@ -252,7 +257,7 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Adds a message: the response without its events, and then these.
+    /// Adds a message that consists of `response` followed by the encoded `events`.
     fn add_message(&mut self, response: &WatchResponse, events: &[Bytes]) -> Result<(), Status> {
         let events_len: usize = events.iter().map(Bytes::len).sum();
         self.short.extend_from_slice(&unary::prefix(response.encoded_len() + events_len)?);
@@ -261,7 +266,7 @@ impl WatchStream {
             events.iter().for_each(|part| self.short.extend_from_slice(part));
         } else {
             self.end_frame();
-            // Short pieces, so that each waits for its turn.
+            // Cut the events into short pieces, so that each piece waits for its turn.
             for mut part in events.iter().cloned() {
                 while part.len() > CHUNK_BYTES {
                     self.frames.push_back(part.split_to(CHUNK_BYTES));
@@ -275,7 +280,7 @@ impl WatchStream {
     fn end_frame(&mut self) {
         if !self.short.is_empty() {
             let mut frame = std::mem::take(&mut self.short);
-            // A slow client may keep it for long.
+            // Free unused capacity, because a slow client may hold the frame for a long time.
             if frame.capacity() > 2 * frame.len() {
                 frame.shrink_to_fit();
             }
@@ -305,7 +310,7 @@ impl WatchStream {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
         loop {
             self.accept_requests(cx)?;
-            // Otherwise a message would end in its middle.
+            // Interrupt only between messages, so that none is cut off in the middle.
             if self.frames.is_empty()
                 && let Poll::Ready(error) = self.interruption.as_mut().poll(cx)
             {
@@ -315,7 +320,7 @@ impl WatchStream {
             let bytes = match self.frames.front() {
                 Some(frame) => frame.len(),
                 None => {
-                    // The rest of a revision comes only if there is room for it.
+                    // Report first, because the hub sends the rest of a revision only if the stream has room for it.
                     self.report_delivered();
                     ready!(self.watches.updates.poll_bytes(cx)).min(FRAME_BYTES + COPIED_BYTES_MAX)
                 }
@@ -406,7 +411,7 @@ mod tests {
         WatchStream::open(Arc::new(api), Credentials::default(), requests, Box::pin(std::future::pending()))
     }
 
-    /// A stream. Its client has sent so many requests and then closed its direction.
+    /// A stream whose client has sent this many requests and then closed its direction.
     fn stream_with_requests(requests: usize) -> WatchStream {
         let stream = stream(vec![RequestUnion::ProgressRequest(WatchProgressRequest {}); requests]);
         stream.api.gate.handle().drain(&mut Context::from_waker(Waker::noop()), &mut VecDeque::new());
@@ -442,7 +447,7 @@ mod tests {
         for _ in 0..=stream.api.overview.limits.watch_updates_max {
             stream.watches.updates.push(update(Payload::Progress));
         }
-        // One frame has all of them.
+        // One frame holds all the responses.
         assert_eq!(poll(&mut stream), (Poll::Ready(Some(true)), 0));
         assert_eq!(poll(&mut stream), (Poll::Pending, WATCH_REQUESTS_IN_FLIGHT_MAX));
     }
@@ -486,7 +491,7 @@ mod tests {
         Payload::Events(events)
     }
 
-    /// The responses with events to so many watches on one stream that get these updates.
+    /// Opens this many watches on one stream, feeds it these updates, and returns the responses that have events.
     async fn responses(watches: i64, fragment: bool, updates: Vec<(i64, Payload)>) -> Vec<WatchResponse> {
         let create = RequestUnion::CreateRequest(WatchCreateRequest { fragment, ..Default::default() });
         let mut stream = stream(vec![create; watches as usize]);
@@ -535,10 +540,10 @@ mod tests {
         check(&[events(&[REQUEST_BYTES_MAX, 10], true)], &[(2, false)], &[(1, true), (1, false)]).await;
         check(&[events(&[9; 3], false), events(&[9], true)], &[(4, false)], &[(3, true), (1, false)]).await;
         check(&[events(&[9; 3], false), events(&[], true)], &[(3, false)], &[(3, false)]).await;
-        check(&[events(&[], true)], &[], &[]).await; // nothing was incomplete
+        check(&[events(&[], true)], &[], &[]).await; // No revision was incomplete, so nothing is sent.
     }
 
-    /// etcd's Go client loses events otherwise.
+    /// etcd's Go client would lose events if another response came between two fragments.
     #[tokio::test]
     async fn no_other_response_comes_between_two_fragments() {
         let [part, rest] = [events(&[9; 3], false), events(&[9], true)];

@@ -1,4 +1,5 @@
-//! Plain HTTP at the URLs for clients: the JSON gateway, and the `pages` for monitoring. Browsers may be limited, as in etcd.
+//! Plain HTTP at the URLs for clients: the JSON gateway, and the `pages` for monitoring. Access from browsers can be
+//! restricted, as in etcd (`createAccessController` in `server/embed/serve.go`).
 pub mod gateway;
 pub mod pages;
 pub mod profiles;
@@ -23,7 +24,7 @@ use crate::net::http2::late_data;
 pub struct Served {
     pub grpc: bool,
     pub http: bool,
-    /// False for a port that also serves clients without TLS.
+    /// Whether all clients of this port use TLS. False for a port that also serves clients without it.
     pub has_tls: bool,
 }
 
@@ -43,12 +44,13 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     }
     let is_for_gateway = api.web.has_gateway && gateway::has(request.uri().path());
     if is_for_gateway && api.certificate_name.is_some() && api.overview.auth().is_enabled() {
-        // As in etcd. A browser would show its certificate for any web site that sends a request.
+        // etcd refuses this too. A browser would present its certificate on behalf of any web site that sends a
+        // request.
         let text = "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
         return plain::text(StatusCode::BAD_REQUEST, plain::PLAIN, text.to_owned());
     }
     let origin = match request.headers().get(ORIGIN) {
-        // With TLS a browser speaks HTTP/2. It would call gRPC for a web site if it were allowed any other path.
+        // Allow no other path, because with TLS a browser speaks HTTP/2, and a web site could then use it to call gRPC.
         _ if !is_for_gateway && !plain::has(request.uri().path()) => None,
         _ if is_listed(&api.web.origins, "*") => Some(HeaderValue::from_static("*")),
         Some(origin) if origin.to_str().is_ok_and(|origin| is_listed(&api.web.origins, origin)) => Some(origin.clone()),
@@ -57,7 +59,7 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
     } else if is_for_gateway && websocket::is_asked_for(&request) {
-        // A browser lets every web site open one, and read the answers.
+        // Check the origin here, because a browser lets every web site open a WebSocket and read the answers.
         if request.headers().contains_key(ORIGIN) && origin.is_none() {
             return plain::text(StatusCode::FORBIDDEN, plain::PLAIN, "This web site is not in --cors.\n".into());
         }
@@ -88,7 +90,7 @@ fn host<B>(request: &Request<B>) -> &str {
     }
 }
 
-/// See [`WebAccess`](crate::config::WebAccess).
+/// Whether a list of [`WebAccess`](crate::config::WebAccess) allows this name.
 fn is_listed(allowed: &[String], name: &str) -> bool {
     allowed.is_empty() || allowed.iter().any(|allowed| allowed == "*" || allowed == name)
 }

@@ -1,5 +1,5 @@
-//! Plain HTTP on the client and metrics URLs: `/health`, `/livez`, `/readyz`, `/version`, `/metrics` and `/debug/vars`, as etcd answers
-//! them.
+//! Plain HTTP on the client and metrics URLs: `/health`, `/livez`, `/readyz`, `/version`, `/metrics` and `/debug/vars`,
+//! as etcd answers them in `server/etcdserver/api/etcdhttp`.
 use std::{
     convert::Infallible,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -36,7 +36,7 @@ use crate::{
 
 pub const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// What the answers are made of.
+/// The state from which the pages are made.
 #[derive(Clone)]
 pub struct Pages {
     handle: Handle,
@@ -50,7 +50,7 @@ impl Pages {
     }
 }
 
-/// Serves only the state of health and metrics, for `--listen-metrics-urls`.
+/// Serves only the health checks and metrics, for `--listen-metrics-urls`.
 pub async fn serve(pages: Pages, mut listener: Box<dyn Listener>) {
     let clock = pages.host.clock.clone();
     let timeout = Duration::from_millis(REQUEST_HEAD_TIMEOUT_MS);
@@ -73,14 +73,14 @@ pub async fn serve(pages: Pages, mut listener: Box<dyn Listener>) {
 #[derive(Debug, Clone, Copy)]
 enum Page {
     Health,
-    /// Each of the checks also has a path of its own, below that of the page.
+    /// A page of health checks. Each check also has a path of its own, below the page's path.
     Checks(&'static [Check]),
     Version,
     Variables,
     Metrics,
 }
 
-/// `SECURITY.md` says what each hands out.
+/// The pages by path. `SECURITY.md` says what each one reveals.
 const PAGES: [(&str, Page); 6] = [
     ("/health", Page::Health),
     ("/livez", Page::Checks(ALIVE)),
@@ -161,7 +161,7 @@ impl Check {
         }
     }
 
-    /// The error says why it fails.
+    /// Runs the check. An error says why it failed.
     async fn run(self, handle: &Handle) -> Result<(), String> {
         let read_error = |error| format!("etcdserver: {error}");
         match self {
@@ -179,7 +179,8 @@ impl Check {
     }
 }
 
-/// Answers `ok`, or says which checks failed. With `verbose` in the query it always lists all of them, and `exclude=NAME` leaves one out.
+/// Answers `ok`, or says which checks failed. With `verbose` in the query it always lists all of them, and
+/// `exclude=NAME` leaves one out.
 async fn run_checks(
     Pages { handle, metrics, .. }: &Pages,
     checks: &[Check],
@@ -216,8 +217,8 @@ async fn run_checks(
     )
 }
 
-/// Healthy if no alarm is raised and a linearizable read succeeds. With `serializable=true` in the query a local read is enough, and
-/// `exclude=NOSPACE` ignores that alarm.
+/// Healthy if no alarm is raised and a linearizable read succeeds. With `serializable=true` in the query a local read
+/// is enough, and `exclude=NOSPACE` ignores that alarm.
 async fn health(handle: &Handle, query: &str) -> Response<Body> {
     let serializable = query.split('&').any(|pair| pair == "serializable=true");
     let ignored: Vec<_> = query.split('&').filter_map(|pair| pair.strip_prefix("exclude=")).collect();
@@ -242,10 +243,10 @@ async fn health(handle: &Handle, query: &str) -> Response<Body> {
     // etcd ends its errors with a line feed.
     let end = if reason.is_some() { "\n" } else { "" };
     let body = serde_json::json!({ "health": health, "reason": reason.unwrap_or_default() });
-    text(status, PLAIN, format!("{body}{end}")) // JSON, but etcd declares it as plain text
+    text(status, PLAIN, format!("{body}{end}")) // The body is JSON, but etcd declares it as plain text.
 }
 
-/// The state of this member, as etcd's variables show it. Those of Go's runtime are left out.
+/// The state of this member, as etcd's `/debug/vars` shows it. The variables of Go's runtime are left out.
 fn variables(Pages { handle, host, .. }: &Pages) -> String {
     let Status { leader, term, committed, applied, .. } = handle.status();
     let state = if leader == handle.member { "StateLeader" } else { "StateFollower" };
@@ -280,7 +281,8 @@ mod tests {
         testing::{Once, Ticks},
     };
 
-    /// Load balancers keep idle connections for minutes. They would answer 502 if a request just missed the end of one.
+    /// Load balancers keep idle connections for minutes. They would answer 502 if the member closed one just as a
+    /// request was sent.
     #[tokio::test]
     async fn a_client_may_be_idle_before_a_request_but_not_within_its_head() {
         let tick = Arc::<Notify>::default();

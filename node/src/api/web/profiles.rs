@@ -13,7 +13,7 @@ const CPU: &str = "/debug/pprof/profile";
 const HEAP: &str = "/debug/pprof/heap";
 pub const PATHS: [&str; 2] = [CPU, HEAP];
 
-/// As in Go.
+/// The default duration of a CPU profile, as in Go.
 const SECONDS_DEFAULT: u64 = 30;
 const SECONDS_MAX: u64 = 3_600;
 

@@ -1,8 +1,9 @@
 //! Lets a client send any `:authority`.
 //!
 //! etcd ignores this header. Some of its clients send one that no URL may have: the path of a Unix socket, or
-//! `#initially=[http://127.0.0.1:2379]` in release 3.5.0 of etcd's library. h2 rejects such requests. So this byte stream reads the first
-//! request of a connection before h2 does. If its authority is invalid, it replaces that of all requests. Otherwise it only passes on bytes.
+//! `#initially=[http://127.0.0.1:2379]` in release 3.5.0 of etcd's library. h2 rejects such requests. So this byte
+//! stream reads the first request of a connection before h2 does. If its authority is invalid, it replaces the
+//! authority in all requests of the connection. Otherwise it only passes on bytes.
 use std::{
     io, mem,
     pin::Pin,
@@ -22,24 +23,25 @@ const VALID: &[u8] = b"localhost";
 /// The largest sum of names and values of a request's headers, in bytes.
 const HEADERS_BYTES_MAX: usize = 64 << 10;
 
-/// What a client sends, as h2 reads it.
+/// Wraps the bytes that a client sends, and rewrites them before h2 reads them.
 pub struct AnyAuthority<T> {
     io: T,
-    /// `None` once bytes are only passed on.
+    /// The state for rewriting requests. `None` once bytes are only passed on.
     requests: Option<Requests>,
-    /// For h2.
+    /// The bytes that are ready for h2 to read.
     output: BytesMut,
 }
 
 #[derive(Default)]
 struct Requests {
-    /// Received, and not yet in a complete frame.
+    /// The bytes that were received but do not yet form a complete frame.
     input: BytesMut,
     parser: Parser,
     decoder: Decoder<'static>,
-    /// Present once the first authority was invalid.
+    /// The encoder for rewritten headers. It exists only if the first authority was invalid.
     encoder: Option<Encoder<'static>>,
-    /// The header block that is being received: the head of its first frame, its frames as they came, and the block itself.
+    /// The header block that is being received: the head of its first frame, its frames as they came, and the block
+    /// itself.
     block: Option<(Head, BytesMut, BytesMut)>,
 }
 
@@ -50,8 +52,8 @@ impl<T> AnyAuthority<T> {
 }
 
 impl Requests {
-    /// Takes pieces of `received`, and moves what they complete to `output`. Returns whether the rest of the connection can be passed on
-    /// as it is.
+    /// Takes pieces of `received`, and moves what they complete to `output`. Returns whether the rest of the connection
+    /// can be passed on as it is.
     fn advance(&mut self, received: &mut &[u8], output: &mut BytesMut) -> io::Result<bool> {
         while let Some(piece) = self.parser.piece(received) {
             if piece.head.is_some_and(|head| head.payload_bytes > PAYLOAD_BYTES_MAX) {
@@ -74,7 +76,7 @@ impl Requests {
         Ok(self.parser.is_http2() == Some(false))
     }
 
-    /// Returns whether the header block is complete.
+    /// Adds a frame to the header block. Returns whether the block is complete.
     fn add_to_block(&mut self, head: Head, frame: &[u8]) -> io::Result<bool> {
         let (_, frames, block) = self.block.get_or_insert_with(|| (head, BytesMut::new(), BytesMut::new()));
         frames.extend_from_slice(frame);
@@ -86,14 +88,15 @@ impl Requests {
             payload = &payload[priority..end.ok_or_else(|| malformed("padding"))?];
         }
         block.extend_from_slice(payload);
-        // Empty frames and padding add nothing to the block.
+        // Limit the frames too, because empty frames and padding add nothing to the block.
         if block.len() > HEADERS_BYTES_MAX || frames.len() > 2 * HEADERS_BYTES_MAX {
             return Err(malformed("too many headers"));
         }
         Ok(head.flags & END_HEADERS != 0)
     }
 
-    /// Returns whether the rest of the connection can be passed on as it is.
+    /// Decodes the complete header block, and passes it on, rewritten if needed. Returns whether the rest of the
+    /// connection can be passed on as it is.
     fn end_block(&mut self, output: &mut BytesMut) -> io::Result<bool> {
         let Some((head, frames, block)) = self.block.take() else { return Ok(false) };
         let (mut headers, mut bytes) = (Vec::new(), 0);
@@ -206,7 +209,7 @@ mod tests {
     async fn pass(bytes: &[u8], piece: usize) -> io::Result<Vec<u8>> {
         let (mut client, server) = duplex(piece);
         let sending = async move {
-            let _ = client.write_all(bytes).await; // it fails if the server rejects the connection
+            let _ = client.write_all(bytes).await; // This fails if the server rejects the connection.
         };
         let receiving = async move {
             let mut received = Vec::new();

@@ -7,19 +7,19 @@ pub const HEAD_BYTES: usize = 9;
 /// The largest payload of a frame that h2 accepts by default, in bytes.
 pub const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
-// Kinds of frames.
+// These are the kinds of frames.
 pub const DATA: u8 = 0;
 pub const HEADERS: u8 = 1;
 pub const RST_STREAM: u8 = 3;
 pub const CONTINUATION: u8 = 9;
 
-// Flags.
+// These are the flags of frames.
 pub const END_STREAM: u8 = 0x1;
 pub const END_HEADERS: u8 = 0x4;
 pub const PADDED: u8 = 0x8;
 pub const PRIORITY: u8 = 0x20;
 
-/// What a frame begins with.
+/// The head of a frame, which comes before its payload.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
     pub payload_bytes: usize,
@@ -42,7 +42,8 @@ impl Head {
     }
 }
 
-/// Follows one direction of a connection. It copies no payload. The default is for the bytes of a client.
+/// Parses one direction of a connection without copying any payload. The default parser is for the bytes that a client
+/// sends.
 #[derive(Default)]
 pub struct Parser {
     is_http2: Option<bool>,
@@ -55,20 +56,20 @@ pub struct Parser {
 #[derive(Debug, Clone, Copy)]
 pub struct Piece {
     pub len: usize,
-    /// The head of its frame, once all of the head has arrived.
+    /// The head of the piece's frame, once all of the head has arrived.
     pub head: Option<Head>,
     pub begins_frame: bool,
-    /// Whether the frame or the preface ends with it.
+    /// Whether this piece ends the frame or the preface.
     pub is_last: bool,
 }
 
 impl Parser {
-    /// For the bytes of a server, which begin with a frame.
+    /// A parser for the bytes that a server sends, which begin with a frame.
     pub fn without_preface() -> Parser {
         Parser { is_http2: Some(true), ..Parser::default() }
     }
 
-    /// `None` while the bytes so far could still become the preface.
+    /// Whether the connection speaks HTTP/2. `None` while the bytes so far could still become the preface.
     pub fn is_http2(&self) -> Option<bool> {
         self.is_http2
     }
@@ -108,7 +109,7 @@ impl Parser {
 mod tests {
     use super::*;
 
-    /// The head and the bytes of all that is complete, if `sent` arrives in chunks of this length.
+    /// Parses `sent` in chunks of this length. Returns the head and the bytes of each complete frame or preface.
     fn parse(parser: &mut Parser, sent: &[u8], chunk_bytes: usize) -> Vec<(Option<Head>, Vec<u8>)> {
         let mut complete = Vec::new();
         let mut current = Vec::new();

@@ -1,9 +1,10 @@
 //! Reads what clients send after their calls were answered.
 //!
-//! A member may answer a call before it has the whole request: a learner rejects most calls, and a stream of renewals ends when the leader is
-//! lost. If the request was dropped then, h2 would reset its stream and count every frame that was on its way against the connection. After some
-//! thousand of them, however long that takes, it would end the connection. So the rest is read until the client ends the stream, as it does when
-//! it gets the answer. Some clients of plain HTTP, such as curl, also drop an answer if its stream is reset.
+//! A member may answer a call before it has the whole request: a learner rejects most calls, and a stream of renewals
+//! ends when the leader is lost. If the request was dropped then, h2 would reset its stream and count every frame that
+//! was on its way against the connection. After a few thousand such frames, however long that takes, it would end the
+//! connection. So the rest is read until the client ends the stream, as it does when it gets the answer. Some clients
+//! of plain HTTP, such as curl, also drop an answer if its stream is reset.
 use std::{
     future::{pending, poll_fn},
     pin::{Pin, pin},
@@ -29,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The requests of one connection that were answered and have not ended.
 pub struct LateData {
-    /// Those that are not read yet. `None` if the connection is about to end.
+    /// The requests that `read` has not picked up yet. `None` if the connection is about to end.
     new: Mutex<Option<Vec<Incoming>>>,
     waker: AtomicWaker,
 }
@@ -41,9 +42,9 @@ impl Default for LateData {
 }
 
 impl LateData {
-    /// Reads all of them, until the member is about to stop. Never returns.
+    /// Reads the rest of each answered request, until the member is about to stop. Never returns.
     pub async fn read(&self, clock: &dyn Clock, shutdown: &ShutdownSignal) {
-        // Most connections need no memory for it.
+        // Allocate the list lazily, because most connections never need it.
         let mut requests = None;
         let reading = poll_fn(|cx| {
             self.waker.register(cx.waker());
@@ -72,10 +73,10 @@ async fn read(mut request: Incoming, timeout: Sleep) {
 
 /// The body of a request. If it is dropped before its end, the rest is read.
 pub struct Request {
-    /// `None` after its end.
+    /// The body, or `None` once it has ended.
     body: Option<Incoming>,
     late: Arc<LateData>,
-    /// With HTTP/1, hyper ends the connection in place of the stream.
+    /// Whether the request came over HTTP/2. With HTTP/1, hyper ends the connection instead of a stream.
     is_http2: bool,
 }
 

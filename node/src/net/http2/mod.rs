@@ -1,4 +1,4 @@
-//! Lets h2 serve the clients that etcd serves, where h2 alone would end their connections.
+//! Adapters that let h2 serve all clients that etcd serves, including those whose connections h2 alone would close.
 pub(crate) mod authority;
 pub mod frames;
 pub(crate) mod late_data;

@@ -1,11 +1,12 @@
 //! Joins a client's small DATA frames before h2 reads them.
 //!
-//! h2 ends a connection on which some thousand small frames wait for their calls, although the client keeps to its windows. etcd's clients
-//! come that far. They renew all leases that are due at the same time, each in a frame of its own, and again if the answers take long. HTTP/2
-//! gives the borders between the DATA frames of a stream no meaning, so those that arrive together become one.
+//! h2 closes a connection on which a few thousand small frames wait for their calls, even if the client stays within
+//! its flow-control windows. etcd's clients reach that limit: they renew all due leases at once, each in its own frame,
+//! and do so again if the answers are slow. In HTTP/2 the boundaries between a stream's DATA frames have no meaning, so
+//! frames that arrive together can be joined.
 //!
-//! A client may also make thousands of calls at once, whose frames have nothing in common. So h2 gets a limited number of frames, and then the
-//! calls take theirs.
+//! A client may also make thousands of calls at once, whose frames cannot be joined. So h2 gets a limited number of
+//! frames at a time, and then the calls get to consume them.
 use std::{
     future::Future,
     io,
@@ -21,16 +22,17 @@ use tokio::{
 use super::frames::{DATA, END_STREAM, HEAD_BYTES, Head, PAYLOAD_BYTES_MAX, Parser};
 use crate::runtime::tasks;
 
-/// Frames that h2 gets before the calls take theirs. h2 allows thousands of small ones. `serve.rs` sets its limit for new streams that are reset already to the same number.
+/// The number of frames that h2 gets before the calls get to consume them. h2 allows thousands of small ones.
+/// `serve.rs` uses the same number as its limit for new streams that are already reset.
 pub const FRAMES_AT_ONCE: usize = 1_000;
 
-/// What a client sends, as h2 reads it.
+/// Wraps the bytes that a client sends, and joins small frames before h2 reads them.
 pub struct SmallFrames<T> {
     io: T,
     parser: Parser,
     /// Frames that h2 got since the last pause.
     passed: usize,
-    /// It ends when the other tasks have run.
+    /// The pause in reading, which ends once the other tasks have run.
     pause: Option<oneshot::Receiver<()>>,
 }
 
@@ -97,7 +99,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for SmallFrames<T> {
                 this.passed = 0;
                 this.pause = Some(tasks::spawn_for(tasks::yield_now()));
             }
-            // No bytes would mean that the client has left.
+            // Read again if joining left nothing, because returning no bytes would mean that the client has left.
             if len > 0 {
                 return Poll::Ready(Ok(()));
             }

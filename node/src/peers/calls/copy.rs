@@ -1,4 +1,5 @@
-//! A member that is being repaired fetches a peer's data: `GET /detcd/snapshot`. The answer is a snapshot file and its checksum.
+//! A member that is being repaired fetches a peer's data: `GET /detcd/snapshot`. The answer is a snapshot file and its
+//! checksum.
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -28,7 +29,7 @@ use crate::{
 };
 
 pub const PATH: &str = "/detcd/snapshot";
-/// In hexadecimal: the lowest index of a snapshot that is of use.
+/// The header with the lowest snapshot index that the asking member can use, in hexadecimal.
 const INDEX: &str = "X-Detcd-Index";
 const REASON_BYTES_MAX: usize = 4 << 10;
 
@@ -78,7 +79,7 @@ impl Asker<'_> {
             .header(INDEX, format!("{:x}", from.0));
         let request = request.body(Empty::<Bytes>::new()).map_err(|error| AskError::Answer(error.to_string()))?;
         let mut connection = in_time(self.host, patience, connect(self.host, url)).await?;
-        // The peer first walks through all its data, to know the size of the file.
+        // Allow extra time, because the peer first walks through all its data to find the size of the file.
         let answered = async { Ok(connection.send_request(request).await?) };
         let answer = in_time(self.host, 3 * patience, answered).await?;
         let status = answer.status();

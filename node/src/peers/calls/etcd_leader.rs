@@ -1,4 +1,5 @@
-//! Connections to a leader that runs etcd. It speaks only HTTP/1, so each request under way needs one of its own.
+//! Connections to a leader that runs etcd. It speaks only HTTP/1, so each request under way needs a connection of its
+//! own.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +16,13 @@ use crate::{
 
 /// A request waits while this many are under way.
 const CONNECTIONS_MAX: usize = 64;
-/// etcd closes a connection that was idle for 5 s.
+/// How long an idle connection is reused. etcd closes one that has been idle for 5 s.
 const IDLE_MAX: Duration = Duration::from_secs(3);
 
 pub struct EtcdLeader {
     pub url: String,
     permits: Semaphore,
-    /// Each with the time of its last answer, the newest last.
+    /// The idle connections, each with the time of its last answer, newest last.
     idle: Mutex<Vec<(SendRequest<Full<Bytes>>, Duration)>>,
 }
 
@@ -30,7 +31,7 @@ impl EtcdLeader {
         EtcdLeader { url, permits: Semaphore::new(CONNECTIONS_MAX), idle: Mutex::default() }
     }
 
-    /// The answer must not have more than `bytes_max` bytes.
+    /// Sends a request and reads the answer, which must not have more than `bytes_max` bytes.
     pub async fn ask(
         &self,
         host: &Host,

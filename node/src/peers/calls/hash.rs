@@ -1,4 +1,4 @@
-//! The hash of another member's history: `GET /members/hashkv`, as in etcd.
+//! The hash of another member's history: `GET /members/hashkv`, as in etcd's `server/etcdserver/corrupt.go`.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,18 +19,19 @@ use crate::{
 };
 
 pub const PATH: &str = "/members/hashkv";
-/// The largest question, in bytes.
+/// The largest request, in bytes.
 const QUESTION_BYTES_MAX: usize = 4 << 10;
-/// How long this member waits for a revision that the other one has. Otherwise a follower could hardly be compared while clients write.
+/// How long this member waits to reach the revision that it is asked about. Without the wait, a follower could hardly
+/// be compared while clients write.
 const LAG_MAX: Duration = Duration::from_millis(500);
 const LAG_CHECK: Duration = Duration::from_millis(10);
 
-/// etcd leaves out what is 0.
+/// The body of a request. etcd leaves out fields that are 0.
 #[derive(Serialize, Deserialize, Default)]
 #[serde(default)]
 struct Question {
     revision: i64,
-    /// Whether a member has applied this revision. etcd does not know this field.
+    /// Whether some member has already applied this revision. etcd does not know this field.
     is_committed: bool,
 }
 
@@ -41,7 +42,7 @@ struct Answer {
     hash: u32,
     compact_revision: i64,
     hash_revision: i64,
-    /// etcd does not know this field.
+    /// Whether the answering member's data directory is confirmed. etcd does not know this field.
     is_confirmed: bool,
 }
 
@@ -55,11 +56,12 @@ struct Header {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PeerHash {
     pub hash: HistoryHash,
-    /// The present revision of its store.
+    /// The current revision of that member's store.
     pub present: Revision,
-    /// Identifies the run of its process. etcd has none.
+    /// Identifies the run of that member's process. etcd sends none.
     pub run: Option<u64>,
-    /// See [`DirectoryId::is_confirmed`](crate::storage::directory_id::DirectoryId::is_confirmed). Never true of etcd.
+    /// See [`DirectoryId::is_confirmed`](crate::storage::directory_id::DirectoryId::is_confirmed). It is never true for
+    /// an etcd member.
     pub is_confirmed: bool,
 }
 
@@ -75,7 +77,7 @@ where
     let Question { revision, is_committed } =
         serde_json::from_slice(&body).map_err(|_| rejected("error unmarshalling request".into()))?;
     let is_missing = is_committed && lacks_for_good(host, handle, Revision(revision)).await;
-    // The hash of what it has shows that its data differs.
+    // If the revision is missing, hash what this member has. That shows the asker that the data differs.
     let hash = handle.hash(&*host.threads, Revision(if is_missing { 0 } else { revision })).await;
     let HistoryHash { hash, compacted, revision, .. } = hash.map_err(|error| rejected(error.to_string()))?;
     let answer = Answer {
@@ -83,13 +85,14 @@ where
         hash,
         compact_revision: compacted.0,
         hash_revision: revision.0,
-        // After the hash, because a snapshot may have come meanwhile.
+        // Read this after the hash, because a snapshot may have arrived meanwhile.
         is_confirmed: directory.is_confirmed(),
     };
     Ok(serde_json::to_string(&answer).expect("plain data"))
 }
 
-/// Waits a little for a revision that is committed. Returns whether this member lacks it although it has applied its entry.
+/// Waits a little for a revision that is committed. Returns true if this member still lacks the revision although it
+/// has applied the entry that should have made it.
 async fn lacks_for_good(host: &Host, handle: &Handle, revision: Revision) -> bool {
     let end = host.clock.now() + LAG_MAX;
     while handle.status().revision < revision {

@@ -1,5 +1,5 @@
-//! Requests about leases, which other members pass on to the leader: `POST /leases` renews a lease, and `POST /leases/internal`
-//! asks how long it has left.
+//! Requests about leases, which other members pass on to the leader: `POST /leases` renews a lease, and
+//! `POST /leases/internal` asks how long it has left. etcd's side is `server/lease/leasehttp/http.go`.
 use std::{io, sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -43,17 +43,18 @@ pub const TIME: &str = "/leases/internal";
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// The largest answer, in bytes. This member asks for no keys.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
-/// If requests wait on a connection and nothing arrives for so long, the leader is asked for a sign of life.
+/// If requests wait on a connection and nothing arrives for this long, the leader is pinged.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A connection that was idle for longer is not used again. The leader may have closed it during a partition, and then nothing says so.
-/// This is less than the silence after which a member asks for a sign of life on a connection that it has accepted.
+/// A connection that was idle for longer than this is not reused, because the leader may have closed it unnoticed
+/// during a partition. This is shorter than the silence after which a member pings a connection that it has accepted.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The text of etcd's answer if there is no such lease.
 const NOT_FOUND: &str = "lease not found";
 
 /// Asks the leader on behalf of this member's clients. All requests share one connection.
 pub struct LeaseClient {
-    /// How long a sign of life may take. A leader that is far away needs more than a second, and has the election timeout.
+    /// How long the answer to a ping may take. It follows the election timeout, because a distant leader needs more
+    /// than a second.
     life_sign_max: Duration,
     last: Mutex<LastLeader>,
 }
@@ -61,7 +62,7 @@ pub struct LeaseClient {
 #[derive(Default)]
 struct LastLeader {
     id: MemberId,
-    /// Its first request opens it.
+    /// The connection to this leader, which the first request opens.
     connection: Arc<SharedConnection>,
     /// Replaces `connection` once the leader has answered as etcd does.
     etcd: Option<Arc<EtcdLeader>>,
@@ -77,7 +78,8 @@ impl LeaseClient {
         LeaseClient { life_sign_max, last: Mutex::default() }
     }
 
-    /// The error is the leader's; `None` if it could not be asked or does not lead.
+    /// Sends a lease call to the leader. Fails with the leader's error, or with `None` if that member could not be
+    /// reached or does not lead.
     pub async fn ask(
         &self,
         host: &Host,
@@ -150,7 +152,7 @@ impl LeaseClient {
             }
         };
         let answer = read_answer(answer, ANSWER_BYTES_MAX).await?;
-        // A member that starts answers so, and goes on to do so on this connection.
+        // A member that is starting gives this answer, and would keep giving it on this connection.
         if answer.status() == StatusCode::SERVICE_UNAVAILABLE {
             self.forget(&connection);
         }
@@ -175,7 +177,7 @@ impl LeaseClient {
     }
 }
 
-/// Members of detcd name no type in these answers.
+/// Whether an etcd member sent this answer. detcd members set no content type in these answers.
 fn is_of_etcd(answer: &Response<Bytes>) -> bool {
     answer.headers().contains_key(CONTENT_TYPE)
 }
@@ -189,7 +191,7 @@ async fn open(
     let mut builder = http2::Builder::new(Spawner);
     builder.timer(NodeTimer(host.clock.clone())).keep_alive_interval(SILENCE_MAX).keep_alive_timeout(life_sign_max);
     let (sender, connection) = builder.handshake(TokioIo::new(io)).await.ok()?;
-    // It ends with the last sender.
+    // The connection's task ends when the last sender is dropped.
     tasks::spawn(connection.map(drop));
     Some((url.to_owned(), sender))
 }
@@ -237,7 +239,7 @@ async fn renew(handle: &Handle, LeaseKeepAliveRequest { id }: LeaseKeepAliveRequ
     Ok(LeaseKeepAliveResponse { header: None, id, ttl }.encode_to_vec())
 }
 
-/// Members of etcd and of earlier releases ask for the keys.
+/// Answers how long a lease has left. etcd members and members of earlier detcd releases also ask for its keys.
 async fn time_to_live(host: &Host, handle: &Handle, request: LeaseTimeToLiveRequest) -> Result<Vec<u8>, RequestError> {
     let id = LeaseId(request.id);
     let mut state = handle.call_lease(id, LeaseCall::TimeToLive).await?;

@@ -1,6 +1,6 @@
-//! What members ask each other beside raft. A module has both the request and its answer.
+//! The calls that members make to each other apart from raft. Each module has both the request and its answer.
 //!
-//! May use `client`, `identity` and `transport`.
+//! This module may use `client`, `identity` and `transport`.
 pub mod copy;
 mod etcd_leader;
 pub mod hash;

@@ -1,4 +1,5 @@
-//! Measures how long other members take to answer, as etcd does: each is asked now and then over a connection that lasts.
+//! Measures how long other members take to answer, as etcd does (`server/etcdserver/api/rafthttp/probing_status.go`):
+//! each is probed at intervals over a persistent connection.
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -30,7 +31,7 @@ pub async fn keep_probing(context: Context, peer: Arc<Peer>) {
     let mut connection = None;
     while !peer.gone.load(Relaxed) {
         clock.sleep(INTERVAL).await;
-        // If it fails, the stream of raft messages reports what is wrong.
+        // A failure is ignored here, because the stream of raft messages reports what is wrong.
         if let Ok((open, took)) = in_time(&context.host, INTERVAL, probe(&context, &peer, connection.take())).await {
             peer.traffic.round_trip(took);
             connection = Some(open);
@@ -59,7 +60,7 @@ async fn probe(
     Ok((connection, clock.now().saturating_sub(begun)))
 }
 
-/// etcd's answer. Its members warn if the time is far from their own.
+/// Answers a probe as etcd does. etcd members warn if the time in it is far from their own.
 pub fn answer(clock: &dyn Clock) -> String {
     let now = clock.wall();
     let now = Timestamp { seconds: now.as_secs() as i64, nanos: now.subsec_nanos() as i32 };

@@ -1,5 +1,5 @@
 //! Asks the leader to promote a learner, on behalf of a client of this member: only the leader knows whether the
-//! learner has caught up.
+//! learner has caught up. etcd's counterpart is `promoteMemberHTTP` in `server/etcdserver/cluster_util.go`.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use crate::{
     runtime::host::Host,
 };
 
-/// The name in the certificate of the client. etcd passes on only tokens.
+/// The header with the name in the client's certificate. etcd passes on only tokens.
 const CERTIFICATE_NAME: &str = "X-Detcd-Certificate-Name";
 /// Errors of the leader that only their texts tell apart.
 const TOLD_BY_TEXT: [RequestError; 7] = {
@@ -26,14 +26,15 @@ const TOLD_BY_TEXT: [RequestError; 7] = {
     [NotEnoughStarted, Timeout, TimeoutLeaderFailed, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
 };
 
-/// Those of the client on whose behalf a member asks.
+/// The credentials of the client on whose behalf a member asks.
 pub fn credentials(headers: &HeaderMap, trusts_name: bool) -> Credentials {
     let name = headers.get(CERTIFICATE_NAME).filter(|_| trusts_name);
     let name = name.and_then(|name| str::from_utf8(name.as_bytes()).ok()).map(Into::into);
     Credentials::new(headers, name.as_ref())
 }
 
-/// Returns the members after the promotion. The error is the leader's; `None` if it could not be asked or does not lead.
+/// Asks the leader to promote a learner, and returns the members afterwards. Fails with the leader's error, or with
+/// `None` if that member could not be reached or does not lead.
 pub async fn ask_to_promote(
     host: &Host,
     cluster: ClusterId,

@@ -25,7 +25,8 @@ const ORDER_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
     pub by: OrderedBy,
-    /// The run of the process whose data was compared. A later one may be repaired already, and ignores the order.
+    /// The run of the process whose data was compared. A later run ignores the order, because it may already be
+    /// repaired.
     pub run: u64,
 }
 
@@ -48,11 +49,12 @@ where
 /// Begins the repair of this member. The error says why it refuses.
 pub async fn obey(host: &Host, handle: &Handle, directory: &DirectoryId, by: OrderedBy) -> Result<(), &'static str> {
     if by == OrderedBy::Check {
-        // A leader of an earlier release does not ask.
+        // Check this here too, because a leader of an earlier release does not check it.
         if !directory.is_confirmed() {
             return Err("it may have the only right data, because all members have never had the same as it");
         }
-        // Older copies of the others are confirmed, too. But they exchange no raft messages with this member, so it gets no read through.
+        // The other members may be older copies, which count as confirmed too. Such copies exchange no raft messages
+        // with this member, so a linearizable read would fail.
         let mut read = handle.read().await;
         while read.as_ref().is_err_and(|error| *error == RequestError::LeaderChanged) {
             read = handle.read().await;
@@ -62,7 +64,7 @@ pub async fn obey(host: &Host, handle: &Handle, directory: &DirectoryId, by: Ord
     handle.repair.give(by, host.clock.now())
 }
 
-/// The error says why the member at these URLs does not obey.
+/// Sends the order to the member at these URLs. An error says why that member does not carry it out.
 pub async fn send(
     host: &Host,
     cluster: ClusterId,

@@ -1,4 +1,5 @@
-//! What other members can do: `GET /version` and `GET /downgrade/enabled`, as in etcd.
+//! What other members can do: `GET /version` and `GET /downgrade/enabled`, as in etcd (`getVersion` and
+//! `getDowngradeEnabled` in `server/etcdserver/cluster_util.go`).
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,10 +17,11 @@ use crate::{
 };
 
 pub const VERSION_PATH: &str = "/version";
-/// The text is "true" or "false". Members of earlier releases know neither this path nor entries about downgrades.
+/// This path answers "true" or "false". Members of earlier releases know neither the path nor log entries about
+/// downgrades.
 pub const DOWNGRADE_PATH: &str = "/downgrade/enabled";
-/// The answer is empty. Members of earlier releases know neither this path nor entries about users and roles. etcd knows only
-/// the entries.
+/// This path has an empty answer, and shows that a member supports users and roles. Members of earlier releases know
+/// neither the path nor those log entries. etcd knows the entries, but not the path.
 pub const USERS_PATH: &str = "/detcd/users";
 const USERS_WAIT: Duration = Duration::from_millis(500);
 
@@ -37,7 +39,7 @@ pub struct Told {
     pub is_detcd: bool,
 }
 
-/// Asks the member at these peer URLs. The error says why there is no answer.
+/// Asks the member at these peer URLs for its versions. The error says why there is no answer.
 pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told, String> {
     let asked = async {
         let (url, _) = client::in_time(host, within, async { Ok(client::dial(host, urls).await?) }).await?;
@@ -52,7 +54,7 @@ pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told
     Ok(Told { server: etcdserver, cluster: etcdcluster, is_detcd: answer.headers().contains_key(RUN_HEADER) })
 }
 
-/// As which version of etcd a member can behave, by its answer to [`VERSION_PATH`].
+/// Parses an answer to [`VERSION_PATH`] into the version of etcd that the member can behave as.
 pub fn parse(answer: &Bytes) -> Option<MinorVersion> {
     serde_json::from_slice::<Version>(answer).ok()?.etcdserver.parse().ok()
 }
@@ -63,14 +65,14 @@ pub async fn ask_others(host: &Host, overview: &Overview, path: &str) -> Option<
     answers(host, overview, path, within).await.into_iter().map(|(_, answer)| answer.ok()).collect()
 }
 
-/// A member that runs a release without users and roles. One that does not answer soon is given the benefit of the doubt, so that no
-/// change has to wait for it.
+/// Finds a member that runs a release without users and roles. A member that does not answer soon is given the benefit
+/// of the doubt, so that no change has to wait for it.
 pub async fn member_without_users(host: &Host, overview: &Overview) -> Option<MemberId> {
     let answers = answers(host, overview, USERS_PATH, USERS_WAIT).await;
     answers.into_iter().find(|(_, answer)| *answer == Err(Some(StatusCode::NOT_FOUND))).map(|(member, _)| member)
 }
 
-/// The error is the status of the response, if a member of detcd has sent one.
+/// A member's answer. The error holds the HTTP status, if a detcd member sent one.
 type Answer = Result<Bytes, Option<StatusCode>>;
 
 async fn answers(host: &Host, overview: &Overview, path: &str, within: Duration) -> Vec<(MemberId, Answer)> {

@@ -1,7 +1,8 @@
-//! The second stream that a member of etcd dials, for appends in a shorter encoding: `GET /raft/stream/msgapp/ID`.
+//! The second stream that a member of etcd dials, for appends in a shorter encoding: `GET /raft/stream/msgapp/ID`. See
+//! `server/etcdserver/api/rafthttp/stream.go`.
 //!
-//! This member sends its appends on the first stream, as etcd allows. But without the second one, etcd counts this member as
-//! inactive, and rejects conf changes. So this member serves the stream, but sends only keep-alives on it.
+//! This member sends its appends on the first stream, as etcd allows. But without the second one, etcd counts this
+//! member as inactive, and rejects conf changes. So this member serves the stream, but sends only keep-alives on it.
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
@@ -17,10 +18,10 @@ use crate::{peers::Peer, runtime::host::Clock};
 
 pub const PATH: &str = "/raft/stream/msgapp/";
 const KEEP_ALIVE: &[u8] = &[0];
-/// etcd gives a stream up after 5 s of silence.
+/// The interval between keep-alives. etcd gives up on a stream after 5 s of silence.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Lasts as long as the peer is a member.
+/// A stream of keep-alives that lasts as long as the peer is a member.
 pub fn stream(clock: Arc<dyn Clock>, peer: Arc<Peer>) -> StreamedBody {
     let keep_alives = stream::unfold(Duration::ZERO, move |pause| {
         let (paused, peer) = (clock.sleep(pause), peer.clone());

@@ -1,10 +1,12 @@
-//! Lets the news of a commit travel with the next message, if no client waits for it.
+//! Delays the announcement of a commit until the next message, if no client waits for it.
 //!
-//! A leader announces each commit by an append without entries. That is a third of the messages of a single put, and each wakes a
-//! follower. So a follower says in its acknowledgements if it has no call and no watch. Such an append to it then waits for the next
-//! message, or for [`DELAY`], so that serializable reads there lag only a little.
+//! A leader announces each commit by an append without entries. These are a third of the messages of a single put, and
+//! each one wakes a follower. So a follower marks its acknowledgements if it has no call and no watch. An empty append
+//! to that follower then waits for the next message, but for at most [`DELAY`], so that serializable reads there lag
+//! only a little.
 //!
-//! If the leader is killed meanwhile, the append is lost, as any message may be. A follower of etcd never says so, and a leader of etcd ignores it.
+//! If the leader is killed meanwhile, the append is lost, as any message may be. An etcd follower never sets the mark,
+//! and an etcd leader ignores it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     task::Context,
@@ -17,13 +19,13 @@ use crate::runtime::host::{Clock, Sleep};
 
 const DELAY: Duration = Duration::from_millis(1);
 
-/// Each method returns the messages that must be sent now, in order.
+/// The delayed announcements of commits. Each method returns the messages that must be sent now, in order.
 #[derive(Default)]
 pub struct Commits {
     /// The followers whose last message said that no client waits there.
     unhurried: BTreeSet<MemberId>,
     postponed: BTreeMap<MemberId, Message>,
-    /// Ends when the oldest of `postponed` is due.
+    /// The timer that ends when the oldest message in `postponed` is due.
     delay: Option<Sleep>,
 }
 
@@ -100,7 +102,7 @@ mod tests {
         message(MessageType::MsgAppResp, from, LEADER, 0)
     }
 
-    /// With a commit that waits for member 2.
+    /// A `Commits` in which an announcement to member 2 is waiting.
     fn postponing() -> Commits {
         let mut commits = Commits::default();
         let mut acknowledgement = acknowledgement(2);

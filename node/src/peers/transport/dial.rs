@@ -55,7 +55,7 @@ pub enum DialError {
     Garbled(String),
 }
 
-/// hyper does not print what caused an error, such as a rejected certificate.
+/// Formats an error with its causes, because hyper does not print them. One such cause is a rejected certificate.
 fn with_causes(error: &dyn Error) -> String {
     std::iter::successors(error.source(), |&error| error.source())
         .fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
@@ -71,7 +71,7 @@ pub async fn keep_dialling(context: Context, peer: Arc<Peer>) {
             // The peer has applied the removal. Ids of removed members never return.
             Err(DialError::Removed) => return context.handle.push(DriverInput::Removed),
             Err(DialError::Duplicate) => {
-                // The other process is where the cluster finds this member.
+                // The other process is the one at the URLs where the cluster looks for this member.
                 let membership = context.handle.membership();
                 let urls = membership.get(context.member).map_or_else(String::new, |member| member.peer_urls.join(","));
                 let failure = Failure::Duplicate { member: context.member, urls };
@@ -80,8 +80,8 @@ pub async fn keep_dialling(context: Context, peer: Arc<Peer>) {
             Err(error) => {
                 let since = *failing_since.get_or_insert_with(|| clock.now());
                 let kind = std::mem::discriminant(&error);
-                // Once for each kind of error, because there are ten attempts a second. Members that start together, or
-                // again, miss each other for a moment.
+                // Log once for each kind of error, because there are ten attempts a second. Wait a little first,
+                // because members that start or restart together miss each other for a moment.
                 if clock.now().saturating_sub(since) >= LOG_AFTER && logged != Some(kind) {
                     logged = Some(kind);
                     let url = peer.url(attempt);
@@ -96,7 +96,7 @@ pub async fn keep_dialling(context: Context, peer: Arc<Peer>) {
 
 fn log_failure(peer: MemberId, url: &str, error: &DialError) {
     match error {
-        // Start scripts wait for etcd's words in this field.
+        // Start-up scripts wait for etcd's exact words in this field.
         DialError::Rejected { reason, .. } if reason == "cluster ID mismatch" => tracing::error!(
             target: "peers", { "remote-peer-id" = %peer, url, error = reason, advice = "this member's data directory, or that of the peer, is of another cluster" },
             "request sent was ignored by remote peer due to cluster ID mismatch"
@@ -105,7 +105,7 @@ fn log_failure(peer: MemberId, url: &str, error: &DialError) {
     }
 }
 
-/// One connection, from dialling to its end.
+/// Runs one connection, from dialling to its end.
 pub async fn receive(context: &Context, peer: &Peer, attempt: usize) -> Result<(), DialError> {
     let urls = peer.urls(attempt);
     let (url, io) = client::dial(&context.host, &urls).await?;
@@ -158,7 +158,8 @@ async fn accept(
     response: Response<Incoming>,
     connection: &mut Connection<'_>,
 ) -> Result<Incoming, DialError> {
-    // First, because a leftover of an older cluster may say anything else, such as that this member was removed.
+    // Check identities first, because a leftover of an older cluster may claim anything, such as that this member was
+    // removed.
     identity::check(context, connection.peer, response.headers()).map_err(DialError::Conflict)?;
     let status = response.status();
     match status {
@@ -193,7 +194,7 @@ async fn read(
         buffer.extend_from_slice(&data);
         let mut items = Vec::new();
         while let Some(message) = next_message(&mut buffer)? {
-            // A keep-alive needs no more than to arrive. A peer may send in its own name only.
+            // A keep-alive has done its job by arriving. A peer may send messages only in its own name.
             if !message.is_keep_alive() && message.from() == peer.id && message.to() == context.member {
                 items.push(DriverInput::Message(message));
             }
@@ -224,7 +225,7 @@ fn next_message(buffer: &mut BytesMut) -> Result<Option<Message>, DialError> {
 /// hyper's connection makes progress only while it is polled. `drive` polls it beside the future that needs it.
 struct Connection<'a> {
     peer: &'a Peer,
-    /// `None` once it ended.
+    /// The connection's future, or `None` once it has ended.
     driving: Option<Driving>,
 }
 

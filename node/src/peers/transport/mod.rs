@@ -1,6 +1,6 @@
 //! Carries raft's messages and snapshots between members.
 //!
-//! May use `client` and `identity`.
+//! This module may use `client` and `identity`.
 pub mod appends;
 pub mod commits;
 pub mod dial;

@@ -25,24 +25,23 @@ pub struct Outgoing {
     waker: AtomicWaker,
 }
 
-/// Bytes of data from which on a message is not copied.
+/// A message with this many bytes of data or more is not copied.
 const LARGE_BYTES: usize = 32 << 10;
 
 #[derive(Default)]
 struct Queue {
-    /// The older part of what waits. It is sent as it is.
+    /// The older part of the queued bytes, which is sent as it is.
     parts: VecDeque<Bytes>,
-    /// The bytes in `parts`.
     parts_bytes: usize,
-    /// Whether `parts` may begin within a message.
+    /// Whether `parts` may begin in the middle of a message.
     is_within_parts: bool,
     /// The newer part. Small messages are appended here.
     bytes: Vec<u8>,
     /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
     connection: u64,
     connections: u64,
-    /// Whether, since the last tick, the peer took something or a message entered the empty queue. Messages that enter a
-    /// waiting queue do not count, so that a peer which takes nothing is noticed.
+    /// Whether, since the last tick, the peer took something or a message entered the empty queue. Messages that enter
+    /// a waiting queue do not count, so that a peer which takes nothing is noticed.
     active: bool,
     quiet_ticks: u64,
 }
@@ -111,8 +110,9 @@ impl Outgoing {
         true
     }
 
-    /// Starts a new connection to this peer. The one before ends, and the new one sends what it has left, except for large messages of which
-    /// it has begun one.
+    /// Starts a new connection to this peer, and ends the previous one. The new connection sends what is still queued.
+    /// But if the old one had begun to send `parts`, the rest of those is dropped, because it may start in the middle
+    /// of a message.
     pub fn attach(peer: &Arc<Peer>) -> Body {
         let outgoing = &peer.outgoing;
         let connection = {
@@ -129,7 +129,7 @@ impl Outgoing {
         Body { peer: peer.clone(), connection }
     }
 
-    /// The number of connections so far. `None` while there is one.
+    /// The number of connections so far, or `None` while one is open.
     pub fn connections_if_none_is_open(&self) -> Option<u64> {
         let queue = self.queue.lock();
         (queue.connection == 0).then_some(queue.connections)
@@ -185,7 +185,7 @@ impl http_body::Body for Body {
         if queue.connection != self.connection {
             return Poll::Ready(None);
         }
-        // Only the current connection registers. A replaced one would be woken in its place.
+        // Only the current connection registers its waker. Otherwise a replaced connection would be woken in its place.
         outgoing.waker.register(cx.waker());
         let Some(bytes) = queue.pop() else { return Poll::Pending };
         queue.active = true;

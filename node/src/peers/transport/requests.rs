@@ -1,8 +1,9 @@
-//! Raft messages to a peer that does not connect to this member. Each message is a request, `POST /raft`, as in etcd.
+//! Raft messages to a peer that does not connect to this member. Each message is a request, `POST /raft`, as in etcd's
+//! `server/etcdserver/api/rafthttp/pipeline.go`.
 //!
 //! A peer cannot connect if this member has a new address that the cluster does not know yet, or if a firewall lets
-//! connections through in one direction only. This member still takes part: it receives over the stream that it dialled,
-//! and sends each message as a request. Once the peer connects, its stream takes over.
+//! connections through in one direction only. This member still takes part: it receives over the stream that it
+//! dialled, and sends each message as a request. Once the peer connects, its stream takes over.
 use std::{
     collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -68,20 +69,21 @@ fn needs_requests(peer: &Peer) -> bool {
     has_accepted(peer) && peer.outgoing.connections_if_none_is_open().is_some()
 }
 
-/// Whether this member receives from the peer. Only then it may send: the two have compared their data directories, and this
-/// member's is no older copy.
+/// Whether this member receives from the peer. Only then may it send, because that shows that the two have compared
+/// their data directories, and that this member's is not an older copy.
 fn has_accepted(peer: &Peer) -> bool {
     !peer.gone.load(Relaxed) && peer.incoming.since.lock().is_some()
 }
 
-/// Sends what is queued for the peer, until the peer connects or a request fails. `has_sent`: whether a message arrived.
+/// Sends what is queued for the peer, until the peer connects or a request fails. Sets `has_sent` once a message has
+/// been delivered.
 async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mut bool) -> Result<(), SendError> {
     let url = peer.url(attempt);
     let Some((address, _)) = parse_url(&url) else { return Err(SendError::Url(url)) };
     let within = Duration::from_millis(context.handle.limits.peer_read_timeout_ms);
     let mut connection = in_time(&context.host, within, connect(&context.host, &url)).await?;
     if !needs_requests(peer) {
-        return Ok(()); // the peer was removed, or has connected, while this member did
+        return Ok(()); // The peer was removed, or has connected, while this member was connecting.
     }
     let (mut queued, mut buffer, mut keep_alive) = (Outgoing::attach(peer), BytesMut::new(), Vec::new());
     Message::keep_alive().encode(&mut keep_alive);
@@ -91,7 +93,7 @@ async fn send(context: &Context, peer: &Arc<Peer>, attempt: usize, has_sent: &mu
             if !has_accepted(peer) {
                 return Ok(());
             }
-            // etcd's members take these on streams only.
+            // etcd members accept keep-alives only on streams.
             if message == keep_alive {
                 continue;
             }
@@ -137,7 +139,8 @@ fn next_message(buffer: &mut BytesMut) -> Option<Bytes> {
     Some(buffer.split_to(length).freeze())
 }
 
-/// Takes a message from a peer that has passed the checks of a stream. An error has the status and the text of the answer.
+/// Takes a message from a peer that has passed the checks of a stream. An error has the status and the text of the
+/// answer.
 pub async fn take<B>(context: &Context, peer: &Peer, headers: &HeaderMap, body: B) -> Result<(), (StatusCode, String)>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>>,
@@ -158,7 +161,8 @@ where
     if message.to() != context.member {
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch\n".into()));
     }
-    // A former leader that runs etcd passes a read on in the name of its first sender, who repeats it.
+    // A former leader that runs etcd forwards a read in the name of its original sender. It can be dropped, because
+    // that sender retries.
     if message.from() == peer.id {
         context.handle.push(DriverInput::Message(message));
     }

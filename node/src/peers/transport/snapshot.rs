@@ -1,4 +1,5 @@
-//! Sends snapshots to followers and receives them, as etcd does: the snapshot is the body of a request.
+//! Sends snapshots to followers and receives them, as etcd does (`server/etcdserver/api/rafthttp/snapshot_sender.go`):
+//! the snapshot is the body of a request.
 //!
 //! ```text
 //! POST /raft/snapshot: | length: u64 BE | raftpb.Message without the snapshot's data | the data: a bbolt file |
@@ -42,7 +43,7 @@ use crate::{
 };
 
 pub const PATH: &str = "/raft/snapshot";
-/// Says that a checksum follows the data, and of which kind.
+/// The header that says that a checksum follows the data, and of which kind it is.
 pub const CHECKSUM_HEADER: &str = "X-Detcd-Checksum";
 pub const CHECKSUM_KIND: &str = "xxh3-128";
 
@@ -62,8 +63,8 @@ enum SendError {
 
 /// Sends a snapshot to the member that `message` names, and tells the replica whether it arrived.
 ///
-/// Aborts an earlier snapshot to the same member. Raft asks for a new one only after it has learned otherwise that the
-/// earlier one arrived, or has given it up.
+/// Aborts an earlier snapshot to the same member. Raft asks for a new one only after it has given up on the earlier
+/// one, or has learned in another way that it arrived.
 pub async fn send(context: Context, message: Message, snapshot: Snapshot) {
     let to = message.to();
     let result = match context.peer(to) {
@@ -97,7 +98,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
     message.set_snapshot_data(v2store::write(&snapshot.0.membership, snapshot.0.cluster_version.as_deref()));
     let mut head = (message.encoded_len() as u64).to_be_bytes().to_vec();
     message.encode(&mut head);
-    // Only detcd members say their run, and only they expect a checksum.
+    // Only detcd members report their run, and only they expect a checksum.
     let checksum = peer.incoming.run.lock().is_some();
     let moved = Arc::new(AtomicU64::new(0));
     let body = body(Some(head), SnapshotEncoder::of(snapshot).await, checksum, moved.clone());
@@ -107,7 +108,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
         request = request.header(CHECKSUM_HEADER, CHECKSUM_KIND);
     }
     let request = request.body(body).expect("our own headers are valid");
-    let within = Duration::from_secs(24 * 3_600); // `stalled` ends it earlier if no data moves
+    let within = Duration::from_secs(24 * 3_600); // `stalled` ends the transfer earlier if no data moves.
     let ask = Box::pin(client::ask(&context.host, &url, request, within));
     let answer = match select(ask, Box::pin(stalled(context, peer, &moved))).await {
         Either::Left((answer, _)) => answer?,
@@ -128,7 +129,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// - no data moved for too long; after the last piece the peer gets more time, because it checks the snapshot;
 /// - the peer's process restarted. The connection does not show that if the peer's machine lost power after the last
 ///   piece;
-/// - the peer connected again after the last piece, because the break that made it do so may have lost the answer.
+/// - the peer connected again after the last piece, because the disconnection before that may have lost the answer.
 async fn stalled(context: &Context, peer: &Peer, moved: &AtomicU64) -> SendError {
     let clock = &context.host.clock;
     let (run, start) = (peer.incoming.run.lock().clone(), clock.now());
@@ -185,8 +186,8 @@ pub fn body(head: Option<Vec<u8>>, encoder: SnapshotEncoder, checksum: bool, mov
 
 /// Receives a snapshot and passes it to the replica. Returns the answer for the leader.
 pub async fn take(context: &Context, body: Incoming, checksum: bool) -> (StatusCode, String) {
-    // A task of its own, because a request is dropped at any await when its connection breaks. The slot would then stay
-    // taken for ever, and the temporary file would stay on disk.
+    // Receive in a separate task, because a request's future is dropped at any await when its connection breaks. The
+    // slot would then stay taken for ever, and the temporary file would stay on disk.
     let own = context.clone();
     let taking = tasks::spawn_for(async move {
         let result = take_in(&own, body, checksum).await;
@@ -246,7 +247,7 @@ struct Source<'a> {
     body: Incoming,
     /// Bytes that arrived but were not read yet.
     ahead: BytesMut,
-    /// `None` until the message says of which term the snapshot is.
+    /// The permit to receive. `None` until the message has told the snapshot's term.
     permit: Option<Permit>,
 }
 

@@ -17,11 +17,11 @@ struct State {
 struct Current {
     number: u64,
     term: Term,
-    /// Is dropped when another snapshot takes the slot: the permit's `revoked` then resolves.
+    /// This is dropped when another snapshot takes the slot, which makes the permit's `revoked` resolve.
     _revoke: oneshot::Sender<()>,
 }
 
-/// The right to receive a snapshot.
+/// The permit to receive a snapshot.
 pub struct Permit {
     number: u64,
     /// Resolves when a snapshot of a later term takes the slot.
@@ -67,7 +67,7 @@ mod tests {
         assert_eq!(first.revoked.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         let second = snapshot_slot.begin(Term(3)).unwrap();
         assert_eq!(first.revoked.try_recv(), Err(oneshot::error::TryRecvError::Closed));
-        snapshot_slot.end(first.number()); // it no longer has the slot
+        snapshot_slot.end(first.number()); // The first permit no longer has the slot.
         assert!(snapshot_slot.begin(Term(3)).is_none());
         snapshot_slot.end(second.number());
         assert!(snapshot_slot.begin(Term(1)).is_some());

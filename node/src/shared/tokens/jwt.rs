@@ -1,4 +1,5 @@
-//! JSON Web Tokens (RFC 7519) with etcd's claims. Any member with the key recognises them, also after a restart.
+//! JSON Web Tokens (RFC 7519) with etcd's claims (`server/auth/jwt.go`). Any member with the key recognises them, also
+//! after a restart.
 use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
@@ -11,19 +12,19 @@ use crate::config::JwtKey;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Claims {
     caller: Caller,
-    /// In seconds since the Unix epoch.
+    /// The start of the token's validity, in seconds since the Unix epoch. `expiry` is its end.
     not_before: f64,
     expiry: f64,
 }
 
 impl Claims {
-    /// `None` if the token is not valid at this time since the Unix epoch.
+    /// The token's caller, or `None` if the token is not valid at this time since the Unix epoch.
     pub fn caller_at(&self, wall: Duration) -> Option<Caller> {
         (self.not_before..self.expiry).contains(&wall.as_secs_f64()).then(|| self.caller.clone())
     }
 }
 
-/// `None` if the key cannot sign.
+/// Makes a signed token. Returns `None` if the key cannot sign.
 pub fn sign(key: &dyn JwtKey, caller: &Caller, expiry: Duration) -> Option<String> {
     let header = json!({ "alg": key.algorithm(), "typ": "JWT" });
     let claims = json!({ "exp": expiry.as_secs(), "revision": caller.auth_revision, "username": caller.user });
@@ -32,7 +33,8 @@ pub fn sign(key: &dyn JwtKey, caller: &Caller, expiry: Duration) -> Option<Strin
     Some(format!("{signed}.{signature}"))
 }
 
-/// The key decides the algorithm, never the token. Nothing is parsed before the signature is known to be right.
+/// Verifies a token and returns its claims. The key decides the algorithm, never the token. Nothing is parsed until the
+/// signature is known to be valid.
 pub fn verify(key: &dyn JwtKey, token: &str) -> Option<Claims> {
     let (signed, signature) = token.rsplit_once('.')?;
     if !key.verify(signed.as_bytes(), &BASE64.decode(signature).ok()?) {
@@ -51,7 +53,7 @@ pub fn verify(key: &dyn JwtKey, token: &str) -> Option<Claims> {
 mod tests {
     use super::*;
 
-    /// Its signature is the message in reverse.
+    /// A test key whose signature is the message in reverse.
     #[derive(Debug)]
     struct Mirror;
 

@@ -21,7 +21,7 @@ pub struct Issuer {
 }
 
 impl Issuer {
-    /// `committed`: the commit index at the start.
+    /// Creates an issuer. `committed` is the commit index at the member's start.
     pub fn new(config: AuthConfig, secret: [u8; 32], committed: Index) -> Issuer {
         let ttl = match config.tokens {
             Tokens::Simple { ttl } => Some(ttl),

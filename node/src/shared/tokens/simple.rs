@@ -1,6 +1,7 @@
 //! Simple tokens: 16 random letters, a dot, and the index before the entry of the log-in.
 //!
-//! As in etcd, each member keeps them in memory, and forgets one that it has not seen for some time. The client then logs in again.
+//! As in etcd's `server/auth/simple_token.go`, each member keeps them in memory, and forgets one that it has not seen
+//! for some time. The client then logs in again.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use detcd_core::{limits::SIMPLE_TOKENS_MAX, state_machine::auth::Login, types::Index};
@@ -11,7 +12,7 @@ const LETTERS: &[u8] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
 const CHECKED_AT_ONCE: usize = 4;
 
 pub struct SimpleTokens {
-    /// `None` if this member has another kind of tokens.
+    /// The TTL of a token. `None` if this member issues another kind of token.
     ttl: Option<Duration>,
     /// Entries up to this index are applied again after a restart. Their tokens may have expired long ago.
     old_until: Index,
@@ -20,9 +21,9 @@ pub struct SimpleTokens {
 
 #[derive(Default)]
 struct Known {
-    /// Each with the time at which it expires.
+    /// The log-ins by index, each with the time at which its token expires.
     logins: BTreeMap<Index, (Arc<Login>, Duration)>,
-    /// The next one to check for its expiry.
+    /// The index of the next log-in to check for expiry.
     next: Index,
 }
 
@@ -54,7 +55,7 @@ impl SimpleTokens {
     }
 
     pub fn add(&self, login: Arc<Login>, now: Duration) {
-        // Log-ins without a secret are those of a member of etcd that signs its tokens.
+        // A log-in without a secret comes from an etcd member that issues JWTs.
         let Some(ttl) = self.ttl.filter(|_| login.index > self.old_until && !login.secret.is_empty()) else { return };
         let Known { logins, next } = &mut *self.known.lock();
         for _ in 0..CHECKED_AT_ONCE {
@@ -70,7 +71,7 @@ impl SimpleTokens {
         logins.insert(login.index, (login, now.saturating_add(ttl)));
     }
 
-    /// The log-in that has issued the token. Its time to live begins again.
+    /// Finds the log-in that issued the token, and restarts the token's TTL.
     pub fn find(&self, token: &str, now: Duration) -> Option<Arc<Login>> {
         let (secret, index) = parse(token)?;
         let mut known = self.known.lock();

@@ -1,13 +1,15 @@
-//! Checks snapshots that earlier releases wrote. Their files carry no checksum. It is in a file beside them:
+//! Checks snapshots that earlier releases wrote. Those files carry no checksum of their own. It is in a separate file
+//! beside them:
 //!
 //! ```text
 //! INDEX.db.xxh3            of a checkpoint of this index
 //! INDEX.received.db.xxh3   of a snapshot from a leader
 //! ```
 //!
-//! Each line is a checksum of a file that was or should become `db`. If a member stopped while it wrote a checkpoint, two tasks
-//! wrote snapshots of one index, and the one that did not become `db` may have left only its own checksum. Both had the same
-//! data. So `db` is whole if that other file can be written again from it.
+//! Each line of such a file is the checksum of a file that was, or was meant to become, `db`. If a member stopped while
+//! it was writing a checkpoint, two tasks wrote snapshots of the same index, and only the checksum of the one that did
+//! not become `db` may be left. Both had the same data. So `db` is intact if encoding its data again gives that
+//! checksum.
 use std::{collections::BTreeSet, path::Path};
 
 use detcd_core::{
@@ -27,8 +29,8 @@ pub fn is_checksum_file(name: &str) -> bool {
     name.ends_with(".db.xxh3")
 }
 
-/// Checks the file `name` in `dir`, whose checksum is `found`, and which has this state machine. `names` are all files there.
-/// Without a checksum of its index nothing can be checked.
+/// Checks the file `name` in `dir`. `found` is its actual checksum, `state_machine` is its content, and `names` lists
+/// all files in `dir`. If there is no checksum file for its index, nothing can be checked.
 pub async fn check(
     disk: &dyn Disk,
     dir: &Path,
@@ -54,7 +56,7 @@ pub async fn check(
     Err(Failure::DamagedFile { path: dir.join(name), reason })
 }
 
-/// Whether one of these checksums is of a file that a member would write of this state machine.
+/// Whether one of these checksums matches a file that a member would write for this state machine.
 async fn is_of_same_data(state_machine: &StateMachine, known: &BTreeSet<String>) -> bool {
     let snapshot = || Snapshot(Box::new(state_machine.clone()));
     for mut encoder in [SnapshotEncoder::of(snapshot()).await, SnapshotEncoder::of_stopping_member(snapshot()).await] {

@@ -7,18 +7,20 @@ use crate::{
     runtime::tasks,
 };
 
-/// Bytes of a chunk. It takes about half a millisecond, which is how long a put may have to wait for the core.
+/// The size of a chunk. Encoding one takes about half a millisecond, which is how long a put may have to wait for the
+/// CPU.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Of a snapshot that a client or a stop waits for. After each chunk three threads wake each other, which is slow on a busy machine.
+/// The size of a chunk when a client or a shutdown waits for the snapshot. It is larger because three threads wake each
+/// other after each chunk, which is slow on a busy machine.
 const LARGE_CHUNK_BYTES: usize = 2 << 20;
 
 pub struct SnapshotEncoder {
-    /// `None` while a chunk is being encoded.
+    /// The state of the encoding, or `None` while a chunk is being encoded.
     encoding: Option<Box<Encoding>>,
     /// The chunk that is being encoded while the one before it is sent.
     ahead: Option<Receiver<Encoded>>,
     total_len: u64,
-    /// Shared by the snapshots of all clients.
+    /// The budget of threads that the snapshots of all clients share.
     limit: Option<Budget>,
 }
 
@@ -30,12 +32,12 @@ struct Encoding {
 }
 
 impl SnapshotEncoder {
-    /// For a checkpoint or a peer: for members that run on.
+    /// An encoder for a member that keeps running, to write a checkpoint or to send to a peer.
     pub async fn of(snapshot: Snapshot) -> SnapshotEncoder {
         SnapshotEncoder::start(move || View::of_running_member(*snapshot.0), CHUNK_BYTES, None).await
     }
 
-    /// For the last checkpoint before a member stops.
+    /// An encoder for the last checkpoint before a member stops.
     pub async fn of_stopping_member(snapshot: Snapshot) -> SnapshotEncoder {
         SnapshotEncoder::start(move || View::new(*snapshot.0), LARGE_CHUNK_BYTES, None).await
     }
@@ -69,7 +71,7 @@ impl SnapshotEncoder {
         chunk
     }
 
-    /// The same, and the following chunk is encoded meanwhile.
+    /// Returns the next chunk, and starts encoding the one after it in the background.
     pub async fn next_and_go_on(&mut self) -> Option<Vec<u8>> {
         let chunk = self.next().await?;
         self.ahead = Some(self.begin_chunk());
@@ -91,7 +93,7 @@ impl SnapshotEncoder {
 
 impl Drop for SnapshotEncoder {
     fn drop(&mut self) {
-        // The snapshot may hold much memory that nothing else uses.
+        // Free the snapshot on another thread, because it may hold a lot of memory that nothing else uses.
         background::discard((self.encoding.take(), self.ahead.take()));
     }
 }

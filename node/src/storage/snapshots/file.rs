@@ -1,12 +1,13 @@
 //! Writes the file of a snapshot, which carries its own checksum.
 //!
-//! bbolt's pages have no checksum, so the file has one for all of them. It is in [`CHECKSUM_PLACE`], bytes of the first page that
-//! bbolt does not use. While the checksum is computed, these bytes are zero.
+//! bbolt's pages have no checksum, so the file has one for all of them. It is in [`CHECKSUM_PLACE`], bytes of the first
+//! page that bbolt does not use. While the checksum is computed, these bytes are zero.
 //!
-//! The checksum is not in a second file, because two tasks may write snapshots of one index, and one rename must replace data and
-//! checksum together.
+//! The checksum is not in a second file, because two tasks may write snapshots of one index, and one rename must
+//! replace data and checksum together.
 //!
-//! If etcd changes the file, it leaves the checksum as it was. `load.rs` knows such a file by its transaction number.
+//! If etcd changes the file, it leaves the checksum as it was. `load.rs` recognises such a file by its transaction
+//! number.
 use std::{io, path::Path, sync::Arc};
 
 use detcd_core::format::bbolt::CHECKSUM_PLACE;
@@ -14,8 +15,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::runtime::host::{Disk, File, Open};
 
-/// Detects bit rot in a snapshot file and damage on the way between members. It is XXH3 with 128 bits: fast, because a snapshot is
-/// large, and not meant to withstand an attacker.
+/// Detects bit rot in a snapshot file and damage on the way between members. It is XXH3 with 128 bits: fast, because a
+/// snapshot is large, and not meant to withstand an attacker.
 #[derive(Default)]
 pub struct Checksum(Xxh3);
 
@@ -42,14 +43,14 @@ pub struct NewFile {
 }
 
 impl NewFile {
-    /// The caller must be the only one to use this path.
+    /// Creates the file. The caller must be the only one to use this path.
     pub async fn create(disk: &dyn Disk, path: &Path) -> io::Result<NewFile> {
         let file = disk.open(path, Open::Create).await?;
         Ok(NewFile { file, offset: 0, checksum: Checksum::default() })
     }
 
-    /// Reserves space. This fails at once if the disk is too full. And the log's fsyncs do not have to wait for the metadata
-    /// of a growing file.
+    /// Reserves space. That fails at once if the disk is too full, and it spares the WAL's fsyncs from waiting for the
+    /// metadata of a growing file.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
         self.file.allocate(len).await
     }

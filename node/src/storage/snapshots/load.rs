@@ -35,9 +35,10 @@ const CHUNKS_AHEAD: usize = 8;
 #[derive(Default)]
 pub struct Loaded {
     pub state_machine: StateMachine,
-    /// Whether the file is the checkpoint of a member that kept running. Only with that member's log it has everything.
+    /// Whether the file is the checkpoint of a member that kept running. Such a file is complete only together with
+    /// that member's WAL.
     pub is_of_running_member: bool,
-    /// The checksum of a file of detcd that does not carry one, because an earlier release wrote it.
+    /// The computed checksum of a detcd file that carries none, because an earlier release wrote it.
     pub unchecked: Option<[u8; Checksum::BYTES]>,
 }
 
@@ -66,9 +67,9 @@ enum ParserStatus {
 /// The chunks of the file that are in memory.
 struct Chunks {
     file_bytes: u64,
-    /// By offset.
+    /// The chunks, by offset.
     kept: BTreeMap<u64, Bytes>,
-    /// Their offsets, the oldest chunk first.
+    /// The offsets of the chunks, oldest first.
     order: VecDeque<u64>,
     /// The offsets of the chunks that the requested slice spans. A value may be larger than all chunks that are usually
     /// kept.
@@ -100,7 +101,7 @@ pub async fn verify(disk: &dyn Disk, path: &Path) -> Result<(), Failure> {
     check_sum(&*file, path, FileChecksum::default(), reader.used_bytes(), reader.transaction()).await.map(drop)
 }
 
-/// Returns [`Loaded::unchecked`].
+/// Verifies the checksum of a file that detcd wrote. Returns the value for [`Loaded::unchecked`].
 async fn check_sum(
     file: &dyn File,
     path: &Path,
@@ -118,7 +119,8 @@ async fn check_sum(
             }
             Some(computed).filter(|_| carried != computed)
         }
-        // Our writer gives both metas their transaction, and the first change by etcd has a newer one.
+        // This is our writer's older meta. It is used only if the newer one is damaged, because any change by etcd has
+        // a later transaction.
         transaction if transaction + 1 == bbolt::TRANSACTION => {
             return Err(damaged("its newer meta page is not valid".to_owned()));
         }
@@ -135,8 +137,8 @@ struct Parsed {
     transaction: u64,
 }
 
-/// Three things happen at the same time: rows are parsed, the checksum of earlier chunks is computed, and the next chunks are
-/// read if the parser has read the file in order so far.
+/// Parses a file. Three things happen at the same time: rows are parsed, the checksum of earlier chunks is computed,
+/// and, if the parser has read the file in order so far, the next chunks are read ahead.
 async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChecksum) -> Result<Parsed, Failure> {
     let failure = |error: ParseError| Failure::DamagedFile { path: path.to_owned(), reason: error.to_string() };
     let mut parser = Box::new(Parser::new(file_bytes));
@@ -147,7 +149,8 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
             let status = parser.run();
             (parser, status)
         });
-        // An error is reported only if the chunk is needed, because it is then read again.
+        // Ignore errors while reading ahead. If the chunk turns out to be needed, it is read again and the error is
+        // reported then.
         let read_ahead = |offset| async move { Some((offset, read_chunk(file, offset, file_bytes).await.ok()?)) };
         let reading = join_all(next.drain(..).map(read_ahead));
         let summing = async { sum.update() };
@@ -231,7 +234,8 @@ impl FileChecksum {
         self.waiting.drain(..).for_each(|chunk| self.checksum.update(&chunk));
     }
 
-    /// Reads the chunks that the parser did not read in order. Returns the checksum that the file carries, and its own.
+    /// Reads the chunks that the parser did not read in order. Returns the checksum that the file carries, and the
+    /// computed one.
     async fn finish(mut self, file: &dyn File, used_bytes: u64) -> std::io::Result<[[u8; Checksum::BYTES]; 2]> {
         self.update();
         while self.end < used_bytes {
@@ -386,7 +390,7 @@ mod tests {
         assert_eq!(reads, (0..chunks as u64).map(|chunk| chunk * CHUNK_BYTES).collect::<Vec<_>>());
     }
 
-    /// The parser reads a file of etcd in no order.
+    /// The parser reads etcd's files in no particular order.
     #[tokio::test]
     async fn chunks_read_out_of_order_are_read_again_for_the_checksum() {
         let mut file: Vec<_> = (0..3 * CHUNK_BYTES + 5).map(|at| (at / 1_000) as u8).collect();

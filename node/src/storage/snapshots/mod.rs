@@ -7,17 +7,16 @@
 //!             tmp-*, db.tmp*    files being written or received, by detcd and by etcd; removed at a restart
 //! ```
 //!
-//! The head of the parent module has the order in which these files and the log's records become durable. A received
-//! snapshot that a crash left beside `db`, although the log's record of it is durable, gets its final name at the
-//! restart.
+//! The head of the parent module has the order in which these files and the WAL's records become durable. A received
+//! snapshot that a crash left beside `db`, although its WAL record is durable, gets its final name at the restart.
 //!
-//! Several tasks may write snapshots at the same time, also of the same index: a checkpoint, the last one before the member
-//! stops, and a snapshot from a leader. They cannot harm each other:
-//! - Each writes only files that no other task has a name for ([`Snapshots::temporary_name`]).
-//! - A rename gives a file its final name, and replaces all that belongs to the file before it, including the checksum.
+//! Several tasks may write snapshots at the same time, even of the same index: a checkpoint, the last one before the
+//! member stops, and a snapshot from a leader. They cannot harm each other:
+//! - Each writes only files whose names no other task uses ([`Snapshots::temporary_name`]).
+//! - A rename gives a file its final name, and replaces the previous file entirely, including its checksum.
 //! - Only the storage renames to `db`, one file at a time.
-//! - While a received snapshot waits for that, another one of the same index is rejected, because both would have the name
-//!   `INDEX.snap.db`. All files of one name `TERM-INDEX.snap` have the same content.
+//! - While a received snapshot waits for that rename, another one of the same index is rejected, because both would
+//!   have the name `INDEX.snap.db`. All files with the same name `TERM-INDEX.snap` have the same content.
 //!
 //! The directory and `db` stay locked while the member runs, as in etcd.
 mod earlier;
@@ -75,7 +74,7 @@ pub struct Snapshots {
 /// What the clones of [`Snapshots`] share.
 struct Shared {
     _dir: Lock,
-    /// `None` while there is no `db`.
+    /// The lock on `db`, or `None` while there is no `db`.
     db: Mutex<Option<Lock>>,
     /// See [`Snapshots::index_in_use`].
     index_in_use: AtomicU64,
@@ -83,8 +82,8 @@ struct Shared {
     claims_to_be_complete: AtomicBool,
     /// See [`Snapshots::is_damaged`].
     is_damaged: AtomicBool,
-    /// Held from the first change of a name until the directory is synced. A sync that fails would otherwise lose the
-    /// names that another task has changed meanwhile, and the next sync would not write them.
+    /// This lock is held from the first rename until the directory is synced. A sync that fails would otherwise lose
+    /// the names that another task has changed meanwhile, and the next sync would not write them.
     renaming: AsyncMutex<()>,
     /// The indexes of snapshots that are being received, or wait to be used or dropped.
     received: Mutex<BTreeSet<Index>>,
@@ -100,7 +99,7 @@ pub struct Written {
     pub record: SnapshotRecord,
     db: PathBuf,
     snap: PathBuf,
-    /// Whether the member stops after it.
+    /// Whether the member stops after this checkpoint.
     is_last: bool,
 }
 
@@ -153,7 +152,8 @@ impl Snapshots {
         Ok((snapshots, valid))
     }
 
-    /// Removes the files that earlier processes left unfinished. Call it after the checks, because a refusal says that nothing was changed.
+    /// Removes the files that earlier processes left unfinished. Call it after the checks, because a member that
+    /// refuses to start promises that it has changed nothing.
     pub async fn remove_temporary_files(&self) -> Result<(), Failure> {
         let dir = &self.dir;
         let names = std::mem::take(&mut *self.shared.unfinished.lock());
@@ -176,7 +176,8 @@ impl Snapshots {
         Ok(has_db(&names))
     }
 
-    /// A name that no other task has. Each has a number of its own, and the start has removed those of earlier processes.
+    /// A name that no other task uses. Each name has its own number, and the temporary files of earlier processes were
+    /// removed at the start.
     fn temporary_name(&self, kind: &str) -> String {
         format!("tmp-{}.{kind}", self.shared.temporary_names.fetch_add(1, Relaxed))
     }
@@ -227,8 +228,8 @@ impl Snapshots {
         Ok(loaded)
     }
 
-    /// Completes what a crash interrupted: gives a received snapshot its final name if the log's record of it is
-    /// durable, and removes received snapshots without a record.
+    /// Completes what a crash interrupted: gives a received snapshot its final name if its WAL record is durable, and
+    /// removes received snapshots without a record.
     pub async fn clean_up(&mut self, start: Index, loaded: &Loaded) -> Result<(), Failure> {
         let dir = self.dir.clone();
         let names = self.names().await.map_err(|error| failed("list", &dir, error))?;
@@ -249,13 +250,14 @@ impl Snapshots {
         &self.dir
     }
 
-    /// The index of the snapshot from which the member restarts; 0 if there is none. `db` may be newer if the disk failed
-    /// while a checkpoint got its final names.
+    /// The index of the snapshot from which the member restarts; 0 if there is none. `db` may be newer if the disk
+    /// failed while a checkpoint got its final names.
     pub fn index_in_use(&self) -> Index {
         Index(self.shared.index_in_use.load(Relaxed))
     }
 
-    /// Whether `db` does not say that it is of a running member: this one stopped after writing it, or etcd wrote it.
+    /// Whether `db` lacks the mark of a running member's checkpoint. That is so if this member wrote it as it stopped,
+    /// or if etcd wrote it.
     pub fn claims_to_be_complete(&self) -> bool {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
@@ -290,7 +292,7 @@ impl Snapshots {
         Err(Failure::DamagedFile { path: self.dir.join(name), reason })
     }
 
-    /// Makes a received snapshot the one in use. The log's record of it must be durable.
+    /// Makes a received snapshot the one in use. Its WAL record must be durable.
     pub async fn install_received(&mut self, index: Index) -> io::Result<()> {
         let _renaming = self.shared.renaming.lock().await;
         self.rename_to_db(&self.dir.join(snap::db_name(index))).await?;
@@ -306,7 +308,7 @@ impl Snapshots {
         Ok(index > Index(0) && names.contains(&snap::db_name(index)))
     }
 
-    /// As [`Snapshots::install_received`], but the old file stays. Returns its new path.
+    /// Like [`Snapshots::install_received`], but keeps the old file. Returns that file's new path.
     pub(super) async fn install_and_keep_old(&mut self, index: Index) -> io::Result<PathBuf> {
         let kept = self.dir.join("before-repair.db");
         match self.disk.rename(&self.dir.join("db"), &kept).await {
@@ -323,26 +325,27 @@ impl Snapshots {
         result
     }
 
-    /// Renames a snapshot to `db`. The file is locked before.
+    /// Locks a snapshot, and then renames it to `db`.
     async fn rename_to_db(&self, path: &Path) -> io::Result<()> {
         let lock = self.disk.lock(path).await?;
         self.disk.rename(path, &self.dir.join("db")).await?;
         self.shared.is_damaged.store(false, Relaxed);
-        // The lock keeps the old file open. To close it frees its space, which may take long.
+        // The lock keeps the old file open. Close it on another thread, because that frees its space, which may take
+        // long.
         if let Some(old) = self.shared.db.lock().replace(lock) {
             background::discard(old);
         }
         Ok(())
     }
 
-    /// Writes a checkpoint under temporary names, durably. Removes the files if that fails. With a clock, it pauses after each chunk for as
-    /// long as that took. Without one, it is the last checkpoint before the member stops.
+    /// Writes a checkpoint under temporary names, durably. Removes the files if that fails. With a clock, it pauses
+    /// after each chunk for as long as the chunk took. Without one, it is the last checkpoint before the member stops.
     pub async fn write_checkpoint(&self, snapshot: Snapshot, clock: Option<&dyn Clock>) -> io::Result<Written> {
         let names = ["db", "snap"].map(|kind| self.temporary_name(kind));
         let result = self.write_files(snapshot, &names, clock).await;
         if result.is_err() {
             for name in &names {
-                let _ = self.remove(name).await; // the caller needs the first error
+                let _ = self.remove(name).await; // The caller needs the first error, not this one.
             }
         }
         result
@@ -386,24 +389,25 @@ impl Snapshots {
         file.sync().await
     }
 
-    /// Makes a checkpoint the snapshot in use. The log's record must follow. Returns false, and removes the checkpoint,
+    /// Makes a checkpoint the snapshot in use. Its WAL record must follow. Returns false, and removes the checkpoint,
     /// if a newer snapshot was received meanwhile.
     ///
     /// # Errors
-    /// The disk failed. The log must keep what it has, because a restart may load the checkpoint or the snapshot before
-    /// it.
+    /// Fails if the disk failed. The WAL must then keep what it has, because a restart may load either the checkpoint
+    /// or the snapshot before it.
     pub async fn install_checkpoint(&mut self, written: &Written) -> io::Result<bool> {
         let result = self.rename_checkpoint(written).await;
         if !matches!(result, Ok(true)) {
             for path in [&written.db, &written.snap] {
-                let _ = self.disk.remove(path).await; // a restart removes what is left
+                let _ = self.disk.remove(path).await; // A restart removes whatever is left.
             }
         }
         result
     }
 
     async fn rename_checkpoint(&mut self, Written { record, db, snap, is_last }: &Written) -> io::Result<bool> {
-        // The last checkpoint replaces one of the same index, because that does not claim to be complete.
+        // The last checkpoint replaces an earlier one with the same index, because the earlier one does not claim to be
+        // complete.
         let replaces_equal = *is_last || self.is_damaged();
         if record.index < self.index_in_use() || record.index == self.index_in_use() && !replaces_equal {
             return Ok(false);
@@ -417,8 +421,8 @@ impl Snapshots {
         Ok(true)
     }
 
-    /// Removes the oldest `.snap` files beyond the number to keep, except that of the snapshot in use. Follows a new
-    /// checkpoint, so it also removes the checksums of the snapshots before, which an earlier release wrote.
+    /// Removes the oldest `.snap` files beyond the number to keep, except the file of the snapshot in use. It runs
+    /// after a new checkpoint, so it also removes the checksum files that an earlier release wrote for older snapshots.
     pub async fn purge(&self) -> io::Result<()> {
         let names = self.names().await?;
         for name in names.iter().filter(|name| earlier::is_checksum_file(name)) {
@@ -434,8 +438,9 @@ impl Snapshots {
     }
 }
 
-/// A checkpoint must not slow down puts. So after each chunk it pauses for as long as the chunk took, up to this time.
-/// That leaves half of a core and of the disk's time to other work, and at most doubles the time of the checkpoint.
+/// The longest pause of a checkpoint. A checkpoint must not slow down puts, so after each chunk it pauses for as long
+/// as the chunk took. That leaves half of a core and of the disk's time to other work, and at most doubles the
+/// checkpoint's duration.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 fn has_db(names: &[String]) -> bool {

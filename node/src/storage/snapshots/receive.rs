@@ -60,7 +60,7 @@ pub async fn receive(
         Err(error) => Err(error),
     };
     if result.is_err() {
-        // The caller needs the first error.
+        // Ignore errors in the cleanup, because the caller needs the first error.
         for name in &names {
             let _ = snapshots.remove(name).await;
         }
@@ -69,30 +69,30 @@ pub async fn receive(
     result
 }
 
-/// A snapshot that a member has asked for. No start uses it while it has its temporary name.
+/// A snapshot that this member has fetched for a repair. No start uses it while it has its temporary name.
 pub struct Download {
     pub snapshot: Snapshot,
     names: [String; 2],
 }
 
 impl Download {
-    /// Its [`Checksum`] follows its bytes.
+    /// Receives a snapshot whose [`Checksum`] follows its bytes.
     pub async fn receive(snapshots: &Snapshots, pieces: &mut impl Pieces) -> Result<Download, ReceiveError> {
         let names = ["db", "snap"].map(|kind| snapshots.temporary_name(kind));
         let stored = store(snapshots, &names[0], pieces, true).await;
         if stored.is_err() {
-            let _ = snapshots.remove(&names[0]).await; // the caller needs the first error
+            let _ = snapshots.remove(&names[0]).await; // The caller needs the first error, not this one.
         }
         Ok(Download { snapshot: stored?, names })
     }
 
-    /// Gives it the name of a received snapshot.
+    /// Gives the download the name of a received snapshot.
     pub async fn keep(&self, snapshots: &Snapshots) -> io::Result<()> {
         keep(snapshots, &self.names, &self.snapshot).await
     }
 
     pub async fn discard(self, snapshots: &Snapshots) {
-        let _ = snapshots.remove(&self.names[0]).await; // the next start removes what is left
+        let _ = snapshots.remove(&self.names[0]).await; // The next start removes whatever is left.
         background::discard(self.snapshot);
     }
 }

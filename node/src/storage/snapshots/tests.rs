@@ -57,8 +57,8 @@ async fn open() -> (Arc<Memory>, Snapshots) {
 async fn a_received_snapshot_is_safe_from_another_one_of_its_index() {
     let (_, mut snapshots) = open().await;
     receive(&snapshots, &message(5), &mut Chunks::whole(5).await, false).await.unwrap();
-    // The connection broke before the leader learned of it, so the leader sends the snapshot again. That may break,
-    // too.
+    // The connection broke before the leader learned that the snapshot arrived, so the leader sends it again. That
+    // transfer may break too.
     for mut again in [Chunks::cut(), Chunks::whole(5).await] {
         let rejected = receive(&snapshots, &message(5), &mut again, false).await;
         assert!(matches!(rejected, Err(ReceiveError::Busy(Index(5)))), "{:?}", rejected.map(drop));
@@ -96,7 +96,7 @@ async fn a_snapshot_that_breaks_off_leaves_no_files() {
     assert_eq!(left, [] as [PathBuf; 0]);
 }
 
-/// Only the checksum shows it, because bbolt's pages have none.
+/// Only the file's checksum reveals bit rot, because bbolt's pages have none.
 #[tokio::test]
 async fn bit_rot_in_a_received_snapshot_is_detected() {
     let (disk, mut snapshots) = open().await;
@@ -148,8 +148,8 @@ async fn file_of(mut encoder: SnapshotEncoder) -> Vec<u8> {
     file
 }
 
-/// Earlier releases kept checksums in files beside `db`. A member that stopped while it wrote a checkpoint could leave the
-/// checksum of the other one.
+/// Earlier releases kept checksums in files beside `db`. A member that stopped while it wrote a checkpoint could leave
+/// the checksum of the other one.
 #[tokio::test]
 async fn a_file_of_an_earlier_release_needs_the_checksum_of_any_writer_of_its_data() {
     let snapshot = || {

@@ -1,7 +1,8 @@
-//! The write-ahead log, in etcd's files.
+//! The write-ahead log (WAL), in etcd's file format.
 //!
-//! - A segment is preallocated, so that it has its space before the first record, and an append does not change the file's
-//!   length. File systems still note which of the space was written, and some reserve none. One fsync covers a batch.
+//! - A segment is preallocated, so that it has its space before the first record, and an append does not change the
+//!   file's length. File systems must still record which parts were written, and some do not reserve any space. One
+//!   fsync covers a batch.
 //! - A new segment is written as `N.tmp` and renamed once it is complete and durable. So every segment that exists can
 //!   be read.
 //! - The directory counts as a log once it has a segment. A crash before that leaves nothing.
@@ -13,11 +14,11 @@
 //!   the last segment to a new file and renames that.
 //! - A snapshot record says that a snapshot replaces the log up to an index. It counts only together with a commit
 //!   index that has reached this index; both are written at once. Recovery cuts off a record without such a commit
-//!   index. If the log before the record is of another history, the record makes it void.
+//!   index. If the log before the record belongs to another history, the record invalidates it.
 //! - Segments before the last snapshot record are obsolete. They are removed, the oldest first, once there are more
 //!   than the number to keep.
 //!
-//! [`detcd_core::format::wal`] defines how records look. Snapshots are the business of `snapshots.rs`.
+//! [`detcd_core::format::wal`] defines the format of the records. The module `snapshots` handles snapshots.
 mod replay;
 mod segment;
 
@@ -47,11 +48,11 @@ use crate::{
     storage::disk::{create_dir, failed, open_failed, read_whole},
 };
 
-/// Bytes of records without a requested fsync. When there are more, they are written anyway.
+/// The most bytes of records that are buffered without a requested fsync. Beyond that they are written anyway.
 const UNSYNCED_BYTES_MAX: usize = 64 << 10;
-/// Bytes that a hard state needs in the log at the most, or an entry besides its data.
+/// An upper bound for the size of a hard state record, or of an entry record without its data.
 const RECORD_BYTES: usize = 64;
-/// Bytes of entries that take so long to encode that another thread does it.
+/// Entries with this many bytes in total take so long to encode that another thread does it.
 const LARGE_BYTES: usize = 256 << 10;
 
 pub struct Wal {
@@ -66,7 +67,7 @@ pub struct Wal {
     sequence: u64,
     /// The offset in the last segment at which the next record is written.
     offset: u64,
-    /// Encoded, not yet written.
+    /// The records that are encoded but not yet written.
     buffer: Vec<u8>,
     hard_state: HardState,
     last: Index,
@@ -86,9 +87,9 @@ pub struct Wal {
 pub struct OpenedLog {
     pub wal: Wal,
     pub metadata: Metadata,
-    /// Without its snapshot.
+    /// What the log contains. The caller still has to add the snapshot.
     pub recovered: Recovered,
-    /// The snapshot after which the log goes on.
+    /// The snapshot that the log follows.
     pub start: LogStart,
 }
 
@@ -164,8 +165,8 @@ impl Wal {
         })
     }
 
-    /// Reads the log after `start`, or without one, after the newest snapshot record. Returns `None` if the log
-    /// does not reach back to `start`, or has no snapshot record of it. The caller adds the snapshot to what is recovered.
+    /// Reads the log after `start`, or without one, after the newest snapshot record. Returns `None` if the log does
+    /// not reach back to `start`, or has no snapshot record of it. The caller adds the snapshot to what is recovered.
     ///
     /// Changes nothing. [`Wal::rewrite_tail`] must follow before anything is appended.
     pub async fn open(
@@ -253,7 +254,7 @@ impl Wal {
     pub async fn append(&mut self, batches: &[Persist]) -> io::Result<Option<NewSegment>> {
         let data = batches.iter().flat_map(|batch| &batch.entries).map(|entry| entry.data.len());
         let records = batches.iter().map(|batch| batch.entries.len() + 1).sum::<usize>();
-        // All room at once, because a buffer that grows is copied.
+        // Reserve all the space at once, because a buffer that grows is copied.
         self.buffer.reserve(data.sum::<usize>() + records * RECORD_BYTES);
         let mut sync = false;
         for Persist { entries, hard_state, snapshot, sync: wanted, .. } in batches {

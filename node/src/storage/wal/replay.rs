@@ -1,4 +1,5 @@
-//! Turns the records of the log's segments back into a log.
+//! Turns the records of the log's segments back into a log. etcd's counterpart is `ReadAll` in
+//! `server/storage/wal/wal.go`.
 use bytes::Bytes;
 use detcd_core::{
     consensus::Entry,
@@ -13,7 +14,7 @@ use detcd_core::{
 pub struct Replay {
     metadata: Option<Metadata>,
     hard_state: HardState,
-    /// `None` until a record says where the entries begin.
+    /// The position before the first entry. `None` until a record says where the entries begin.
     before: Option<LogStart>,
     entries: Vec<Entry>,
     /// Every snapshot record that counts.
@@ -34,13 +35,13 @@ struct LogStart {
     is_inferred: bool,
 }
 
-/// A snapshot record without a commit index that has reached it. Both are written at once. If a crash has left the
-/// record alone, the log continues as if the record did not exist.
+/// A snapshot record that no commit index has reached yet. Both are written at once. If a crash has left only the
+/// record, the log continues as if the record did not exist.
 struct PendingRecord {
     record: WalSnapshot,
     /// The offset of the record in the last segment, and the checksum up to there.
     position: Option<(usize, u32)>,
-    /// The log before the record, if it is of another history.
+    /// The log before the record, if that belongs to another history.
     replaced: Option<(Option<LogStart>, Vec<Entry>)>,
 }
 
@@ -126,7 +127,7 @@ impl Replay {
             let at = record.index.0.checked_sub(before.index.0 + 1)?;
             self.entries.get(at as usize).map(|entry| Term(entry.term))
         });
-        // In the first segment a snapshot record may be of an index before the first entry.
+        // In the first segment, a snapshot record may have an index before the first entry.
         let of_before = self.last().is_none_or(|last| record.index < last) && known.is_none();
         let mut replaced = None;
         let start = LogStart { index: record.index, is_inferred: false };
@@ -149,7 +150,8 @@ impl Replay {
         }
     }
 
-    /// The log after `start`, or without one, after the newest snapshot record that counts. `None` if there is no such record.
+    /// The log after `start`, or without one, after the newest snapshot record that counts. `None` if there is no such
+    /// record.
     pub fn finish(&mut self, start: Option<Start>) -> Result<Option<(Metadata, Recovered, Start)>, String> {
         let metadata = self.metadata.ok_or("it has no record of the member's id")?;
         self.drop_pending();
@@ -262,7 +264,7 @@ mod tests {
         [9, 10, 8, 9].map(entry).iter().for_each(|entry| writer.entry(&mut bytes, entry));
         let damaged = {
             let (mut writer, mut bytes) = (writer.clone(), bytes.clone());
-            writer.entry(&mut bytes, &entry(6)); // it was committed
+            writer.entry(&mut bytes, &entry(6)); // Entry 6 is already committed, so replacing it is damage.
             Bytes::from(bytes)
         };
         writer.snapshot(&mut bytes, &record(20));

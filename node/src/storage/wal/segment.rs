@@ -47,8 +47,9 @@ impl Segment<'_> {
     /// end. After that offset only zeros remain. If the disk has no room for a second file, the old `file` is repaired
     /// in place.
     ///
-    /// An empty file must fit. The sync of the rename that gave the segment its name may have failed, and a later sync
-    /// makes that rename durable only with a new change of one of its two names.
+    /// The disk must have room for an empty file, which is always created. The sync of the rename that gave the segment
+    /// its name may have failed, and a later sync makes that rename durable only after one of its two names has changed
+    /// again.
     pub async fn rewrite_tail(&self, file: &Arc<dyn File>, bytes: &[u8], end: usize) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {

@@ -29,14 +29,15 @@ pub struct Compared {
     pub is_confirmed: bool,
 }
 
-/// Whether two hashes show that the data is not the same. Only this member's own one has its alternative.
+/// Whether two hashes show that the data differs. Only `own` has an alternative hash.
 pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
     own.compacted == other.compacted && own.hash != other.hash && own.alternative != Some(other.hash)
 }
 
 impl Comparison {
-    /// Members whose hashes can be compared form groups with the same data. If there are several, that with a quorum of the voters is
-    /// right. `is_ahead` tells members that have revisions which the first one ought to have, too.
+    /// Sorts the members whose hashes can be compared into groups with the same data. If there are several groups, the
+    /// one with a quorum of the voters is right. `is_ahead` picks out members that have revisions which the first
+    /// member ought to have too.
     pub fn new(
         membership: &Membership,
         (first, own): (MemberId, PeerHash),
@@ -44,7 +45,8 @@ impl Comparison {
         is_ahead: impl Fn(PeerHash) -> bool,
     ) -> Comparison {
         let group_of = |answer: PeerHash| {
-            // A member of detcd says so if it lacks a committed revision for good. It has then rejected compactions, too.
+            // A detcd member answers with a lower revision if it permanently lacks a committed one. It has then
+            // rejected compactions too, so its compacted revision is not compared.
             if answer.run.is_some() && answer.hash.revision < own.hash.revision {
                 return Some((false, answer.hash.hash));
             }
@@ -95,13 +97,14 @@ impl Comparison {
         self.is_same(member) && membership.voters().filter(|voter| self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Whether a quorum with the same data remains without this member.
+    /// Whether the other voters include a quorum with the same data, so that this member is not needed.
     pub fn can_spare(&self, membership: &Membership, member: MemberId) -> bool {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Whether this member's data is wrong beyond doubt: it was once that of all members, and a quorum of independent witnesses has other
-    /// data. A single voter is no such quorum. Otherwise the member may have the last right data.
+    /// Whether this member's data is wrong beyond doubt: it once matched that of all members, and a quorum of
+    /// independent witnesses now has other data. A single voter does not count as such a quorum. In any other case the
+    /// member may have the last correct data.
     pub fn convicts(&self, membership: &Membership, member: MemberId) -> bool {
         let is = |id, standing| self.members.get(&id).is_some_and(|it| it.is_confirmed && it.standing == standing);
         let witnesses = membership.voters().filter(|voter| is(voter.id, Standing::Same)).count();
@@ -130,7 +133,7 @@ mod tests {
 
     const PRESENT: Revision = Revision(9);
 
-    /// The members from 1 on. The last ones are learners.
+    /// A membership with ids from 1 on. The last members are learners.
     fn members(voters: u64, learners: u64) -> Membership {
         let member = |id| Member { is_learner: id > voters, ..Member::undescribed(MemberId(id)) };
         Membership::restore((1..=voters + learners).map(member).collect(), Default::default()).unwrap()
@@ -144,7 +147,7 @@ mod tests {
         Some(told(HistoryHash { hash, alternative: None, compacted: Revision(compacted), revision: PRESENT }))
     }
 
-    /// Member 1 has the hash 7.
+    /// Compares these peers with member 1, which has the hash 7.
     fn compare(membership: &Membership, peers: &[Option<PeerHash>]) -> Comparison {
         let answers = peers.iter().zip(2..).map(|(answer, member)| (MemberId(member), *answer)).collect();
         Comparison::new(membership, (MemberId(1), answer(7, 3).unwrap()), &answers, |peer| peer.present > PRESENT)

@@ -1,11 +1,13 @@
-//! Compares this member's data with that of the other members, as etcd does: at the start, from time to time, and after compactions.
+//! Compares this member's data with that of the other members, as etcd does: at the start, from time to time, and after
+//! compactions. etcd's checks are `InitialCheck`, `PeriodicCheck` and `CompactHashCheck` in
+//! `server/etcdserver/corrupt.go`.
 //!
-//! The first check keeps a member with wrong data from serving clients. The other two are done by the leader, and raise the alarm
-//! CORRUPT, with which all members reject requests to the store. With `--auto-repair` the member is repaired instead. Only hashes are
-//! compared, and only if they are over the same revisions.
+//! The check at the start keeps a member with wrong data from serving clients. The leader does the other two, and
+//! raises the alarm CORRUPT, which makes all members reject requests to the store. With `--auto-repair` the member is
+//! repaired instead. Only hashes are compared, and only if they cover the same revisions.
 //!
-//! A majority may be wrong: a leader passes its data on in snapshots, and members may have been set up anew. So a check orders a repair only
-//! among members whose data is confirmed (`storage/directory_id.rs`).
+//! A majority may be wrong: a leader passes its data on in snapshots, and members may have been set up anew. So a check
+//! orders a repair only among members whose data is confirmed (`storage/directory_id.rs`).
 pub mod comparison;
 
 use std::{sync::Arc, time::Duration};
@@ -33,11 +35,12 @@ use crate::{
 };
 
 const STARTED_CHECK: Duration = Duration::from_millis(100);
-/// How often the data is compared if compactions come in between.
+/// The most attempts at a comparison, which is repeated if a compaction comes in between.
 const ATTEMPTS_MAX: usize = 3;
-/// Time for the other members to apply such a compaction.
+/// The pause between two attempts, in which the other members can apply that compaction.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(100);
-/// The pause between two attempts at a confirmation doubles up to this time, because each makes all members read all their data.
+/// The pause between two attempts at a confirmation doubles up to this time, because each attempt makes all members
+/// read all their data.
 const CONFIRMATION_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Clone)]
@@ -53,8 +56,8 @@ impl Checker {
         Checker { host, handle, directory, auto_repair }
     }
 
-    /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until everything is applied
-    /// that was committed at the start. Members that do not answer prove nothing.
+    /// Fails if the data differs from that of another member. Never returns if a repair begins instead. Waits until
+    /// everything is applied that was committed at the start. Members that do not answer prove nothing.
     pub async fn check_at_start(&self, committed: Index, election: Duration) -> Result<(), Failure> {
         while self.handle.status().applied < committed {
             self.host.clock.sleep(STARTED_CHECK).await;
@@ -77,7 +80,7 @@ impl Checker {
         Err(Failure::DifferentData { member, peer: *peer, revision: own.revision })
     }
 
-    /// Checks the present data again and again, while this member leads.
+    /// Checks the current data again and again, while this member leads.
     pub async fn run(self, interval: Duration) {
         loop {
             self.host.clock.sleep(interval).await;
@@ -91,7 +94,7 @@ impl Checker {
 
     /// Checks the hashes of the last compactions again and again, while this member leads.
     pub async fn run_for_compactions(self, interval: Duration) {
-        // A compaction at revision 0 cannot be compared, because to a peer that number means its present revision.
+        // A compaction at revision 0 cannot be compared, because to a peer that number means its current revision.
         let mut checked = Revision(0);
         loop {
             self.host.clock.sleep(interval).await;
@@ -102,9 +105,12 @@ impl Checker {
                 let comparison = self.judge(own, &self.ask_peers(own).await, |_| false);
                 if !comparison.corrupt().is_empty() {
                     self.act_on(&comparison).await;
-                    break; // The next check finds out again, in case the alarm was lost or disarmed.
+                    // Leave `checked` as it is, so that the next check finds the difference again in case the alarm was
+                    // lost or disarmed.
+                    break;
                 }
-                // Otherwise an older compaction may tell more about members that did not answer.
+                // Stop if all members were compared. Otherwise an older compaction may tell more about those that did
+                // not answer.
                 if comparison.with(Standing::Unknown).next().is_none() {
                     log_equal(&comparison);
                     checked = own.revision;
@@ -121,7 +127,7 @@ impl Checker {
             let mut pause = Duration::from_millis(self.handle.limits.directory_conflict_ms);
             while !self.directory.is_confirmed() {
                 self.host.clock.sleep(pause).await;
-                // Until then the member has no quorum, and compares nothing.
+                // Until the member has caught up it has no quorum, and compares nothing.
                 if self.handle.has_caught_up() {
                     self.try_to_confirm().await;
                     pause = CONFIRMATION_PAUSE_MAX.min(2 * pause);
@@ -146,7 +152,7 @@ impl Checker {
         self.compare().await
     }
 
-    /// The error says why the member is not repaired.
+    /// Repairs a member at an operator's request. An error says why it is not repaired.
     pub async fn repair_for(&self, _: &Root, comparison: &Comparison, member: MemberId) -> Result<(), String> {
         self.repair(comparison, member, OrderedBy::Operator).await
     }
@@ -191,8 +197,8 @@ impl Checker {
         ask_others(&self.host, self.handle.cluster, others, own, self.timeout()).await
     }
 
-    /// Once a quorum has this member's data, the others get only one more election timeout. Otherwise a peer that hangs would keep this member
-    /// from its clients.
+    /// Asks the peers for their hashes. Once a quorum has this member's data, the others get only one more election
+    /// timeout. Otherwise a peer that hangs would keep this member from serving clients.
     async fn ask_peers_at_start(&self, own: HistoryHash, election: Duration) -> Answers {
         let membership = self.handle.membership();
         let others = membership.members().filter(|member| member.id != self.handle.member);
@@ -221,13 +227,13 @@ impl Checker {
             tracing::error!(target: "corruption", %member, "the data of this member is corrupt; 0 means that it is not clear whose");
             if member == MemberId(0) || !self.repair_by_itself(comparison, member).await {
                 let alarm = Command::RaiseAlarm(Alarm { kind: AlarmKind::CORRUPT, member });
-                // The next check finds out again.
+                // If the proposal fails, the next check finds the difference again.
                 let _ = self.handle.propose(alarm, TraceId(0)).await;
             }
         }
     }
 
-    /// Returns whether the repair begins.
+    /// Orders a repair if `--auto-repair` is on. Returns whether the repair begins.
     async fn repair_by_itself(&self, comparison: &Comparison, member: MemberId) -> bool {
         if !self.auto_repair {
             return false;
@@ -297,14 +303,15 @@ async fn ask_to_compare(
     (member.id, answer)
 }
 
-/// For the revision of a compaction a member tells the hash from before it. Its present hash is the one after it. But without any keys,
-/// that of etcd is wrong until it has removed the old rows.
+/// Whether to ask the peer again, for its current hash. Asked about the revision of a compaction, a member answers with
+/// the hash from before that compaction, whereas its current hash is the one after it. But if no keys are left, etcd's
+/// current hash is wrong until it has removed the old rows.
 fn needs_present_hash(own: HistoryHash, answer: PeerHash) -> bool {
     let may_be_wrong = answer.run.is_none() && own.alternative.is_some();
     own.compacted == own.revision && answer.hash.compacted < own.compacted && !may_be_wrong
 }
 
-/// Asks a member for the hash up to `revision`; 0 is its present one.
+/// Asks a member for the hash up to `revision`; 0 means its current revision.
 pub async fn ask(
     host: &Host,
     cluster: ClusterId,

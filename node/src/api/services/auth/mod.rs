@@ -1,4 +1,4 @@
-//! The service `etcdserverpb.Auth`: users, roles and log-ins.
+//! The service `etcdserverpb.Auth`: users, roles and log-ins. etcd serves it in `server/etcdserver/api/v3rpc/auth.go`.
 pub mod passwords;
 
 use std::mem::take;
@@ -110,7 +110,7 @@ impl Api {
         mut change: AuthChange,
         trace: TraceId,
     ) -> Result<ResponseHeader, Status> {
-        // No password gets into the log.
+        // Replace passwords by their hashes, so that no password gets into the log.
         let hashed = match &mut change {
             AuthChange::AddUser(user) if user.options.unwrap_or_default().no_password => {
                 user.password.clear();
@@ -150,7 +150,8 @@ impl Api {
             drop(checked);
             deadline.pause_for(self.check_password(password.clone(), hash)).await.map_err(refuse)?;
             let token = self.issue_token(deadline, &self.overview.auth(), &name, trace).await?;
-            // If the password was changed meanwhile, the client does not get this token, and the check begins again.
+            // If the password was changed meanwhile, the client does not get this token, and the password is checked
+            // again.
             if self.overview.auth().accepts_login(&name, checked_revision) {
                 let response = pb::AuthenticateResponse { header: Some(self.present_header()), token };
                 return Ok(Answer::encoded(response.encode_to_vec()));

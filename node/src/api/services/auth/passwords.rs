@@ -1,6 +1,6 @@
 //! Hashes and checks passwords with bcrypt, as etcd does.
 //!
-//! That takes long on purpose. So it runs on threads that give way to all others, and no connection can fill their queue.
+//! bcrypt is slow on purpose. So it runs on low-priority threads, and no single connection can fill their queue.
 use bcrypt::Version;
 use bytes::Bytes;
 use detcd_core::{error::RequestError, state_machine::command::AuthChange};
@@ -8,10 +8,11 @@ use tonic::Status;
 
 use crate::api::{Api, Budget, grpc::status::status};
 
-/// bcrypt ignores further bytes.
+/// bcrypt ignores the bytes of a password beyond this length.
 const PASSWORD_BYTES_MAX: usize = 72;
 
-/// What counts of the password of a log-in. Anybody may send long ones, and they may wait for long.
+/// The part of a log-in's password that bcrypt uses. The rest is dropped, because any client can send long passwords,
+/// and they may wait in the queue for a long time.
 #[derive(Clone)]
 pub struct Password(Vec<u8>);
 
@@ -24,7 +25,7 @@ impl Password {
 #[derive(Clone)]
 pub struct Passwords {
     threads: Budget,
-    /// A connection has one password at a time in the queue for the threads.
+    /// Limits each connection to one password at a time in the queue for the threads.
     connection: Budget,
 }
 
@@ -39,7 +40,7 @@ impl Passwords {
 }
 
 impl Api {
-    /// Returns the hash as the log has it.
+    /// Hashes a password, and returns the hash in the form that the log stores.
     pub async fn hash_password(&self, password: String) -> Result<String, Status> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(Status::unknown("bcrypt: password length exceeds 72 bytes"));

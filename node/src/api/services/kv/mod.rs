@@ -1,6 +1,7 @@
-//! The service `etcdserverpb.KV`: put, range, delete and transactions.
+//! The service `etcdserverpb.KV`: put, range, delete and transactions. etcd serves it in
+//! `server/etcdserver/api/v3rpc/key.go`.
 //!
-//! A read that looks at many records runs beside the driver. So does the conversion of a large answer.
+//! A read that looks at many records runs on another thread. So does the conversion of a large answer.
 mod query;
 
 use std::{pin::pin, sync::Arc, time::Duration};
@@ -44,13 +45,14 @@ use crate::{
 
 /// Interval between two checks whether a compaction has removed everything.
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
-/// Answers up to this length need no room, see `unsent.rs`.
+/// Answers up to this length need not reserve memory (see `unsent.rs`).
 const SHORT_BYTES: usize = 4 << 10;
 
-/// Who sends a request, its tag, and its message.
+/// The caller's credentials, the request's trace tag, and its message.
 type Call<M> = (Credentials, TraceId, M);
 
-// The future of a request has room for the largest future that it may await. So this module boxes those that it seldom awaits.
+// A request's future is as large as the largest future that it may await. So this module boxes the futures that are
+// rarely awaited.
 
 impl Api {
     /// Answers a call of this service.
@@ -124,7 +126,8 @@ impl Api {
     async fn compact(&self, request: http::Request<Body>) -> Result<Sending, Status> {
         let (who, trace, CompactionRequest { revision, physical }) = self.receive(request).await?;
         let answer = self.propose(&who, Command::Compact { revision: Revision(revision) }, trace).await?;
-        // The compaction is effective at once. Some clients want to see that its memory is free, or compare its hash.
+        // The compaction takes effect at once. But with `physical`, the client wants to wait until the memory is freed,
+        // or to compare the compaction's hash.
         let is_done = || {
             let hashes = self.overview.compaction_hashes.all();
             self.overview.status().cleaned.0 >= revision
@@ -171,7 +174,8 @@ impl Api {
         .await
     }
 
-    /// As in etcd, a new member does not answer before it has caught up: to a reader all keys would seem to be gone.
+    /// The view to answer a query from. As in etcd, a new member does not answer until it has caught up, because all
+    /// keys would seem to be gone.
     async fn current(&self, who: &Credentials, query: &Query) -> Result<View, RequestError> {
         if query.is_serializable() && !self.overview.is_new() {
             self.gate.view(who, query.action()).await
@@ -192,7 +196,7 @@ impl Api {
         drop(view);
         Box::pin(async move {
             let (room, permit) = self.begin_long_read(returned).await?;
-            // A later view is as good.
+            // A later view is just as valid for this read.
             let view = self.gate.view(who, query.action()).await.map_err(status)?;
             let header = self.header_at(view.store.revision());
             self.compute(permit, room, move || query.answer(&view, &header)).await
@@ -200,13 +204,13 @@ impl Api {
         .await
     }
 
-    /// Waits until another thread may make an answer with so many records.
+    /// Waits until there is memory and a thread for making an answer with this many records.
     async fn begin_long_read(&self, records: usize) -> Result<(Room, Permit), Status> {
         let room = self.room(&self.unsent, memory_of(records) + 2 * (CHUNK_BYTES + REQUEST_BYTES_MAX)).await?;
         Ok((room, self.long_reads.acquire(1).await))
     }
 
-    /// Waits for room for an answer, as long as requests may take.
+    /// Waits for memory for an answer, for at most the request timeout.
     pub async fn room(&self, unsent: &Unsent, bytes: usize) -> Result<Room, Status> {
         let timeout = self.host.clock.sleep(Duration::from_millis(self.overview.limits.request_timeout_ms));
         match select(pin!(unsent.room(bytes)), timeout).await {
@@ -250,19 +254,19 @@ impl Api {
     }
 }
 
-/// The error for a write that was applied, but whose answer cannot be sent. Clients take the code of `status` for a
-/// rejection, and would write again.
+/// The error for a write that was applied, but whose answer cannot be sent. Clients would take the original code of
+/// `status` for a rejection, and write again.
 fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
 }
 
-/// With the most records that its answer may have.
+/// Pairs an outcome with the most records that its answer may have.
 fn with_records(outcome: Outcome) -> (Outcome, usize) {
     let records = records_in(&outcome, DeferredRange::returned);
     (outcome, records)
 }
 
-/// An operation of a transaction counts as one record at least.
+/// Counts the records in an outcome. Each operation of a transaction counts as at least one.
 fn records_in(outcome: &Outcome, of_deferred: fn(&DeferredRange) -> usize) -> usize {
     match outcome {
         Outcome::DeferredRange(range) => of_deferred(range),
@@ -281,7 +285,7 @@ mod tests {
 
     use super::*;
 
-    /// Clients may repeat a write that was rejected. So an applied one must not look like that.
+    /// Clients may retry a write that was rejected, so an applied write must not look rejected.
     #[test]
     fn an_applied_write_without_an_answer_is_not_rejected() {
         let status = applied_without_answer(unary::prefix(usize::MAX).unwrap_err());

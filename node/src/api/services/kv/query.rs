@@ -14,12 +14,12 @@ use crate::{
 
 pub enum Query {
     Range(Range),
-    /// The answer is a stream of messages.
+    /// A range whose answer is a stream of messages.
     RangeStream(Range),
     Txn(Txn),
 }
 
-/// Whether the transaction needs no log entry. As in etcd, a nested transaction counts as a write.
+/// Whether the transaction needs no log entry. As in etcd's `IsTxnReadonly`, a nested transaction counts as a write.
 pub fn reads_only(txn: &Txn) -> bool {
     txn.success.iter().chain(&txn.failure).all(|op| matches!(op, Op::Range(_)))
 }
@@ -46,7 +46,7 @@ impl Query {
         self.ranges().all(|range| range.serializable)
     }
 
-    /// The number of records that it looks at, at the most.
+    /// An upper bound for the number of records that the query looks at.
     pub fn work(&self, view: &StateMachine) -> usize {
         match self {
             Query::Range(range) | Query::RangeStream(range) => view.store.range_cost(&range.range, &range.options),
@@ -54,7 +54,7 @@ impl Query {
         }
     }
 
-    /// The number of records in the answer, at the most.
+    /// An upper bound for the number of records in the answer.
     pub fn returned(&self, view: &StateMachine) -> usize {
         self.ranges().map(|range| view.store.range_len_max(&range.range, &range.options)).sum()
     }

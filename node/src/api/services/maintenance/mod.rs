@@ -1,4 +1,5 @@
-//! The service `etcdserverpb.Maintenance`: status, alarms, hashes, leader transfer and snapshots for backups.
+//! The service `etcdserverpb.Maintenance`: status, alarms, hashes, leader transfer and snapshots for backups. etcd
+//! serves it in `server/etcdserver/api/v3rpc/maintenance.go`.
 mod snapshot;
 
 use detcd_core::{
@@ -90,7 +91,7 @@ impl Maintenance for Api {
     /// There is nothing to defragment: the store is in memory, and each checkpoint is a new file.
     async fn defragment(&self, request: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
         self.view_for_root(&self.credentials(request.metadata())).await?;
-        Ok(Response::new(DefragmentResponse { header: None })) // etcd sends none
+        Ok(Response::new(DefragmentResponse { header: None })) // etcd sends no header here.
     }
 
     async fn hash(&self, request: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
@@ -124,7 +125,7 @@ impl Maintenance for Api {
         let messages = snapshot::messages(snapshot, self.snapshot_encoders.clone()).await;
         drop(view);
         let messages = messages.map(Ok).inspect(move |_| {
-            let _ = &timer; // it ends with the stream
+            let _ = &timer; // Keep the timer alive until the stream ends.
         });
         Ok(Response::new(self.unsent.count(messages).boxed()))
     }
@@ -133,7 +134,7 @@ impl Maintenance for Api {
         let root = self.gate.admit_root(&self.credentials(request.metadata())).await.map_err(status)?;
         let to = MemberId(request.into_inner().target_id);
         self.gate.transfer(&root, to).await.map_err(status)?;
-        Ok(Response::new(MoveLeaderResponse { header: None })) // etcd sends none
+        Ok(Response::new(MoveLeaderResponse { header: None })) // etcd sends no header here.
     }
 
     async fn downgrade(&self, request: Request<DowngradeRequest>) -> Result<Response<DowngradeResponse>, Status> {
@@ -149,7 +150,8 @@ impl Maintenance for Api {
 }
 
 impl Api {
-    /// Checks, begins or ends a downgrade. Returns the present cluster version. The leader changes it some seconds later.
+    /// Checks, begins or ends a downgrade. Returns the current cluster version. The leader changes it some seconds
+    /// later.
     async fn change_downgrade(
         &self,
         who: &Credentials,
@@ -169,7 +171,7 @@ impl Api {
         let target = view.downgrade.unwrap_or_default().target;
         drop(view);
         match (wanted, target) {
-            // As in etcd, it is no error that there is nothing to cancel.
+            // As in etcd, having nothing to cancel is not an error.
             (None, None) => return Ok(present),
             (Some(wanted), _) if Some(wanted) != present.previous() => return Err(RequestError::WrongDowngradeTarget),
             (Some(_), Some(_)) => return Err(RequestError::Downgrading),
@@ -188,7 +190,7 @@ impl Api {
         self.gate.view(who, Action::Administer).await.map_err(status)
     }
 
-    /// Another thread reads the whole store. No view is kept while this waits for the thread.
+    /// Runs `read` over the whole store on another thread. No view is held while waiting for that thread.
     async fn read_aside<T: Send + 'static>(
         &self,
         who: &Credentials,

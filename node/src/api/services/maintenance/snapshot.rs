@@ -1,6 +1,7 @@
 //! The messages of `Maintenance/Snapshot`: a backend file, and then its SHA-256 in a message of its own.
 //!
-//! The hash takes longer than the encoding. So while a chunk is sent, one thread hashes it, and another encodes the next one.
+//! The hash takes longer than the encoding. So while a chunk is sent, one thread hashes it, and another encodes the
+//! next one.
 use bytes::Bytes;
 use detcd_core::replica::Snapshot;
 use futures::{Stream, stream};
@@ -18,7 +19,7 @@ const MESSAGE_BYTES: usize = 32 << 10;
 struct Sending {
     encoder: SnapshotEncoder,
     remaining: u64,
-    /// What is not sent of the last chunk.
+    /// The part of the last chunk that is not sent yet.
     chunk: Bytes,
     /// The hash of the chunks so far. `None` after the last message.
     hashing: Option<Receiver<Sha256>>,

@@ -1,4 +1,4 @@
-//! What a gRPC call answers, as JSON.
+//! Converts the answers of a gRPC call to JSON.
 use std::{future::Future, pin::pin, sync::Arc};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -28,7 +28,7 @@ use crate::{
 pub struct Answers {
     api: Arc<Api>,
     body: Body,
-    /// What was received and not returned yet.
+    /// The bytes that were received and not returned yet.
     bytes: BytesMut,
     kind: MessageDescriptor,
     /// Whether each message becomes a line `{"result":…}`.
@@ -36,7 +36,7 @@ pub struct Answers {
     deadline: Option<Sleep>,
 }
 
-/// A long text, with its room in memory.
+/// A long JSON text, with the memory reserved for it.
 struct LongText {
     text: Vec<u8>,
     _room: Room,
@@ -74,7 +74,7 @@ impl Answers {
         }
     }
 
-    /// `None` at the end of the call.
+    /// The next message as JSON, or `None` at the end of the call.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         let mut room = None;
         loop {
@@ -105,7 +105,7 @@ impl Answers {
         }
     }
 
-    /// Waits until a message of so many bytes may be converted.
+    /// Waits until a message of this many bytes may be converted.
     async fn room(&mut self, bytes: usize) -> Result<Room, Status> {
         if bytes > UNSENT_JSON_BYTES_MAX {
             let text = format!("an answer of {bytes} bytes is too long for JSON; read with a limit, or use gRPC");
@@ -125,7 +125,7 @@ impl Answers {
             .map_err(|error: prost::DecodeError| Status::internal(error.to_string()))
     }
 
-    /// The remaining messages, one a line. If the call fails, the last line is the error.
+    /// The remaining messages, one per line. If the call fails, the last line is the error.
     pub fn into_lines(self) -> impl Stream<Item = Bytes> + Send {
         stream::unfold(Some(self), |answers| async {
             let mut answers = answers?;
@@ -137,7 +137,8 @@ impl Answers {
     }
 }
 
-/// As in etcd, the call gets the header `authorization`. It also gets each header `grpc-metadata-NAME`, as `NAME`.
+/// The gRPC metadata for these HTTP headers. As in etcd, the call gets the header `authorization`, and each header
+/// `grpc-metadata-NAME` as `NAME`.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {

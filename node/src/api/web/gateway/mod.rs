@@ -1,7 +1,8 @@
-//! The JSON gateway: `POST /v3/kv/range` with a JSON object calls `etcdserverpb.KV/Range`, and answers with a JSON object.
+//! The JSON gateway: `POST /v3/kv/range` with a JSON object calls `etcdserverpb.KV/Range`, and answers with a JSON
+//! object. etcd sets up its gateway with `registerGateway` in `server/embed/serve.go`.
 //!
-//! Each request becomes a gRPC call of this member, so that both ways have the same effect. If the method answers with a stream, each
-//! message becomes one line.
+//! Each request becomes a gRPC call of this member, so that both ways have the same effect. If the method answers with
+//! a stream, each message becomes one line.
 mod answers;
 mod requests;
 pub mod websocket;
@@ -80,7 +81,8 @@ pub const ROUTES: &[(&str, &str)] = &[
 
 /// Messages longer than this are converted on another thread.
 const LONG_BYTES: usize = 64 << 10;
-/// The room that all connections share for long answers as JSON. It counts their bytes as protobuf; the JSON needs several times as much.
+/// The memory that all connections share for long JSON answers. It counts their size as protobuf; the JSON needs
+/// several times as much.
 pub const UNSENT_JSON_BYTES_MAX: usize = 64 << 20;
 
 /// Whether this module answers requests for the path.
@@ -88,7 +90,7 @@ pub fn has(path: &str) -> bool {
     below(path).is_some()
 }
 
-/// `/v3beta/` is etcd 3.3's name for `/v3/`.
+/// The part of the path after `/v3/`, or after `/v3beta/`, which is etcd 3.3's name for it.
 fn below(path: &str) -> Option<&str> {
     path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
 }

@@ -16,7 +16,8 @@ use crate::api::{
     json::ObjectEnd,
 };
 
-/// After so many bytes of a request another thread converts the next object. Meanwhile the connection's thread serves other clients.
+/// After this many bytes of a request, the next object is converted on another thread, so that the connection's thread
+/// can serve other clients.
 const CONVERTED_BYTES_MAX: usize = 8 << 10;
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
@@ -24,14 +25,14 @@ pub struct Requests<B> {
     api: Arc<Api>,
     body: B,
     has_ended: bool,
-    /// What was received and is not a message yet.
+    /// The text that was received and not yet converted to a message.
     text: BytesMut,
     /// The end of the first object in `text`.
     end: ObjectEnd,
     kind: MessageDescriptor,
     /// Whether the call takes a stream of messages. If not, it takes one, which is empty if the body is.
     is_stream: bool,
-    /// See [`CONVERTED_BYTES_MAX`].
+    /// The bytes of requests since the last handover to a decoder thread: see [`CONVERTED_BYTES_MAX`].
     converted: usize,
 }
 

@@ -40,9 +40,9 @@ use tonic::{Status, body::Body};
 use super::{LONG_BYTES, answers::Answers, error, failed, method_at};
 use crate::api::Api;
 
-/// Requests are short, and a member may have thousands of these connections.
+/// The read buffer is small, because requests are short and a member may have thousands of these connections.
 const READ_BUFFER_BYTES: usize = 4 << 10;
-/// Has room for a frame. It also limits the pongs for a client that pings and reads nothing.
+/// The write buffer has room for one frame. The limit also bounds the pongs for a client that pings but never reads.
 const WRITE_BUFFER_BYTES_MAX: usize = 2 * LONG_BYTES;
 
 /// Keeps the WebSocket of a connection until hyper has sent the answer to its handshake.
@@ -91,17 +91,18 @@ pub fn accept<B>(api: &Api, mut request: Request<B>) -> Response<Body> {
     response.body(Body::empty()).expect("our own headers are valid")
 }
 
-/// A script in a browser can set no header. So it names the two protocols `Bearer` and its token.
+/// The token in the header `Sec-WebSocket-Protocol`. A script in a browser cannot set headers, so it names two
+/// protocols instead: `Bearer` and its token.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?.strip_prefix("Bearer,")?.trim().parse().ok()
 }
 
 impl WebSocket {
-    /// Ends with the call, or when the client closes its side.
+    /// Serves the WebSocket until the call ends or the client closes its side.
     pub async fn serve(self, api: Arc<Api>) {
         let WebSocket { upgrade, method, headers } = self;
         let Ok(io) = upgrade.await else { return };
-        // As for a body, JSON may be twice as long as the message.
+        // As in an HTTP body, the JSON may be twice as long as the message.
         let bytes_max = Some(2 * api.message_bytes_max);
         let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
         let config = config.max_message_size(bytes_max).max_frame_size(bytes_max);
@@ -119,7 +120,7 @@ impl WebSocket {
             {
                 let text =
                     if method.is_server_streaming() { json!({ "error": error(&status) }) } else { error(&status) };
-                let _ = send(&api, text.to_string().into(), &mut sink).await; // the client may be gone
+                let _ = send(&api, text.to_string().into(), &mut sink).await; // The client may be gone.
             }
             let _ = sink.close().await;
         };
@@ -127,14 +128,15 @@ impl WebSocket {
     }
 }
 
-/// The library answers pings meanwhile. A member that stops does not wait for the first request.
+/// Passes on the client's messages as requests, while the library answers pings. A member that is stopping does not
+/// wait for the first request.
 async fn receive(api: &Api, source: impl Stream<Item = Result<Message>>, mut requests: mpsc::Sender<Bytes>) {
     let mut source = pin!(source);
     let mut stops = api.shutdown.as_ref().map_or_else(|| pending().boxed(), |shutdown| shutdown.sent().boxed());
     while let Either::Left((Some(Ok(message)), _)) = select(source.next(), &mut stops).await {
         if message.is_text() || message.is_binary() {
             stops = pending().boxed();
-            let _ = requests.send(message.into_data()).await; // the call may take no more
+            let _ = requests.send(message.into_data()).await; // The call may not take any more requests.
         }
     }
 }
@@ -155,7 +157,7 @@ async fn send_answers(
 async fn send(api: &Api, mut text: Bytes, sink: &mut (impl Sink<Message> + Unpin)) -> Result<(), Status> {
     let mut kind = Data::Text;
     while !text.is_empty() {
-        // It counts as unsent until the socket has it.
+        // The part counts as unsent until it has been written to the socket.
         let part = api.unsent.part(text.split_to(text.len().min(LONG_BYTES)));
         let frame = frame::Frame::message(part.clone(), OpCode::Data(kind), text.is_empty());
         sink.send(Message::Frame(frame)).await.map_err(|_| Status::cancelled("the client left"))?;
