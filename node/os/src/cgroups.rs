@@ -1,13 +1,13 @@
-//! The memory of this process, and the smallest limit that Linux's control groups set on it.
+//! The memory of this process, and the smallest limit that Linux's control groups set on it (see `cgroups(7)`).
 //!
 //! The limits of the process's own group count, and those of all groups above it:
 //!
-//! | file | what happens there |
+//! | file | what happens at that limit |
 //! |---|---|
-//! | `memory.max` | the kernel ends a process of the group |
+//! | `memory.max` | the kernel kills a process of the group |
 //! | `memory.high` | the kernel slows the group's processes down, until they hardly run |
-//! | `memory.limit_in_bytes` | what `memory.max` is, in version 1 |
-//! | `memory.stat` of version 1 | has the smallest limit of all groups above, also of those that a container does not see |
+//! | `memory.limit_in_bytes` | the same as `memory.max`, in cgroup v1 |
+//! | `memory.stat` in cgroup v1 | has the smallest limit of all groups above, even those that a container cannot see |
 //!
 //! Everything is read each time, because limits and groups may change while the process runs.
 use std::{
@@ -17,7 +17,7 @@ use std::{
 
 use detcd_node::runtime::host::Memory;
 
-/// `None` if there is no limit.
+/// The process's resident memory and its limit. `None` if there is no limit.
 pub fn memory() -> Option<Memory> {
     let statm = fs::read_to_string("/proc/self/statm").ok()?;
     // SAFETY: the call only reads a constant of the system.
@@ -45,7 +45,8 @@ struct Hierarchy {
 }
 
 impl Hierarchy {
-    /// `group` is a line of `/proc/self/cgroup`. `None` if its groups do not limit memory, or are not mounted.
+    /// Parses `group`, a line of `/proc/self/cgroup`. Returns `None` if its hierarchy does not limit memory, or is not
+    /// mounted.
     fn of(group: &str, mounts: &str) -> Option<Hierarchy> {
         let (controllers, group) = group.split_once(':')?.1.split_once(':')?;
         let is_version_2 = controllers.is_empty();
@@ -60,7 +61,7 @@ impl Hierarchy {
             let mut system = system.split(' ');
             let (kind, options) = (system.next()?, system.nth(1)?);
             let fits = if is_version_2 { kind == "cgroup2" } else { kind == "cgroup" && is_memory(options) };
-            // A container may see only its own group, and know it by a name that holds outside.
+            // A container may see only its own group, but under the name that the group has outside the container.
             let below = Path::new(group).strip_prefix(mounted).ok().filter(|below| !below.starts_with(".."));
             fits.then(|| Hierarchy { is_version_2, own: top.join(below.unwrap_or(Path::new(""))), top: top.to_owned() })
         })

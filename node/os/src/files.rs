@@ -1,10 +1,10 @@
 //! Files and directories on the real disk.
 //!
-//! The log's writes have a thread of their own, so that they never wait behind another operation. All other operations
-//! are rare and run on the runtime's blocking threads.
+//! WAL writes have a thread of their own, so that they never wait behind another operation. All other operations are
+//! rare and run on the runtime's blocking threads.
 //!
-//! The log reserves its space in advance. Some file systems, such as ZFS, do not keep any. There a write of the log waits while
-//! the disk is full, because a member that ended could not start again either.
+//! The WAL reserves its space in advance. Some file systems, such as ZFS, do not honour the reservation. There a WAL
+//! write waits while the disk is full, because a member that stopped could not start again either.
 use std::{
     ffi::CString,
     fs::{self, DirBuilder, OpenOptions},
@@ -32,11 +32,11 @@ use tokio::sync::oneshot;
 
 use crate::memory;
 
-/// Writes of at least so many bytes belong to a large file, see [`write_behind`].
+/// A write of at least this many bytes is taken to belong to a large file: see [`write_behind`].
 const WRITE_BEHIND_BYTES_MIN: usize = 128 << 10;
-/// Bytes of a large file that may wait to be written by the kernel. The log's next fsync may have to wait for them.
+/// Bytes of a large file that may wait to be written by the kernel. The WAL's next fsync may have to wait for them.
 const WRITE_BEHIND_BYTES_MAX: u64 = 1 << 20;
-/// Bytes of zeros that are written ahead of the log, see [`OpenFile::zeros_after`].
+/// Bytes of zeros that are written ahead of the WAL: see [`OpenFile::zeros_after`].
 const ZEROS_BYTES: u64 = 256 << 10;
 /// Interval between two attempts to write to a full disk.
 const ROOM_INTERVAL: Duration = Duration::from_millis(500);
@@ -49,7 +49,7 @@ pub struct Files {
 }
 
 impl Files {
-    /// Once `is_stopping` is set, nothing waits for room.
+    /// Starts the WAL's thread. Once `is_stopping` is set, no write waits for disk space.
     pub fn new(is_stopping: Arc<AtomicBool>) -> Files {
         let (log, jobs) = mpsc::channel::<Job>();
         std::thread::Builder::new()
@@ -162,20 +162,20 @@ impl Disk for Files {
     }
 }
 
-/// The bytes that a process without privileges may still write.
+/// The bytes that a process without privileges may still write (see `statvfs(3)`).
 pub fn free_bytes(dir: &Path) -> io::Result<u64> {
     let path = CString::new(dir.as_os_str().as_bytes())?;
     let mut stats = MaybeUninit::<libc::statvfs>::zeroed();
-    // SAFETY: the path ends with a zero, and both outlive the call.
+    // SAFETY: the path ends with a zero byte, and both the path and `stats` outlive the call.
     match unsafe { libc::statvfs(path.as_ptr(), stats.as_mut_ptr()) } {
-        // SAFETY: the call has filled it.
+        // SAFETY: the call has filled `stats`.
         0 => Ok(unsafe { stats.assume_init() }).map(|stats| stats.f_bavail * stats.f_frsize),
         _ => Err(io::Error::last_os_error()),
     }
 }
 
-/// Takes the lock that etcd takes on its `db`. A file system without such locks cannot protect the file, which is not
-/// an error.
+/// Takes the lock that etcd takes on its `db` (see `flock(2)`). A file system without such locks cannot protect the
+/// file, which is not an error.
 fn lock_db(file: &fs::File) -> io::Result<()> {
     match file.try_lock() {
         Ok(()) => Ok(()),
@@ -187,7 +187,8 @@ fn lock_db(file: &fs::File) -> io::Result<()> {
     }
 }
 
-/// Takes the lock that etcd takes on its segments, so that etcd and detcd cannot use a log at the same time.
+/// Takes the lock that etcd takes on its WAL segments, so that etcd and detcd cannot use a WAL at the same time. It is
+/// an open file description lock (see `fcntl(2)`, and etcd's `client/pkg/fileutil/lock_linux.go`).
 fn lock(file: &fs::File) -> io::Result<()> {
     let lock = libc::flock {
         l_type: libc::F_WRLCK as libc::c_short,
@@ -209,15 +210,15 @@ fn lock(file: &fs::File) -> io::Result<()> {
 /// The errors of a kernel, file system or sandbox without `sync_file_range`.
 const NOT_SUPPORTED: [i32; 4] = [libc::ENOSYS, libc::EINVAL, libc::ESPIPE, libc::EPERM];
 
-/// Makes the kernel start to write a range, and waits for earlier ranges. Otherwise a large file collects in memory,
-/// and the log's next fsync waits for all of it.
+/// Makes the kernel start writing a range, and waits for earlier ranges (see `sync_file_range(2)`). Otherwise a large
+/// file piles up in the page cache, and the WAL's next fsync waits for all of it.
 ///
 /// This does not make the file durable. But it can consume a write error of the disk, so its errors must be returned: a
 /// later fsync may not report them again.
 pub fn write_behind(file: &fs::File, offset: u64, len: u64) -> io::Result<()> {
     match sync_range(file, offset, len, libc::SYNC_FILE_RANGE_WRITE) {
         // Without support, the final fsync writes everything. This call has not waited for any write, so the error is
-        // not one of the disk.
+        // not a disk error.
         Err(error) if error.raw_os_error().is_some_and(|error| NOT_SUPPORTED.contains(&error)) => return Ok(()),
         result => result?,
     }
@@ -252,7 +253,7 @@ fn append_from(file: &fs::File, bytes: &mut Vec<u8>, len: usize, offset: u64) ->
     // SAFETY: the descriptor is open, and the call writes no more than there is room for.
     let read = unsafe { libc::pread64(file.as_raw_fd(), room.as_mut_ptr().cast(), room.len(), at) };
     let read = usize::try_from(read).map_err(|_| io::Error::last_os_error())?;
-    // SAFETY: the call has initialized so many bytes after the existing ones.
+    // SAFETY: the call has initialized this many bytes after the existing ones.
     unsafe { bytes.set_len(bytes.len() + read) };
     Ok(read)
 }
@@ -268,9 +269,10 @@ struct OpenFile {
 }
 
 impl OpenFile {
-    /// Notes a write of the log, and returns the range after it that is to be filled with zeros.
+    /// Records a WAL write, and returns the range after it that should be filled with zeros.
     ///
-    /// An fsync takes twice as long if it must also note that reserved space is in use now. Zeros do that for many small writes at once.
+    /// An fsync takes twice as long if the file system must also record that reserved space is now in use. Writing
+    /// zeros ahead pays that cost once for many small writes.
     fn zeros_after(&self, write: Range<u64>) -> Range<u64> {
         let is_small = write.end - write.start <= ZEROS_BYTES / 4;
         if self.written.fetch_max(write.end, Relaxed) >= write.end || !is_small {
@@ -350,14 +352,14 @@ impl File for OpenFile {
             let write = || file.write_all_at(&data, offset);
             let written = if is_reserved { when_there_is_room(&is_stopping, write) } else { write() };
             if !zeros.is_empty() {
-                // The range reads as zeros in any case.
+                // A failure is harmless, because the range reads as zeros anyway.
                 let _ = file.write_all_at(&vec![0; (zeros.end - zeros.start) as usize], zeros.start);
             }
-            // A sync is never repeated: the kernel may have dropped what it could not write.
+            // A failed sync is never repeated, because the kernel may have dropped what it could not write.
             let synced = written.and_then(|()| file.sync_data());
-            // The file's lock must end when the caller closes it.
+            // Drop this reference before answering, because the file's lock must end when the caller closes the file.
             drop(file);
-            let _ = done.send(synced); // the caller may have given up
+            let _ = done.send(synced); // The caller may have given up.
         });
         let queued = self.log.send(job);
         Box::pin(async move {
@@ -443,7 +445,7 @@ mod tests {
         for path in [dir.path(), &db] {
             assert_eq!(blocked(path).await, Some(io::ErrorKind::WouldBlock), "{}", path.display());
         }
-        // The way in which etcd takes the lock.
+        // Take the lock in the way that etcd does.
         let as_etcd = fs::File::options().read(true).write(true).open(&db).unwrap();
         assert!(matches!(as_etcd.try_lock(), Err(fs::TryLockError::WouldBlock)));
         drop(locks);

@@ -1,10 +1,11 @@
 //! The allocator, and when it returns freed memory to the operating system.
 //!
-//! To return some hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it, and that is often the one
-//! that runs the node: then everybody waits. jemalloc has threads of its own for that.
+//! Returning a few hundred MB takes 20 ms. Most allocators let the thread that frees memory also return it. That is
+//! often the thread that runs the node, so every request would wait. jemalloc has background threads for this.
 //!
-//! A member that loads much data spends most of its start in page faults, so it has huge pages until it serves. At other times it has
-//! none: they would round up its memory, and a fault could wait until the kernel has made room for one.
+//! A member that loads a lot of data spends most of its start in page faults, so it uses transparent huge pages until
+//! it serves. At other times it does not, because they would round up its memory, and a fault could wait until the
+//! kernel has made room for one.
 use std::{
     ffi::{c_char, c_ulong},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -15,9 +16,9 @@ use parking_lot::Mutex;
 /// A file of this size is a snapshot whose data is worth huge pages.
 const LARGE_FILE_BYTES: u64 = 256 << 20;
 
-/// Whether the process was started with the right to huge pages.
+/// Whether huge pages were allowed for the process when it started.
 static HAD_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
-/// Whether the member serves. Held while that changes the setting.
+/// Whether the member serves clients. The lock is held while the huge page setting is changed.
 static SERVES: Mutex<bool> = Mutex::new(false);
 
 #[global_allocator]
@@ -36,7 +37,7 @@ static CONFIG: Option<&'static c_char> = {
     Some(unsafe { &*text.as_ptr() })
 };
 
-/// Runs before the allocator's own start, which is before `main`.
+/// This runs before the allocator is initialised, which is before `main`.
 #[used]
 #[unsafe(link_section = ".init_array.00200")]
 static AT_START: extern "C" fn() = {
@@ -47,7 +48,8 @@ static AT_START: extern "C" fn() = {
     at_start
 };
 
-/// The member is about to read a file of this size.
+/// To be called before the member reads a file of this size. A large file turns huge pages on, unless the member
+/// already serves.
 pub fn expect_file(bytes: u64) {
     let serves = SERVES.lock();
     if bytes >= LARGE_FILE_BYTES && !*serves {
@@ -55,12 +57,13 @@ pub fn expect_file(bytes: u64) {
     }
 }
 
-/// Also to be called before another program is started, because that inherits the setting.
+/// Restores the huge page setting that the process started with. Also call this before starting another program, which
+/// inherits the setting.
 pub fn restore_huge_pages() {
     allow_huge_pages(HAD_HUGE_PAGES.load(Relaxed));
 }
 
-/// The member serves. The pages that it has stay huge.
+/// Turns huge pages off, because the member now serves. The pages that it already has stay huge.
 pub fn end_huge_pages() {
     let mut serves = SERVES.lock();
     *serves = true;
@@ -77,7 +80,7 @@ fn allow_huge_pages(allows: bool) {
 
 fn prctl(option: libc::c_int, value: c_ulong) -> libc::c_int {
     let unused: c_ulong = 0;
-    // SAFETY: both options take only numbers.
+    // SAFETY: both options take only numbers (see `prctl(2)`).
     unsafe { libc::prctl(option, value, unused, unused, unused) }
 }
 

@@ -1,4 +1,4 @@
-//! Statistics of this process, from Linux's `/proc`.
+//! Statistics of this process, from Linux's `/proc` (see `proc(5)`).
 use std::{fs, io};
 
 use detcd_node::runtime::host::ProcessStats;
@@ -18,8 +18,8 @@ pub fn read() -> io::Result<ProcessStats> {
         .ok_or_else(|| io::Error::other("/proc has an unexpected format"))
 }
 
-/// Raises the limit on open files to the maximum that the system allows, and returns it. Many service managers start
-/// processes with a low limit, for programs that cannot handle more.
+/// Raises the limit on open files to the maximum that the system allows, and returns it (see `getrlimit(2)`). Many
+/// service managers start processes with a low limit, for programs that cannot handle more.
 pub fn raise_files_max() -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: both calls get a valid pointer to one limit.
@@ -32,7 +32,7 @@ pub fn raise_files_max() -> io::Result<u64> {
     if done { Ok(limit.rlim_cur) } else { Err(io::Error::last_os_error()) }
 }
 
-/// `page` is in bytes, `tick` in ticks per second.
+/// Parses the text of the files in `/proc`. `page` is the page size in bytes, and `tick` is the clock ticks per second.
 fn parse(stat: &str, limits: &str, system: &str, page: f64, tick: f64) -> Option<ProcessStats> {
     // The second field is the name in parentheses, which may have any characters. The third field follows it.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
@@ -55,7 +55,7 @@ fn parse(stat: &str, limits: &str, system: &str, page: f64, tick: f64) -> Option
     })
 }
 
-/// The file has a line with names, and below it one with their values.
+/// Reads one field of `netstat`. That file has a line with names, and below it a line with their values.
 fn field_of_netstat(text: &str, name: &str) -> Option<u64> {
     let (names, values) = text.lines().zip(text.lines().skip(1)).find(|(names, _)| names.starts_with("IpExt:"))?;
     let (_, value) = names.split(' ').zip(values.split(' ')).find(|(other, _)| *other == name)?;

@@ -1,6 +1,6 @@
-//! Listeners and their connections, be they TCP or Unix sockets.
+//! Listeners and their connections, for both TCP and Unix sockets.
 //!
-//! May use `tcp` and `unix`.
+//! This module may use `tcp` and `unix`.
 use std::{io, net::SocketAddr, path::Path};
 
 use detcd_node::runtime::host::Io;
@@ -21,7 +21,7 @@ impl Acceptor {
         UnixListener::new(path).map(Acceptor::Unix)
     }
 
-    /// The other side of a Unix socket has no address.
+    /// Accepts a connection. The address is `None` for a Unix socket, whose other side has none.
     pub async fn accept(&self) -> io::Result<(Socket, Option<SocketAddr>)> {
         match self {
             Acceptor::Tcp(listener) => listener.accept().await.map(|(stream, from)| (Socket::Tcp(stream), Some(from))),
@@ -30,7 +30,7 @@ impl Acceptor {
     }
 }
 
-/// Its reads and writes fail with [`io::ErrorKind::WouldBlock`] instead of waiting.
+/// A connected socket. Its reads and writes fail with [`io::ErrorKind::WouldBlock`] instead of waiting.
 pub enum Socket {
     Tcp(TcpStream),
     Unix(UnixStream),
@@ -44,7 +44,7 @@ impl Socket {
         }
     }
 
-    /// `moves`: whether another thread serves it.
+    /// Converts the socket for use by the node. `moves` says whether another thread will serve it.
     pub fn into_io(self, moves: bool) -> io::Result<Io> {
         Ok(match self {
             Socket::Tcp(stream) => Box::new(Movable::new(stream, moves)?),

@@ -17,8 +17,8 @@ use tokio::{
 
 const PROBE_SECONDS: libc::c_int = TCP_PROBE_SECONDS as libc::c_int;
 
-/// New connections that the kernel keeps until they are accepted. It has a limit of its own (`net.core.somaxconn`). Thousands of clients may
-/// come at once after a restart.
+/// The listen backlog: how many new connections the kernel keeps until they are accepted (see `listen(2)`). It is high
+/// because thousands of clients may connect at once after a restart. The kernel caps it at `net.core.somaxconn`.
 const WAITING_MAX: u32 = 65_535;
 
 /// Connects to the first address of a name that answers.
@@ -30,9 +30,10 @@ pub async fn connect(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// The connections that the listener accepts inherit its options. To set them for each would make it slower to accept one.
+/// Opens a listener. Its connections inherit its socket options, because setting them for each connection would slow
+/// down accepting.
 ///
-/// As in etcd, `0.0.0.0` means all addresses, also those of IPv6.
+/// As in etcd, `0.0.0.0` means all addresses, including IPv6 ones.
 pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address.ip() == Ipv4Addr::UNSPECIFIED {
         let all = SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), address.port());
@@ -56,7 +57,7 @@ fn listen_on(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(WAITING_MAX)
 }
 
-/// Sends small messages without delay, and lets the kernel detect dead connections.
+/// Sends small messages without delay, and lets the kernel detect dead connections (see `tcp(7)`).
 fn configure(socket: &impl AsFd) -> io::Result<()> {
     set(socket, libc::IPPROTO_TCP, libc::TCP_NODELAY, 1)?;
     set(socket, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
@@ -73,11 +74,11 @@ fn set(socket: &impl AsFd, level: libc::c_int, option: libc::c_int, value: libc:
     }
 }
 
-/// A connection that may be served by another thread than the one that accepted it. The runtime of the thread that uses it
-/// first wakes its tasks.
+/// A connection that may be served by a thread other than the one that accepted it. It is registered with the runtime
+/// of the first thread that uses it.
 pub enum Movable {
     Here(TcpStream),
-    /// No runtime knows the socket. `None` only while it is registered.
+    /// The socket is not registered with any runtime. This is `None` only in the middle of registering it.
     Moving(Option<std::net::TcpStream>),
 }
 

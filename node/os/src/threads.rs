@@ -1,10 +1,11 @@
 //! The threads that work for the node, beside the one that runs it.
 //!
-//! - Connections of clients have threads of their own if there are enough cores. Each has a runtime, and a connection stays
-//!   on one of them. On one or two cores the node's thread serves them, because waking another thread costs more than it
-//!   saves.
-//! - Long reads have a low priority. Long writes have not, because other calls wait for them.
-//! - No long read begins during a preview. The kernel gives each new thread a whole time slice, however low its priority is.
+//! - If there are enough cores, separate threads serve clients' connections. Each thread has a runtime, and a
+//!   connection stays on one thread. On one or two cores the node's thread serves them, because waking another thread
+//!   costs more than it saves.
+//! - Long reads run at low priority. Long writes do not, because other calls wait for them.
+//! - No long read begins during a preview, because the kernel gives each new thread a whole time slice, however low its
+//!   priority is.
 use std::{
     io,
     sync::{
@@ -20,14 +21,15 @@ use tokio::{
     task::spawn_blocking,
 };
 
-/// How much a thread gives way to others: with 10 it gets a tenth of the time of a normal one, if both want to run.
+/// The nice value for long reads (see `setpriority(2)`). With 10, a thread gets a tenth of the time of a normal one if
+/// both want to run.
 const NICE: libc::c_int = 10;
 
 pub struct SystemThreads {
     /// The runtimes that serve connections. Empty if the node's own runtime does.
     connections: Vec<Handle>,
     next: AtomicUsize,
-    /// Locked for writing during a preview.
+    /// This lock is held for writing during a preview, which keeps long reads from starting.
     previewing: Arc<RwLock<()>>,
 }
 
@@ -45,7 +47,7 @@ impl SystemThreads {
         Ok(SystemThreads { connections, next: AtomicUsize::new(0), previewing: Arc::default() })
     }
 
-    /// Whether some of them serve connections.
+    /// Whether any of these threads serve connections.
     pub fn serve_connections(&self) -> bool {
         !self.connections.is_empty()
     }

@@ -7,12 +7,12 @@ use std::{
 
 pub struct UnixListener {
     listener: tokio::net::UnixListener,
-    /// It is removed with the listener.
+    /// The socket's file, which is removed when the listener is dropped.
     path: PathBuf,
 }
 
 impl UnixListener {
-    /// Replaces the file of a process that has ended.
+    /// Binds the socket. A socket file that a dead process has left is replaced.
     pub fn new(path: &Path) -> io::Result<UnixListener> {
         if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
             if UnixStream::connect(path).is_ok() {
@@ -30,7 +30,7 @@ impl UnixListener {
 
 impl Drop for UnixListener {
     fn drop(&mut self) {
-        // The next start replaces it otherwise.
+        // If this fails, the next start replaces the file.
         let _ = fs::remove_file(&self.path);
     }
 }

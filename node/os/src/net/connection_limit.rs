@@ -1,5 +1,5 @@
-//! Limits the number of accepted connections, so that the member keeps the files that it needs for its log and its own
-//! connections. Beyond the limit callers wait to be accepted, as in etcd.
+//! Limits the number of accepted connections, so that the member keeps the file descriptors that it needs for its WAL
+//! and its own connections. Beyond the limit callers wait to be accepted, as in etcd.
 use std::{
     io,
     ops::{Deref, DerefMut},
@@ -12,7 +12,7 @@ use detcd_core::limits::{FILE_DESCRIPTORS_RESERVED, PEER_CONNECTIONS_MAX, TLS_HA
 use detcd_node::runtime::host::{BoxFuture, ConnectionKind, Io, Listener, Origin};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The time between two lines about a listener that is at its limit.
+/// The time between two log lines about a listener that is at its limit.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 
 pub struct ConnectionLimit {
@@ -29,7 +29,8 @@ struct Permits {
 impl ConnectionLimit {
     pub fn for_files(files_max: u64) -> ConnectionLimit {
         let peers = PEER_CONNECTIONS_MAX.min(files_max / 8);
-        // TLS handshakes in progress have no permit yet. There are two listeners: for clients and for peers.
+        // Also reserve descriptors for TLS handshakes in progress, which hold no permit yet. There are two listeners:
+        // one for clients and one for peers.
         let reserved = FILE_DESCRIPTORS_RESERVED + peers + 2 * TLS_HANDSHAKES_MAX as u64;
         let clients = files_max.saturating_sub(reserved).max(files_max / 2);
         ConnectionLimit { clients: permits(clients), peers: permits(peers) }
@@ -91,7 +92,8 @@ impl Listener for LimitedListener {
     }
 }
 
-/// A connection that holds its permit until it is dropped. tokio reads and writes through any pinned pointer, such as this.
+/// A connection that holds its permit until it is dropped. tokio reads and writes through any pinned pointer, such as
+/// this.
 struct LimitedStream {
     io: Io,
     _permit: OwnedSemaphorePermit,

@@ -1,6 +1,6 @@
 //! The daemon's network: TCP and Unix sockets, with TLS where a URL has the scheme https or unixs.
 //!
-//! May use `socket`, `tcp` and `tls`.
+//! This module may use `socket`, `tcp` and `tls`.
 mod connection_limit;
 
 use std::{io, net::SocketAddr, time::Duration};
@@ -24,16 +24,16 @@ use crate::{
 
 pub struct Sockets {
     tls: Tls,
-    /// For accepted connections.
+    /// The limit on accepted connections.
     limit: ConnectionLimit,
-    /// Whether clients' connections are served by other threads than the one that accepts them.
+    /// Whether clients' connections are served by threads other than the one that accepts them.
     moves_clients: bool,
     /// Time that the machine of a peer has to accept a connection.
     connect_timeout: Duration,
 }
 
 impl Sockets {
-    /// `files_max`: the number of files that the process may have open.
+    /// Creates the network. `files_max` is the number of files that the process may have open.
     pub fn new(tls: Tls, files_max: u64, moves_clients: bool, connect_timeout: Duration) -> Sockets {
         Sockets { tls, limit: ConnectionLimit::for_files(files_max), moves_clients, connect_timeout }
     }
@@ -85,10 +85,10 @@ impl Net for Sockets {
     }
 }
 
-/// Looks up host names in `/etc/hosts`, and then by DNS. To be called before any look-up.
+/// Makes the process look up host names only in `/etc/hosts` and then by DNS. Must be called before any lookup.
 ///
-/// Other sources of `/etc/nsswitch.conf` are modules of one version of glibc. A static binary would load them, although it has
-/// another one.
+/// The other sources in `/etc/nsswitch.conf` are modules that belong to one version of glibc (see `nsswitch.conf(5)`).
+/// A static binary would load them even though it contains another version.
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 pub fn resolve_without_modules() {
     unsafe extern "C" {
@@ -116,7 +116,7 @@ fn preferred(addresses: impl Iterator<Item = SocketAddr>) -> io::Result<SocketAd
 
 struct PlainListener {
     listener: Acceptor,
-    /// Whether its connections are served by another thread.
+    /// Whether this listener's connections are served by another thread.
     moves: bool,
 }
 
@@ -139,7 +139,7 @@ mod tests {
 
     use super::*;
 
-    /// The kernel would try for two minutes, with longer and longer pauses.
+    /// Without a timeout the kernel would keep trying for two minutes, with longer and longer pauses.
     #[tokio::test]
     async fn a_machine_that_does_not_answer_is_soon_given_up() {
         let socket = TcpSocket::new_v4().unwrap();

@@ -13,7 +13,7 @@ struct Profile {
     locations: Vec<Location>,
     #[prost(message, repeated, tag = "5")]
     functions: Vec<Function>,
-    /// All names are places in this list.
+    /// The string table. All names in the profile are indexes into it.
     #[prost(string, repeated, tag = "6")]
     texts: Vec<String>,
     #[prost(int64, tag = "10")]
@@ -70,7 +70,8 @@ pub struct Frame {
 }
 
 impl Frame {
-    /// Line tables have only short names, such as `poll<T>`, and pprof takes functions of the same name for one.
+    /// The name to show for this frame. A short name such as `poll<T>` gets its file appended, because line tables have
+    /// only short names, and pprof merges functions with the same name.
     fn name(&self) -> String {
         let short = self.function.split('<').next().unwrap_or_default();
         if short.is_empty() || short.contains("::") || self.file.is_empty() {
@@ -88,7 +89,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `values`: the name and the unit of each value of a sample.
+    /// Starts a profile. `values` has the name and the unit of each value of a sample.
     pub fn new(values: [(&str, &str); 2], duration: Duration) -> Writer {
         let profile =
             Profile { texts: vec![String::new()], duration_nanos: duration.as_nanos() as i64, ..Profile::default() };
@@ -100,7 +101,7 @@ impl Writer {
         writer
     }
 
-    /// The innermost frame comes first.
+    /// Adds a sample. The innermost frame of `stack` comes first.
     pub fn add(&mut self, stack: impl Iterator<Item = Frame>, values: [i64; 2]) {
         let locations = stack.map(|frame| self.location(frame)).collect();
         self.profile.samples.push(Sample { locations, values: values.into() });

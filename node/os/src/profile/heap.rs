@@ -1,4 +1,4 @@
-//! The heap's profile. jemalloc samples about one allocation in each 512 KiB, and writes those that are still in use as text:
+//! The heap profile. jemalloc samples about one allocation per 512 KiB, and dumps those that are still in use as text:
 //!
 //! ```text
 //! heap_v2/524288
@@ -15,7 +15,7 @@ use std::{
 
 use super::format::{Frame, Writer};
 
-/// A profile has only what is allocated after this call.
+/// Turns on sampling. A profile covers only what is allocated after this call.
 pub fn sample_allocations() -> io::Result<()> {
     // SAFETY: jemalloc's manual gives this option this type.
     unsafe { control(c"prof.active", true) }
@@ -30,14 +30,15 @@ pub fn profile() -> io::Result<Vec<u8>> {
     let mut writer = Writer::new([("inuse_objects", "count"), ("inuse_space", "bytes")], Duration::ZERO);
     for (stack, values) in samples(&fs::read_to_string(file.path())?) {
         let frames = stack.into_iter().flat_map(frames_at).collect::<Vec<_>>();
-        // The allocator's own frames would be the top of every list.
+        // Skip the allocator's own frames, which would be at the top of every stack.
         let own = frames.iter().rposition(|frame| frame.function.contains("_rjem_")).map_or(0, |last| last + 1);
         writer.add(frames.into_iter().skip(own).skip_while(is_allocator), values);
     }
     Ok(writer.finish())
 }
 
-/// Inlined functions may have only their short names, and a release has no files.
+/// Whether a frame belongs to the allocator. It checks both the file and the name, because inlined functions may have
+/// only their short names, and a release build has no file names.
 fn is_allocator(frame: &Frame) -> bool {
     let name = frame.function.trim_start_matches('<');
     ["jemalloc", "/library/alloc/", "/library/core/"].iter().any(|part| frame.file.contains(part))
@@ -72,7 +73,7 @@ fn samples(text: &str) -> Vec<(Vec<usize>, [i64; 2])> {
     text.split("\n@").skip(1).filter_map(sample).collect()
 }
 
-/// There are several if functions were inlined.
+/// The frames at an address. There are several if functions were inlined.
 fn frames_at(address: usize) -> Vec<Frame> {
     let mut frames = Vec::new();
     backtrace::resolve(address as *mut c_void, |symbol| {

@@ -1,6 +1,6 @@
-//! Profiles of this process for `go tool pprof`: of the processor, and of the heap.
+//! CPU and heap profiles of this process, for `go tool pprof`.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod format;
 mod heap;
 
@@ -12,9 +12,9 @@ use tokio::task::spawn_blocking;
 use self::format::{Frame, Writer};
 pub use self::heap::sample_allocations;
 
-/// Samples in a second of processor time, as in Go.
+/// The number of samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
-/// A signal may come while these hold a lock that the walk of a stack needs.
+/// Libraries that are not sampled, because the signal may arrive while they hold a lock that walking the stack needs.
 const UNSAMPLED: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
 pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
@@ -22,12 +22,12 @@ pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
         Profile::Cpu(time) => of_cpu(time).await,
         Profile::Heap => spawn_blocking(heap::profile).await?,
     };
-    // The symbols may take more memory than the data.
+    // Free the symbols, which may take more memory than the data.
     spawn_blocking(backtrace::clear_symbol_cache).await?;
     profile
 }
 
-/// Only one can be taken at a time.
+/// Takes a CPU profile. Only one can be taken at a time.
 async fn of_cpu(time: Duration) -> io::Result<Vec<u8>> {
     let start = || pprof::ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNSAMPLED).build();
     let profiler = spawn_blocking(start)

@@ -22,7 +22,7 @@ const DIRECTORIES: &str = "/etc/ssl/certs:/etc/pki/tls/certs";
 #[derive(Debug, Clone, Default)]
 pub struct ClientFlags {
     pub identity: Option<IdentityFiles>,
-    /// Without it, the CAs of the machine are trusted.
+    /// The file of trusted CAs. Without it, the machine's CAs are trusted.
     pub trusted_ca: Option<NamedFile>,
     pub skips_verification: bool,
 }
@@ -70,7 +70,7 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// As in Go: those of one bundle, and of all files in some directories.
+/// The CAs that the machine trusts. As in Go, they come from one bundle file and from all files in some directories.
 fn authorities_of_machine() -> Result<Vec<CertificateDer<'static>>> {
     let mut all = bundle().map(|file| pem::certificates(&file)).transpose()?.unwrap_or_default();
     let directories = env::var_os("SSL_CERT_DIR").filter(|list| !list.is_empty()).unwrap_or_else(|| DIRECTORIES.into());

@@ -8,10 +8,10 @@ pub fn rejected(reason: String) -> Error {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(reason)))).into()
 }
 
-/// `rejection` introduces the reason why a certificate was rejected.
+/// Describes a failed handshake. If a certificate was rejected, the text begins with `rejection`.
 pub fn describe(error: &io::Error, rejection: &str) -> String {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-        // etcd's words for the most frequent mistake.
+        // These are etcd's words for the most frequent mistake.
         Some(Error::InvalidMessage(InvalidMessage::InvalidContentType)) => {
             "tls: first record does not look like a TLS handshake; the other side must use https".into()
         }

@@ -4,7 +4,7 @@
 //! limited number of handshakes run at a time. At the limit new connections wait until a handshake ends. If the oldest
 //! one has run longer than its share of time, it is canceled, so that silent clients cannot keep others out.
 //!
-//! The signatures of a handshake take up to some milliseconds of processor time. So another thread does the calculations,
+//! The signatures of a handshake take up to a few milliseconds of CPU time. So another thread does the calculations,
 //! and the node's own thread only passes the messages on.
 //!
 //! Rejected connections are logged in etcd's words. After a burst only some are logged, with the number of those that
@@ -90,7 +90,7 @@ impl Handshakes {
         })
     }
 
-    /// Whether to accept connections without TLS, too.
+    /// Sets whether to accept connections without TLS too.
     pub fn accept_plain(&mut self, accepts_plain: bool) {
         self.handshake.accepts_plain = accepts_plain;
     }
@@ -184,7 +184,7 @@ struct Handshake {
     accepts_plain: bool,
     /// Whether another thread serves the connections.
     moves: bool,
-    /// Permits for the threads that sign at the same time.
+    /// The permits that limit how many threads sign at the same time.
     signing: Arc<Semaphore>,
 }
 
@@ -221,8 +221,9 @@ impl Handshake {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => continue,
                 Err(error) => return Err(error),
             }
-            // The server signs its answer to the client's first message, which takes most of the time. The rest must not wait
-            // behind other clients' first messages. Otherwise no handshake would end in time when many begin.
+            // Only the first flight takes a permit, because signing the answer to the client's first message takes most
+            // of the time. Later messages must not wait behind other clients' first messages, or no handshake would end
+            // in time when many begin.
             let permit = match has_signed {
                 true => None,
                 false => Some(self.signing.clone().acquire_owned().await.expect("the semaphore is never closed")),
@@ -237,7 +238,7 @@ impl Handshake {
             // The client's first message may come in parts. The server answers the last one.
             has_signed |= connection.wants_write();
             if let Err(error) = result {
-                // An alert tells the client why. It may be gone already.
+                // Send an alert that tells the client why. The client may already be gone.
                 let _ = send_all(&mut connection, stream).await;
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
@@ -247,7 +248,7 @@ impl Handshake {
 
 async fn begins_with_tls(stream: &Socket) -> io::Result<bool> {
     const HANDSHAKE: u8 = 22;
-    // Only a port can have two URLs.
+    // Only a TCP port can have two URLs, one with TLS and one without.
     let Socket::Tcp(stream) = stream else { return Ok(true) };
     let mut first = [0];
     Ok(stream.peek(&mut first).await? == 1 && first[0] == HANDSHAKE)
@@ -280,7 +281,8 @@ impl LogLimit {
         LogLimit { left: Self::BURST, counted: now, suppressed: 0 }
     }
 
-    /// `None` if a line must not be logged now. Otherwise the number of lines that were suppressed since the last one.
+    /// Decides whether a line may be logged now. If so, returns the number of lines that were suppressed since the last
+    /// one.
     fn allow(&mut self, now: Instant) -> Option<u64> {
         while self.left < Self::BURST && self.counted + Self::INTERVAL <= now {
             (self.left, self.counted) = (self.left + 1, self.counted + Self::INTERVAL);

@@ -1,5 +1,5 @@
-//! The certificate and the key with which a member proves who it is. They are read again when their files change, so a renewed
-//! certificate needs no restart.
+//! The certificate and the key with which a member proves who it is. They are read again when their files change, so a
+//! renewed certificate needs no restart.
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -26,9 +26,9 @@ pub struct Identity {
 
 #[derive(Debug)]
 struct Current {
-    /// Of the files when they were last read with success.
+    /// The stamps of the files when they were last read successfully.
     stamps: [Stamp; 2],
-    /// Of files that could not be read. This is logged once.
+    /// The stamps of the files when they last could not be read, so that the failure is logged only once.
     failed: Option<[Stamp; 2]>,
     key: Arc<CertifiedKey>,
 }
@@ -40,7 +40,7 @@ impl Identity {
         Ok(Arc::new(Identity { files: files.clone(), provider: provider.clone(), current }))
     }
 
-    /// The certificate for the next handshake. While the files do not fit together, it is the one from before.
+    /// The certificate for the next handshake. As long as the two files do not match, the previous certificate is used.
     fn current(&self) -> Arc<CertifiedKey> {
         let (stamps, mut current) = (stamps(&self.files), self.current.lock());
         if stamps != current.stamps {

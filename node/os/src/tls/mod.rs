@@ -1,6 +1,6 @@
 //! TLS for the daemon's listeners and for its connections to peers.
 //!
-//! As in etcd:
+//! The rules are those of etcd's `client/pkg/transport/listener.go`:
 //! - A trusted CA alone makes a listener require certificates of that CA.
 //! - A member connects to peers with the certificate of its peer listener. It verifies a peer's certificate against the
 //!   same CA, and against the host of the URL.
@@ -10,7 +10,7 @@
 //!
 //! TLS 1.2 and 1.3 are supported. Sessions are not resumed, so that the certificate of every connection is verified.
 //!
-//! May use `socket` and `tcp`.
+//! This module may use `socket` and `tcp`.
 pub mod client;
 mod failure;
 mod handshakes;
@@ -58,7 +58,7 @@ pub struct TlsFlags {
 /// The TLS flags of one kind of listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ListenerFlags {
-    /// Whether one of its URLs is https. Then `identity` or `self_signed` is set.
+    /// Whether one of the listener's URLs is https. If so, `identity` or `self_signed` is set.
     pub listens: bool,
     pub identity: Option<IdentityFiles>,
     pub self_signed: Option<SelfSigned>,
@@ -144,7 +144,7 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 /// The content of the files of one kind of listener.
 struct Credentials<'a> {
     identity: Option<Arc<Identity>>,
-    /// Whether the identity proves nothing. Then peers do not verify each other.
+    /// Whether the identity is self-signed, and so proves nothing. Peers then do not verify each other.
     is_self_signed: bool,
     connecting_identity: Option<Arc<Identity>>,
     /// Verifies the certificate of the other side.
@@ -192,7 +192,8 @@ impl<'a> Credentials<'a> {
         Ok(config)
     }
 
-    /// `None` without a trusted CA, because then no peer can be verified.
+    /// The configuration for connecting to peers. `None` without a trusted CA or a self-signed identity, because no
+    /// peer can be verified then.
     fn client(&self) -> Result<Option<ClientConfig>> {
         let builder = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(self.versions)

@@ -1,11 +1,12 @@
-//! Checks that a peer's certificate is for the address from which the peer connects. The rules are etcd's:
+//! Checks that a peer's certificate is for the address from which the peer connects. The rules are those of etcd's
+//! `checkCertSAN` in `client/pkg/transport/listener_tls.go`:
 //!
 //! - A certificate without host names and IP addresses passes, regardless of its other names.
 //! - A certificate with the peer's IP address passes.
 //! - Otherwise one of its host names must belong to the address. Either the address resolves to that name, which may
 //!   also match a wildcard, or the name resolves to the address.
 //!
-//! This cannot work behind address translation. `--peer-skip-client-san-verification` turns it off.
+//! This check cannot work behind NAT. `--peer-skip-client-san-verification` turns it off.
 use std::{ffi::CStr, io, net::IpAddr};
 
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -19,7 +20,7 @@ pub async fn check(certificate: &CertificateDer<'_>, from: IpAddr) -> io::Result
     let readable = policies::readable(certificate);
     let certificate = match EndEntityCert::try_from(&readable) {
         Ok(certificate) => certificate,
-        // It has no names at all.
+        // A certificate of X.509 version 1 has no names at all.
         Err(webpki::Error::UnsupportedCertVersion) => return Ok(()),
         Err(error) => return Err(io::Error::other(error)),
     };
@@ -74,7 +75,7 @@ fn matches_any(resolved: &str, names: &[String]) -> bool {
     })
 }
 
-/// The host name of an address, from the system's resolver. Blocks.
+/// Looks up the host name of an address with the system's resolver (see `getnameinfo(3)`). This blocks.
 fn name_of(address: IpAddr) -> io::Result<String> {
     let mut name = [0; libc::NI_MAXHOST as usize];
     let look_up = |socket: *const libc::sockaddr, length: usize, name: &mut [libc::c_char]| {

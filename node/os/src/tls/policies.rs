@@ -1,11 +1,11 @@
-//! Extensions of certificates about policies. Companies often mark them as critical, and webpki rejects that, because it does
-//! not know them.
+//! Handles the policy extensions of certificates. Companies often mark them as critical, and webpki rejects that,
+//! because it does not know them.
 //!
-//! So webpki gets such a certificate with these extensions marked as not critical, and this module checks them. Signatures are
-//! still verified of the original certificate.
+//! So webpki gets such a certificate with these extensions marked as not critical, and this module checks them.
+//! Signatures are still verified against the original certificate.
 //!
-//! Policies follow section 6 of RFC 5280 with the changes of RFC 9618, as in Go. A member asks for no policy of its own, so only a
-//! CA can demand that there is one which holds for the whole chain.
+//! Policies follow section 6 of RFC 5280 with the changes of RFC 9618, as in Go. A member asks for no policy of its
+//! own, so only a CA can demand that there is one which holds for the whole chain.
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm};
@@ -15,11 +15,13 @@ use x509_parser::{
     prelude::FromDer,
 };
 
-/// The first bytes of the ids of standard extensions. One byte follows.
+/// The first bytes of the OIDs of standard extensions. One more byte follows.
 const STANDARD: [u8; 2] = [0x55, 0x1d];
-/// Certificate policies, policy mappings, policy constraints, and the one that inhibits `ANY`.
+/// The last OID bytes of the policy extensions: certificate policies, policy mappings, policy constraints, and the one
+/// that inhibits `ANY`.
 const ABOUT_POLICIES: [u8; 4] = [32, 33, 36, 54];
-/// Key usage, alternative names, basic constraints, name constraints, revocation lists, and extended key usage.
+/// The last OID bytes of the extensions that webpki knows: key usage, alternative names, basic constraints, name
+/// constraints, revocation lists, and extended key usage.
 const KNOWN_TO_WEBPKI: [u8; 6] = [15, 17, 19, 30, 31, 37];
 
 /// Whether a critical extension is neither known to webpki nor to this module.
@@ -50,7 +52,7 @@ pub fn readable<'a>(certificate: &'a CertificateDer<'_>) -> CertificateDer<'a> {
     CertificateDer::from(changed)
 }
 
-/// Where the byte is that marks the extension with this value as critical.
+/// The offset of the byte that marks the extension with this value as critical.
 fn critical_mark(certificate: &[u8], value: &[u8]) -> Option<usize> {
     let start = value.as_ptr() as usize - certificate.as_ptr() as usize;
     // The value is a string: its tag and its length stand between the mark and the bytes.
@@ -71,7 +73,8 @@ pub struct OfOriginals<'a> {
     pub originals: &'a Originals,
 }
 
-/// The signed parts of certificates that [`readable`] has changed, each with that of its original.
+/// The signed parts of the certificates that [`readable`] has changed, each paired with the signed part of its
+/// original.
 #[derive(Debug)]
 pub struct Originals(Vec<[Vec<u8>; 2]>);
 
@@ -101,9 +104,9 @@ impl SignatureVerificationAlgorithm for OfOriginals<'_> {
     }
 }
 
-/// The encoded id of a policy.
+/// The encoded OID of a policy.
 type Policy<'a> = &'a [u8];
-/// Stands for every policy.
+/// The OID that stands for every policy.
 const ANY: Policy<'static> = &[0x55, 0x1d, 0x20, 0];
 
 /// What a certificate says about policies.
@@ -113,14 +116,15 @@ struct Statement<'a> {
     policies: BTreeSet<Policy<'a>>,
     /// Policies of the issuer, and what the certificates below call them.
     mappings: Vec<(Policy<'a>, Policy<'a>)>,
-    /// After so many further certificates something holds: a policy is needed, policies can't be mapped, and `ANY` has no effect.
+    /// The number of further certificates after which a policy is required. The next two fields count in the same way
+    /// until policies can no longer be mapped, and until `ANY` has no effect.
     needs_policy: Option<usize>,
     stops_mapping: Option<usize>,
     stops_any: Option<usize>,
 }
 
 impl<'a> Statement<'a> {
-    /// `None` if it can't be parsed.
+    /// Reads what a certificate says about policies. Returns `None` if that cannot be parsed.
     fn of(certificate: &'a X509Certificate<'_>) -> Option<Statement<'a>> {
         let is_self_issued = certificate.subject().as_raw() == certificate.issuer().as_raw();
         let mut statement = Statement { is_self_issued, ..Statement::default() };
@@ -150,17 +154,17 @@ impl<'a> Statement<'a> {
 /// The policies that hold for a chain so far, each with the names that the next certificate may have for it.
 type Valid<'a> = BTreeMap<Policy<'a>, BTreeSet<Policy<'a>>>;
 
-/// The state after the first certificates of a chain. The numbers are those of [`Statement`].
+/// The state after the first certificates of a chain. The counters have the same meaning as in [`Statement`].
 struct Chain<'a> {
-    /// `None` after a certificate without policies.
+    /// The policies that still hold. `None` after a certificate without policies.
     valid: Option<Valid<'a>>,
     needs_policy: usize,
     stops_mapping: usize,
     stops_any: usize,
 }
 
-/// Whether a chain has the policies that its CAs demand. `chain`: from the certificate that the trusted CA issued to that of the
-/// other side.
+/// Whether a chain has the policies that its CAs demand. `chain` runs from the certificate that the trusted CA issued
+/// to the other side's own.
 pub fn are_satisfied(chain: &[X509Certificate<'_>]) -> bool {
     let never = chain.len() + 1;
     let valid = Some([(ANY, [ANY].into())].into());
@@ -198,7 +202,8 @@ impl<'a> Chain<'a> {
         self.valid = Some(valid);
     }
 
-    /// Renames policies for the next certificates. Returns false if the certificate does that in a way that is not allowed.
+    /// Renames policies for the next certificates. Returns false if the certificate does that in a way that is not
+    /// allowed.
     fn map(&mut self, certificate: &Statement<'a>) -> bool {
         let Some(valid) = &mut self.valid else { return true };
         if self.stops_mapping == 0 {

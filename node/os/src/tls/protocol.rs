@@ -1,4 +1,4 @@
-//! `--tls-min-version`, `--tls-max-version` and `--cipher-suites`.
+//! The flags `--tls-min-version`, `--tls-max-version` and `--cipher-suites`.
 use rustls::{
     CipherSuite, ProtocolVersion, SupportedCipherSuite, SupportedProtocolVersion,
     crypto::CryptoProvider,
@@ -28,7 +28,7 @@ const WEAK: [&str; 17] = [
     "TLS_FALLBACK_SCSV",
 ];
 
-/// What a member speaks. Empty lists mean everything.
+/// The TLS versions and cipher suites that a member accepts. An empty list allows all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Protocol {
     pub versions: Vec<ProtocolVersion>,
@@ -37,7 +37,7 @@ pub struct Protocol {
 }
 
 impl Protocol {
-    /// From the texts of the flags. Also returns the names of suites that are left out.
+    /// Parses the values of the three flags. Also returns the names of the suites that are left out.
     pub fn parse(min: &str, max: &str, suites: &str) -> Result<(Protocol, Vec<String>)> {
         let version = |text: &str, default| match text {
             "" => Ok(default),

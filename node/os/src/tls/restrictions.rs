@@ -16,7 +16,7 @@ use super::{
     stamp::{Stamp, stamp},
 };
 
-/// The flags. Empty lists allow every name.
+/// The flags that restrict certificates. An empty list allows every name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RestrictionFlags {
     pub common_names: Vec<String>,
@@ -46,7 +46,7 @@ impl Revoked {
     }
 
     fn read(file: &NamedFile) -> Result<(Stamp, Serials)> {
-        // Before the file is read, so that a change meanwhile is noticed.
+        // Take the stamp before reading the file, so that a change during the read is noticed.
         let stamp = stamp(&file.path);
         let bytes = pem::read(file)?;
         let list = CertificateRevocationListDer::from_pem_slice(&bytes).unwrap_or_else(|_| bytes.into());
@@ -56,7 +56,8 @@ impl Revoked {
         Ok((stamp, Arc::new(serials)))
     }
 
-    /// If the changed file cannot be read, every new connection is rejected. Otherwise a revoked certificate could be accepted.
+    /// The revoked serial numbers. If the file has changed and cannot be read, every new connection is rejected,
+    /// because a revoked certificate could otherwise be accepted.
     fn serials(&self) -> Result<Serials> {
         let mut current = self.current.lock();
         if current.0 != stamp(&self.file.path) {
@@ -73,7 +74,8 @@ impl Restrictions {
         Ok(Restrictions { common_names, hosts, revoked })
     }
 
-    /// `intermediates`: what the other side sent after its own certificate.
+    /// Fails if a restriction rejects the certificate. `intermediates` is what the other side sent after its own
+    /// certificate.
     pub fn check(
         &self,
         certificate: &CertificateDer<'_>,
@@ -113,7 +115,7 @@ impl Restrictions {
     }
 }
 
-/// As in Go, the last common name counts.
+/// The certificate's common name. If it has several, the last one counts, as in Go.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     Some(parsed.subject().iter_common_name().last()?.as_str().ok()?.to_owned())

@@ -1,5 +1,5 @@
 //! `--auto-tls` and `--peer-auto-tls`: certificates that a member signs itself. They encrypt connections, but do not
-//! prove which member is on the other side.
+//! prove which member is on the other side. etcd makes them with `SelfCert` in `client/pkg/transport/listener.go`.
 use std::{
     fs::{self, OpenOptions},
     io::{self, Write},
@@ -25,16 +25,16 @@ const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SelfSigned {
     pub flag: String,
-    /// Where the certificate and its key are. As in etcd, a directory in the data directory.
+    /// The directory with the certificate and its key. As in etcd, it is inside the data directory.
     pub dir: PathBuf,
-    /// Names and addresses.
+    /// The host names and addresses for the certificate.
     pub hosts: Vec<String>,
     pub years: u32,
 }
 
 impl SelfSigned {
-    /// Reads the certificate and the key. They are written anew if there are none, if the certificate has expired, or if they cannot be
-    /// used: those that etcd made have a kind of key that this member does not know.
+    /// Reads the certificate and the key. They are written anew if there are none, if the certificate has expired, or
+    /// if they cannot be used: those that etcd made have a kind of key that this member does not know.
     pub fn load(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<Identity>> {
         let file = |name: &str| NamedFile { flag: self.flag.clone(), path: self.dir.join(name) };
         let files = IdentityFiles { cert: file("cert.pem"), key: file("key.pem") };

@@ -1,9 +1,9 @@
-//! Verifies certificates as Go does. webpki does most of it, and differs in these rules:
+//! Verifies certificates as Go does. webpki does most of the work, and this module adds the rules in which Go differs:
 //!
-//! - A certificate in the file of trusted CAs is accepted itself.
+//! - A certificate that is itself in the file of trusted CAs is accepted.
 //! - A certificate in that file may issue others only if it is a CA, and until it expires.
-//! - A member or client may have a certificate of X.509 version 1, or one that is a CA. People make both with short `openssl` commands.
-//!   Here a trusted CA must have issued such a certificate directly.
+//! - A member or client may have a certificate of X.509 version 1, or one that is a CA. People make both with short
+//!   `openssl` commands. Here a trusted CA must have issued such a certificate directly.
 //! - Extensions about policies may be critical, see `policies.rs`.
 use std::{cell::Cell, sync::Arc};
 
@@ -38,7 +38,8 @@ use super::{
 
 type Result<T> = std::result::Result<T, Error>;
 
-/// Accepts the certificates in a file of trusted CAs, and those that these CAs have issued, apart from what the restrictions reject.
+/// Accepts the certificates in a file of trusted CAs, and those that these CAs have issued, apart from what the
+/// restrictions reject.
 #[derive(Debug)]
 pub struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
@@ -67,7 +68,7 @@ impl Verifier {
         Ok(Arc::new(Verifier { trusted, subjects, restrictions, provider: provider.clone() }))
     }
 
-    /// For the CAs of a machine. Those that cannot be used are left out.
+    /// A verifier for the CAs of a machine. CAs that cannot be used are left out.
     pub fn of_usable(
         mut trusted: Vec<CertificateDer<'static>>,
         provider: &Arc<CryptoProvider>,
@@ -98,7 +99,7 @@ impl Verifier {
         }
     }
 
-    /// `allows_use`: whether the extended key usage allows this use.
+    /// Verifies the other side's certificate. `allows_use` tells whether an extended key usage allows the intended use.
     fn verify(
         &self,
         certificate: &CertificateDer<'_>,
@@ -150,7 +151,7 @@ impl Verifier {
             let chain: Vec<_> = chain.chain([path.end_entity().der()]).collect();
             let parsed = chain.iter().map(parse).collect::<Result<Vec<_>>>();
             lacks.set(!parsed.is_ok_and(|parsed| policies::are_satisfied(&parsed)));
-            // webpki then looks for another chain.
+            // After this error webpki looks for another chain.
             if lacks.get() { Err(webpki::Error::UnknownIssuer) } else { Ok(()) }
         };
         let (roots, check) = (&authorities.roots, Some(&check_policies as _));
@@ -172,7 +173,7 @@ impl Verifier {
             && is_signature(&ca, algorithms, signed, signature)
     }
 
-    /// Checks that the other side has the key of its certificate. `by_webpki`: what webpki says to that.
+    /// Checks that the other side has the key of its certificate. `by_webpki` is webpki's result for the same check.
     fn verify_signature(
         &self,
         message: &[u8],
@@ -198,7 +199,8 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>>
     parsed.map(|(_, certificate)| certificate).map_err(|_| CertificateError::BadEncoding.into())
 }
 
-/// Whether a certificate may issue others, by section 4.2.1.9 of RFC 5280. Versions 1 and 2 have no field for this, so these may.
+/// Whether a certificate may issue others, by section 4.2.1.9 of RFC 5280. Versions 1 and 2 have no field for this, so
+/// such certificates may.
 fn may_issue(certificate: &X509Certificate<'_>) -> bool {
     let is_authority = match certificate.basic_constraints() {
         Ok(Some(constraints)) => constraints.value.ca,
@@ -213,7 +215,8 @@ fn lacks_policies() -> Error {
     rejected("a CA demands certificate policies, and the chain has none that hold".to_owned())
 }
 
-/// The other side learns the reason from an alert, which depends on the kind of error.
+/// Converts a webpki error as rustls does, because the kind of error decides which alert tells the other side the
+/// reason.
 fn as_rustls_does(error: webpki::Error) -> Error {
     use webpki::Error as Webpki;
     let error = match error {
@@ -230,7 +233,8 @@ fn as_rustls_does(error: webpki::Error) -> Error {
     error.into()
 }
 
-/// Whether webpki rejected a certificate because it is of version 1, or a CA. webpki stops there, so the caller must check the rest.
+/// Whether webpki rejected a certificate because it is of version 1, or a CA. webpki stops there, so the caller must
+/// check the rest.
 fn is_rejected_for_its_kind(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error else { return false };
     matches!(cause.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion | webpki::Error::CaUsedAsEndEntity))

@@ -74,7 +74,7 @@ async fn certificates_of_an_expired_ca_are_rejected() {
     }
 }
 
-/// It is in the file of trusted CAs, although it is no CA.
+/// The certificate is in the file of trusted CAs, although it is not a CA.
 #[tokio::test]
 async fn a_trusted_certificate_is_accepted_but_may_not_issue_others() {
     let ca = TestCa::new("ours");
@@ -111,7 +111,7 @@ async fn a_trusted_certificate_is_accepted_but_may_not_issue_others() {
     }
 }
 
-/// `openssl x509 -req` without `-extfile` has made the certificate.
+/// The certificate was made by `openssl x509 -req` without `-extfile`.
 #[tokio::test]
 async fn a_client_may_have_a_certificate_of_x509_version_1() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/tests/version-1");

@@ -23,7 +23,7 @@ use crate::tcp;
 mod certificates;
 mod policies;
 
-/// Only a test that hangs takes as long.
+/// Only a test that hangs takes this long.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A CA that signs any certificate.
@@ -95,7 +95,7 @@ async fn echo(tls: &Tls, role: ConnectionKind, bounds: Bounds) -> SocketAddr {
             let io = listener.accept().await.unwrap();
             tokio::spawn(async move {
                 let (mut read, mut write) = tokio::io::split(io);
-                let _ = tokio::io::copy(&mut read, &mut write).await; // ends with the connection
+                let _ = tokio::io::copy(&mut read, &mut write).await; // The copy ends with the connection.
             });
         }
     });
@@ -191,7 +191,7 @@ async fn only_peers_with_certificates_of_one_ca_connect() {
     };
     rejected(theirs.member("m1", &["127.0.0.1"]), "UnknownIssuer").await;
     rejected(TestCa::new("ours").member("m1", &["127.0.0.1"]), "BadSignature").await;
-    // It trusts our CA, but shows a certificate of another one.
+    // This peer trusts our CA, but presents a certificate of another one.
     let mut foreign = member.clone();
     foreign.peer.identity = Some(theirs.issue("m2", &["127.0.0.1"]));
     rejected(foreign, "UnknownCA").await;
@@ -200,11 +200,11 @@ async fn only_peers_with_certificates_of_one_ca_connect() {
     rejected(anonymous.clone(), "CertificateRequired").await;
     anonymous.peer.trusted_ca = None;
     rejected(anonymous, "--peer-trusted-ca-file").await;
-    // Its certificate has another address. The server checks that only after the handshake.
+    // This peer's certificate has another address. The server checks that only after the handshake.
     rejected(ours.member("far", &["10.0.0.9"]), "").await;
     connect(load(&member), &address).await.unwrap();
 
-    // A server whose certificate does not have the host of its URL.
+    // This server's certificate does not have the host of its URL.
     let far = load(&ours.member("far", &["10.0.0.9"]));
     let port = echo(&far, ConnectionKind::Peer, NO_LIMITS).await.port();
     let error = connect(load(&member), &format!("127.0.0.1:{port}")).await.unwrap_err().to_string();

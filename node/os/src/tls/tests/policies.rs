@@ -8,7 +8,7 @@ use rustls::{
 
 use super::*;
 
-/// The ends of the extensions' ids.
+/// The last numbers of the extensions' OIDs.
 const POLICIES: u64 = 32;
 const CONSTRAINTS: u64 = 36;
 const INHIBIT_ANY: u64 = 54;
@@ -16,7 +16,7 @@ const ISSUERS_OTHER_NAMES: u64 = 18;
 /// The policy 1.2.3.1.
 const OURS: &[u8] = &[0x30, 7, 0x30, 5, 6, 3, 0x2a, 3, 1];
 const ANY: &[u8] = &[0x30, 8, 0x30, 6, 6, 4, 0x55, 0x1d, 0x20, 0];
-/// From here on every certificate needs a policy.
+/// A constraint that requires a policy in every certificate from here on.
 const NEEDS_POLICY: &[u8] = &[0x30, 3, 0x80, 1, 0];
 const AT_ONCE: &[u8] = &[2, 1, 0];
 
@@ -83,7 +83,7 @@ async fn critical_extensions_are_accepted_if_go_accepts_them() {
     check(&[], &[], unknown, Some("UnhandledCriticalExtension")).await;
 }
 
-/// Only the mark is changed for webpki. A certificate with any other change has no valid signature.
+/// Only the critical mark may be changed for webpki. A certificate with any other change has no valid signature.
 #[test]
 fn a_changed_certificate_with_policies_is_rejected() {
     let (ca, flags) = member(&[], &[], &[(POLICIES, OURS)]);
