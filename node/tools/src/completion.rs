@@ -1,4 +1,4 @@
-//! Completion in shells. A short script asks the program itself, in the way in which the scripts of etcd's tools do.
+//! Shell completion. A short script asks the program itself, as the scripts of etcd's tools do.
 use std::ffi::OsString;
 
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
     output::{print, say},
 };
 
-/// `TOOL` stands for the name of the tool.
+/// The script for each shell. `TOOL` stands for the name of the tool.
 const SCRIPTS: [(&str, &str); 4] = [
     (
         "bash",

@@ -1,4 +1,4 @@
-//! `--discovery-srv`: finds members in SRV records of the DNS.
+//! `--discovery-srv`: finds members in SRV records of the DNS. etcd does this in `client/pkg/srv/srv.go`.
 use std::{
     fs, io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
@@ -17,19 +17,20 @@ use crate::error::describe;
 /// What to do if no record is found.
 pub const ADVICE: &str = "--discovery-srv needs the whole name of a domain with such SRV records";
 
-/// Time that one name server has.
+/// The timeout for one name server.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Service {
-    /// The lowest comes first.
+    /// The record's priority. The lowest is tried first.
     pub priority: u16,
-    /// With the scheme that the name of the record stands for.
+    /// The URL, with the scheme that the record's name stands for.
     pub url: String,
 }
 
-/// Asks the name servers of this machine for the records of `_NAME-ssl-SUFFIX._tcp.DOMAIN`, and for those without `-ssl`.
+/// Asks the name servers of this machine for the records of `_NAME-ssl-SUFFIX._tcp.DOMAIN`, and for those without
+/// `-ssl`.
 pub async fn services(name: &str, suffix: &str, domain: &str, allows_http: bool) -> Result<Vec<Service>, String> {
     let settings = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let servers = settings.lines().filter_map(|line| line.strip_prefix("nameserver")?.trim().parse::<IpAddr>().ok());
@@ -37,7 +38,7 @@ pub async fn services(name: &str, suffix: &str, domain: &str, allows_http: bool)
     services_from(&servers, name, suffix, domain, allows_http).await
 }
 
-/// Those with https come first.
+/// Looks up the records at these name servers. Records for https come first.
 async fn services_from(
     servers: &[SocketAddr],
     name: &str,
@@ -120,7 +121,8 @@ mod tests {
 
     use super::*;
 
-    /// Knows two members, for the service with TLS if `is_tcp`, and else for the one without.
+    /// Answers as a name server that knows two members: for the service with TLS if `is_tcp`, and otherwise for the one
+    /// without.
     fn reply(query: &[u8], is_tcp: bool) -> Vec<u8> {
         let mut packet = Packet::parse(query).unwrap().into_reply();
         let name = packet.questions[0].qname.clone();

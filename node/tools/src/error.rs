@@ -1,4 +1,5 @@
-//! Why a command failed. Scripts read the last line and the exit code, so both are etcd's. A line before it says what to do.
+//! Why a command failed. Scripts read the last line and the exit code, so both are etcd's. A line before it says what
+//! to do.
 use std::{
     fmt::Display,
     io::{self, Write},
@@ -10,9 +11,9 @@ pub type Result<T> = std::result::Result<T, Error>;
 
 pub const FAILED: u8 = 1;
 pub const NO_CONNECTION: u8 = 2;
-/// Of standard input.
+/// The exit code for invalid standard input.
 pub const BAD_INPUT: u8 = 3;
-/// Of a flag.
+/// The exit code for an invalid value of a flag.
 pub const BAD_VALUE: u8 = 4;
 pub const INTERRUPTED: u8 = 5;
 pub const BAD_ARGUMENTS: u8 = 128;
@@ -20,7 +21,7 @@ pub const BAD_ARGUMENTS: u8 = 128;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     pub code: u8,
-    /// Empty if the command has already reported the failure.
+    /// The message. It is empty if the command has already reported the failure.
     pub text: String,
     pub advice: Option<String>,
 }
@@ -38,7 +39,7 @@ impl Error {
         Error::new(BAD_ARGUMENTS, text)
     }
 
-    /// `action` is what failed, such as "open".
+    /// The error of an operation on a file. `action` is what failed, such as "open".
     pub fn file(action: &str, path: &Path, error: &io::Error) -> Error {
         Error::failed(format!("{action} {}: {}", path.display(), describe(error)))
     }
@@ -51,7 +52,7 @@ impl Error {
         Error { code, ..self }
     }
 
-    /// Puts the text in brackets behind what has failed.
+    /// Rewrites the message as `what (message)`.
     pub fn within(self, what: &str) -> Error {
         Error { text: format!("{what} ({})", self.text), ..self }
     }

@@ -9,7 +9,7 @@ use std::{
 
 use crate::error::{Error, Result};
 
-/// A job has locked its part after this time.
+/// A job is certain to have locked its part file this long after creating it.
 const LOCK_TIME: Duration = Duration::from_secs(10);
 
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -24,26 +24,26 @@ pub fn create(path: &Path) -> Result<File> {
     file.map_err(|error| Error::file("open", path, &error))
 }
 
-/// The same, in place of one that a crash has left.
+/// Like [`create`], but replaces a file that a crash has left.
 pub fn create_temporary(path: &Path) -> Result<File> {
-    // If there is one and it stays, the next step says so.
+    // If there is such a file and it cannot be removed, the next step reports that.
     let _ = fs::remove_file(path);
     create(path)
 }
 
-/// A file that is being written, as `NAME.PID.part`, because two jobs may write the same name at once. It is removed with this, unless it
-/// was renamed.
+/// A file that is being written. It is named `NAME.PID.part`, because two jobs may write the same name at once. It is
+/// removed when this is dropped, unless it was renamed.
 pub struct Part {
-    /// It is locked, which tells it from a part that a killed job has left.
+    /// The open file. Its lock distinguishes it from a part that a killed job has left.
     pub file: File,
     pub path: PathBuf,
 }
 
 impl Part {
-    /// Removes the parts of this name that killed jobs have left.
+    /// Creates the part file for `whole`, and removes the parts of that name that killed jobs have left.
     pub fn create(whole: &Path) -> Result<Part> {
         remove_left_parts(whole);
-        // Jobs in containers may all have the same id.
+        // Count on from the process id, because jobs in containers may all have the same one.
         let mut paths = (std::process::id()..).map(|number| with_suffix(whole, &format!(".{number}.part")));
         let path = paths.find(|path| !path.exists()).expect("a directory has not all numbers");
         let file = create(&path)?;
@@ -55,10 +55,10 @@ impl Part {
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // Another job may have taken the name after it was renamed.
+        // Compare inodes, because another job may have taken the name after this file was renamed.
         let id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
         if fs::metadata(&self.path).map(id).ok() == self.file.metadata().map(id).ok() {
-            let _ = fs::remove_file(&self.path); // the next job does it otherwise
+            let _ = fs::remove_file(&self.path); // If this fails, the next job removes the file.
         }
     }
 }
@@ -78,18 +78,18 @@ fn remove_left_parts(whole: &Path) {
             && entry.metadata().is_ok_and(|metadata| metadata.is_file() && is_begun(metadata))
             && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
         {
-            let _ = fs::remove_file(entry.path()); // it may belong to another user
+            let _ = fs::remove_file(entry.path()); // This may fail, because the file may belong to another user.
         }
     }
 }
 
-/// The content is durable when this returns.
+/// Writes a new file, whose content is durable when this returns.
 pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
     let mut file = create(path)?;
     file.write_all(bytes).and_then(|()| file.sync_all()).map_err(|error| Error::file("write", path, &error))
 }
 
-/// Creates the directories above it too. Returns the topmost one that it has created.
+/// Creates a directory and its missing parents. Returns the topmost one that it created.
 pub fn create_directory(path: &Path) -> Result<Option<PathBuf>> {
     let missing: Vec<_> = path.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| Error::file("mkdir", path, &error))?;
@@ -97,7 +97,7 @@ pub fn create_directory(path: &Path) -> Result<Option<PathBuf>> {
     Ok(missing.last().map(PathBuf::from))
 }
 
-/// The new name is durable when this returns.
+/// Renames a file. The new name is durable when this returns.
 pub fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to).map_err(|error| Error::file(&format!("rename {} to", from.display()), to, &error))?;
     sync_parent(to)

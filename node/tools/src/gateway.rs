@@ -1,4 +1,5 @@
-//! `detcd gateway start`: forwards TCP connections to the members, so that clients need only one address.
+//! `detcd gateway start`: forwards TCP connections to the members, so that clients need only one address. etcd's
+//! gateway is `server/proxy/tcpproxy/userspace.go`.
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use detcd_os::{
@@ -24,7 +25,7 @@ use crate::{
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// After a connection could not be accepted, as when there are too many open files.
+/// The pause after `accept` fails, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub static GATEWAY: Command = group(
@@ -51,11 +52,11 @@ pub static GATEWAY: Command = group(
 );
 
 struct Endpoint {
-    /// The lowest comes first.
+    /// The endpoint's priority. The lowest is tried first.
     priority: u16,
     address: String,
     failed_at: Option<Instant>,
-    /// The number of the last connection that has tried it.
+    /// The number of the last connection that tried this endpoint.
     turn: u64,
 }
 
@@ -74,7 +75,7 @@ async fn start(args: &Args) -> Result<()> {
     let own = resolve(&listen).await.map_err(failed)?;
     let endpoints = endpoints(args, own).await?;
     let listener = tcp::listen(own).map_err(failed)?;
-    // The limit that the process has may do.
+    // If this fails, the current limit may still be enough.
     let _ = process_stats::raise_files_max();
     let addresses = Vec::from_iter(endpoints.iter().map(|endpoint| &endpoint.address));
     tracing::info!(endpoints = ?addresses, "ready to proxy client requests");
@@ -100,7 +101,7 @@ async fn start(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// As for a member, IPv4 comes first.
+/// Resolves an address. As for a member, IPv4 is preferred.
 async fn resolve(address: &str) -> io::Result<SocketAddr> {
     lookup_host(address).await?.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| io::ErrorKind::NotFound.into())
 }
@@ -165,7 +166,7 @@ async fn in_time<T>(connecting: impl Future<Output = io::Result<T>>) -> io::Resu
 }
 
 impl Gateway {
-    /// Tries each member once.
+    /// Forwards a client's connection, trying each member at most once.
     async fn forward(self: Arc<Self>, mut client: TcpStream, number: u64) {
         let mut tried = Vec::new();
         while let Some((at, address)) = self.choose(&tried, number) {
@@ -181,7 +182,8 @@ impl Gateway {
         tracing::warn!("no endpoint is left, so a client's connection is closed");
     }
 
-    /// Members that have failed come last, and of equal ones that which has waited longest comes first.
+    /// Chooses the next member to try. Members that have failed come last. Among equal ones, the least recently tried
+    /// comes first.
     fn choose(&self, tried: &[usize], number: u64) -> Option<(usize, String)> {
         let mut endpoints = self.endpoints.lock();
         let has_failed = |endpoint: &Endpoint| endpoint.failed_at.is_some_and(|at| at.elapsed() < self.retry_delay);

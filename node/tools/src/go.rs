@@ -16,7 +16,7 @@ const ESCAPES: [(char, char); 9] = [
     ('"', '"'),
 ];
 
-/// As `%q`.
+/// Quotes bytes as Go's `%q` does.
 pub fn quote(bytes: &[u8]) -> String {
     let mut quoted = String::from('"');
     for chunk in bytes.utf8_chunks() {
@@ -83,7 +83,7 @@ fn unescape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     Some(&text[digits.end..])
 }
 
-/// With the radix 0, the beginning of the text decides, as for flags.
+/// Parses an integer. With radix 0, the prefix of the text decides the base, as it does for flags.
 pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
     let parsed = match radix {
         0 => parse_integer(text).ok_or(IntErrorKind::InvalidDigit),
@@ -93,7 +93,7 @@ pub fn parse_int(text: &str, radix: u32) -> Result<i64, String> {
     number.map_err(|kind| not_a_number("ParseInt", text, &kind))
 }
 
-/// Reads a list as the flags of etcd's tools do: as a line of CSV, whose fields may stand in quotes.
+/// Reads a list as the flags of etcd's tools do: as a line of CSV, whose fields may be quoted.
 pub fn parse_list(text: &str) -> Vec<String> {
     let mut fields = Vec::new();
     let mut field = String::new();
@@ -103,7 +103,7 @@ pub fn parse_list(text: &str) -> Vec<String> {
         match char {
             '"' if is_quoted && chars.next_if_eq(&'"').is_some() => field.push('"'),
             '"' if is_quoted || field.trim().is_empty() => is_quoted = !is_quoted,
-            // No URL has a comma, so a whole list may stand in quotes, too.
+            // Split even inside quotes. No URL has a comma, so a whole list may be quoted too.
             ',' => fields.push(std::mem::take(&mut field)),
             _ => field.push(char),
         }
@@ -125,7 +125,7 @@ fn not_a_number(function: &str, text: &str, kind: &IntErrorKind) -> String {
     format!("strconv.{function}: parsing {text:?}: {why}")
 }
 
-/// Such as `1.5ms` or `2m3.25s`.
+/// Formats a duration as Go does, such as `1.5ms` or `2m3.25s`.
 pub fn duration(time: Duration) -> String {
     let nanos = time.as_nanos();
     let decimal = |nanos: u128, digits: usize| {
@@ -144,7 +144,7 @@ pub fn duration(time: Duration) -> String {
     }
 }
 
-/// Such as `25 kB` or `2.1 GB`.
+/// Formats a size, such as `25 kB` or `2.1 GB`.
 pub fn size(bytes: u64) -> String {
     if bytes < 10 {
         return format!("{bytes} B");

@@ -1,4 +1,4 @@
-//! The JSON of `--write-out=json`. Unlike that of the gateway, it has numbers without quotes, and enums as numbers.
+//! The JSON of `--write-out=json`. Unlike the gateway's JSON, it has numbers without quotes, and enums as numbers.
 use std::sync::LazyLock;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -9,7 +9,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, Value};
 static TYPES: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("it is generated"));
 
-/// `name` is that of its type in the `.proto` files. Fields that have their default value are left out.
+/// Encodes a message, whose type has this `name` in the `.proto` files. Fields with their default value are left out.
 pub fn message(name: &str, message: &impl Message) -> String {
     encoded(name, &message.encode_to_vec())
 }
@@ -58,18 +58,18 @@ pub fn list(items: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", items.into_iter().collect::<Vec<_>>().join(","))
 }
 
-/// For lists that are `nil` in Go while they are empty.
+/// Encodes a list, or `null` if it is empty. That matches lists that are `nil` in Go while they are empty.
 pub fn list_or_null(items: impl IntoIterator<Item = String>) -> String {
     Some(list(items)).filter(|list| list != "[]").unwrap_or_else(|| "null".into())
 }
 
-/// The values are JSON already.
+/// Encodes an object. The values must already be JSON.
 pub fn object(members: &[(&str, String)]) -> String {
     let members: Vec<_> = members.iter().map(|(name, value)| format!("\"{name}\":{value}")).collect();
     format!("{{{}}}", members.join(","))
 }
 
-/// One object with the members of both.
+/// Merges two JSON objects into one with the members of both.
 pub fn merge(first: &str, second: &str) -> String {
     match first {
         "{}" => second.to_owned(),

@@ -1,6 +1,7 @@
 //! etcd's client `etcdctl` and its tool for files `etcdutl`, with the same commands, flags, output and exit codes.
 //!
-//! The program is one of them if its file has that name, or if its first argument is `ctl` or `util`. `detcd gateway` is here, too.
+//! The program is one of them if its file has that name, or if its first argument is `ctl` or `util`. `detcd gateway`
+//! is here, too.
 mod command;
 mod completion;
 mod ctl;
@@ -24,7 +25,7 @@ use self::{
     error::{BAD_ARGUMENTS, Error, Result},
 };
 
-/// Runs the tool that this command line names. `None` if it is that of a server.
+/// Runs the tool that this command line names. Returns `None` if the command line is for a server.
 pub fn run(line: &[OsString]) -> Option<ExitCode> {
     let (tool, program, words) = choose(line)?;
     Some(match execute(tool, program, words) {

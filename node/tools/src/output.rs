@@ -1,4 +1,5 @@
-//! Prints an answer in the format of `--write-out`.
+//! Prints an answer in the format of `--write-out`. etcd's formats are in `etcdctl/ctlv3/command/printer.go` and the
+//! files beside it.
 //!
 //! A command describes its answer in each format that it has. Only the chosen one is computed.
 use std::{
@@ -46,7 +47,7 @@ pub struct Printer {
 #[must_use]
 pub struct Answer {
     printer: Printer,
-    /// `None` as long as the answer lacks the chosen format.
+    /// The output. `None` as long as the answer has not been described in the chosen format.
     text: Option<Text>,
 }
 
@@ -80,7 +81,7 @@ impl Answer {
         self.form(Format::Simple, write)
     }
 
-    /// A simple form of one line.
+    /// Describes the simple format as one line.
     pub fn line(self, line: impl Display) -> Answer {
         self.simple(|text| text.line(line))
     }
@@ -97,7 +98,7 @@ impl Answer {
         self.form(Format::Protobuf, |text| text.bytes = message.encode_to_vec())
     }
 
-    /// A table, and as the simple form its rows with commas.
+    /// Describes the answer as a table, and in the simple format as comma-separated rows.
     pub fn rows(self, titles: &[&str], rows: &[Vec<String>]) -> Answer {
         let answer = self.simple(|text| rows.iter().for_each(|row| text.line(row.join(", "))));
         answer.form(Format::Table, |text| text.bytes = table::draw(titles, rows).into())
@@ -145,7 +146,8 @@ impl Text {
 pub fn print(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        // The reader has what it wants, as `head` does. A shell reports this code for a process that SIGPIPE has ended.
+        // The reader has closed the pipe, as `head` does once it has enough. Exit with the code that a shell reports
+        // for a process that SIGPIPE has ended.
         io::ErrorKind::BrokenPipe => Error::new(128 + libc::SIGPIPE as u8, ""),
         _ => Error::failed(format!("write standard output: {}", describe(&error))),
     })

@@ -1,9 +1,9 @@
-//! Shows how far long work is, if standard error is a terminal.
+//! Shows the progress of long work, if standard error is a terminal.
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// Shorter work shows nothing.
+/// Work that takes less time than this shows no progress.
 const QUIET: Duration = Duration::from_millis(500);
 
 pub struct Progress {

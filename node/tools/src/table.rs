@@ -1,6 +1,6 @@
 //! Draws the tables of `--write-out=table`.
 
-/// A longer text is broken between its words.
+/// A text that is wider than this is wrapped between words.
 const COLUMN_WIDTH: usize = 30;
 /// The cost of a line that is too long.
 const TOO_LONG: usize = 100_000;
@@ -33,12 +33,13 @@ fn width(text: &str) -> usize {
     text.chars().count()
 }
 
-/// Breaks a text so that the squares of the spaces at the ends of its lines have the least sum.
+/// Wraps a text so as to minimise the sum of the squares of the unused space at the ends of its lines.
 fn wrap(text: &str) -> Vec<String> {
     let words: Vec<_> = text.split([' ', '\n']).collect();
     let limit = words.iter().map(|word| width(word)).fold(COLUMN_WIDTH, usize::max);
     let length = |from: usize, to: usize| words[from..to].iter().map(|word| width(word) + 1).sum::<usize>() - 1;
-    // For a line that begins with this word: the cost of it and all later lines, and the word that begins the next one.
+    // For each word, the best layout of a line that begins with it: the cost of that line and all later ones, and the
+    // word that begins the next line.
     let mut best = vec![(0, words.len()); words.len()];
     for from in (0..words.len()).rev().filter(|from| length(*from, words.len()) > limit) {
         let cost = |to: usize| {

@@ -1,7 +1,7 @@
 //! Reads a command line as etcd's tools do.
 //!
-//! - Flags may stand anywhere, also before the command that they belong to. After `--` there are only arguments.
-//! - A command may be shortened to a beginning that no other has.
+//! - Flags may appear anywhere, even before the command that they belong to. After `--` there are only arguments.
+//! - A command may be shortened to any prefix that is unique.
 //! - Arguments are bytes, because keys and values need not be UTF-8.
 use std::{
     ffi::{OsStr, OsString},
@@ -19,7 +19,7 @@ use crate::{
     go,
 };
 
-/// Variables that are no flags.
+/// The environment variables that do not stand for a flag.
 const OTHER_VARIABLES: [&str; 3] = ["API", "WATCH_KEY", "WATCH_RANGE_END"];
 
 #[derive(Debug, Clone)]
@@ -30,10 +30,10 @@ pub struct Args {
     pub path: Vec<&'static Command>,
     /// The arguments of the command.
     pub words: Vec<Bytes>,
-    /// How many of them stood before `--`.
+    /// How many of the arguments came before `--`.
     pub dashes: Option<usize>,
     pub wants_help: bool,
-    /// Each is valid for its kind.
+    /// The flags that were given, with their values. Each value is valid for its flag's kind.
     values: Vec<(&'static str, OsString)>,
 }
 
@@ -57,7 +57,8 @@ impl Args {
         Ok(args)
     }
 
-    /// Returns the command without flags and arguments, and the words that have these.
+    /// Finds the command on the command line. Returns it without flags and arguments, and the remaining words, which
+    /// hold those.
     pub fn find_command<'a>(
         tool: &'static Command,
         program: &'static str,
@@ -74,7 +75,7 @@ impl Args {
                 let is_command = |next: &[u8]| commands.iter().any(|command| command.name.as_bytes() == next);
                 rest.extend(line.next_if(|next| match args.flag_without_value(word) {
                     Some(flag) => flag.kind != Kind::Switch,
-                    // It may be a flag of a command that is still to come.
+                    // This may be a flag of a command that comes later on the line.
                     None => word.starts_with(b"--") && !word.contains(&b'=') && !is_command(next),
                 }));
             } else if let Some(command) = named(commands, word) {
@@ -92,12 +93,12 @@ impl Args {
         self.path.last().expect("the path begins with the tool")
     }
 
-    /// Such as `etcdctl member add`.
+    /// The full name of the command, such as `etcdctl member add`.
     pub fn name(&self) -> String {
         self.path[1..].iter().fold(self.program.to_owned(), |name, command| format!("{name} {}", command.name))
     }
 
-    /// The command's own flags come first.
+    /// All flags that apply to the command, its own first.
     pub fn flags(&self) -> impl Iterator<Item = &'static Flag> {
         self.path.iter().rev().flat_map(|command| command.flags)
     }
@@ -167,8 +168,8 @@ impl Args {
         Ok(())
     }
 
-    /// A variable such as `ETCDCTL_DIAL_TIMEOUT` stands for a flag of a group. It is an error to give both, because one of them may
-    /// name another cluster.
+    /// Reads flags from the environment. A variable such as `ETCDCTL_DIAL_TIMEOUT` stands for a flag of a group. Giving
+    /// both is an error, because one of them may name another cluster.
     pub fn read_variables(
         &mut self,
         prefix: &str,
@@ -213,7 +214,7 @@ impl Args {
         Bytes::copy_from_slice(self.value(name).as_bytes())
     }
 
-    /// `None` if the value is empty.
+    /// A flag's value as a path, or `None` if it is empty.
     pub fn file(&self, name: &str) -> Option<PathBuf> {
         Some(self.value(name)).filter(|value| !value.is_empty()).map(PathBuf::from)
     }
@@ -236,7 +237,7 @@ impl Args {
         go::parse_list(&all)
     }
 
-    /// The arguments, if there are exactly so many and all are text. `wrong` is the error for another number.
+    /// The arguments, if there are exactly `N` and all are text. `wrong` is the error for any other number.
     pub fn texts<const N: usize>(&self, wrong: &str) -> Result<[String; N]> {
         let texts = self.words.iter().map(|word| utf8(word)).collect::<Result<Vec<_>>>()?;
         texts.try_into().map_err(|_| Error::bad_arguments(wrong))

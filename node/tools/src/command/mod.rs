@@ -1,6 +1,6 @@
 //! Describes commands and their flags, once for the parser, for `--help` and for completion.
 //!
-//! May use `error` and `go`.
+//! This module may use `error` and `go`.
 mod arguments;
 
 pub use self::arguments::{Args, utf8};
@@ -9,11 +9,11 @@ use crate::error::Result;
 #[derive(Debug)]
 pub struct Command {
     pub name: &'static str,
-    /// As the help shows them.
+    /// The arguments as the help shows them.
     pub arguments: &'static str,
-    /// The first line is a summary.
+    /// The help text, whose first line is a summary.
     pub about: &'static str,
-    /// Those of a group hold for all commands in it.
+    /// The flags. The flags of a group apply to all commands in it.
     pub flags: &'static [Flag],
     pub action: Action,
 }
@@ -31,19 +31,19 @@ pub struct Flag {
     pub kind: Kind,
     pub default: &'static str,
     pub help: &'static str,
-    /// What a shell offers. The command checks the value itself.
+    /// The values that shell completion offers. The command checks the value itself.
     pub choices: &'static [&'static str],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// May stand without a value, meaning true.
+    /// A boolean flag. Without a value it means true.
     Switch,
     Text,
-    /// Texts with commas between them. The flag may be repeated.
+    /// A comma-separated list of texts. The flag may be repeated.
     List,
     Number,
-    /// As Go writes it, such as `1m30s`.
+    /// A duration in Go's syntax, such as `1m30s`.
     Duration,
 }
 

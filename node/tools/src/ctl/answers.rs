@@ -12,7 +12,7 @@ pub fn of(printer: Printer, response: &impl Response) -> Answer {
     printer.answer().json(|| to_json(response)).protobuf(response)
 }
 
-/// The same, and its fields are the header and what `fields` adds.
+/// Like [`of`], and with the `fields` format too: the header, and then what `fields` adds.
 pub fn with_fields(printer: Printer, response: &impl Response, fields: impl FnOnce(&mut Text)) -> Answer {
     of(printer, response).fields(|text| {
         header(text, response.header());
@@ -37,7 +37,7 @@ pub fn header(text: &mut Text, header: ResponseHeader) {
     text.field("RaftTerm", header.raft_term);
 }
 
-/// Of a member or a cluster.
+/// Writes the id of a member or a cluster as a field.
 pub fn id(text: &mut Text, name: &str, id: u64) {
     text.field(name, if text.hex { format!("{id:x}") } else { id.to_string() });
 }
@@ -55,7 +55,7 @@ pub fn key_and_value(text: &mut Text, kv: &KeyValue) {
     text.data(&kv.value);
 }
 
-/// `prefix` begins each name.
+/// Writes the fields of a key. Each field's name begins with `prefix`.
 pub fn key_fields(text: &mut Text, prefix: &str, kv: &KeyValue) {
     text.quoted(&format!("{prefix}Key"), &kv.key);
     text.field(&format!("{prefix}CreateRevision"), kv.create_revision);

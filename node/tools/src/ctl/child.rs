@@ -14,13 +14,13 @@ use crate::{
     go,
 };
 
-/// `words` is not empty. The error has the command's exit code.
+/// Runs a command and waits for it. `words` must not be empty. An error carries the command's exit code.
 pub async fn run(words: &[Bytes], variables: &[(&str, Bytes)]) -> Result<()> {
     let mut command = Command::new(OsStr::from_bytes(&words[0]));
     command.args(words[1..].iter().map(|word| OsStr::from_bytes(word))).stdin(Stdio::null());
     command.envs(variables.iter().map(|(name, value)| (name, OsStr::from_bytes(value))));
     memory::restore_huge_pages();
-    // Meanwhile this thread renews leases and answers pings.
+    // Wait on another thread, so that this one keeps renewing leases and answering pings.
     let status = tokio::task::spawn_blocking(move || command.status()).await.expect("waiting does not panic");
     let status = status.map_err(|error| match error.kind() {
         io::ErrorKind::NotFound if !words[0].contains(&b'/') => {

@@ -1,6 +1,7 @@
-//! Calls a cluster: finds a member that answers, logs in, and repeats what is safe to repeat until the time is over.
+//! Calls a cluster: finds a member that answers, logs in, and retries what is safe to retry until the timeout. etcd's
+//! client does this in `client/v3/retry_interceptor.go`.
 //!
-//! A request that is not safe to repeat (`calls.rs`) is sent again only if a member has refused it.
+//! A request that is not safe to retry (`calls.rs`) is sent again only if a member has refused it.
 use std::{
     cell::{Cell, RefCell},
     io::ErrorKind,
@@ -33,7 +34,7 @@ use crate::{
     output::Printer,
 };
 
-/// How often members may refuse a call, as in etcd.
+/// The most attempts at a call that members refuse, as in etcd.
 const ATTEMPTS_MAX: usize = 100;
 pub const PAUSE: Duration = Duration::from_millis(25);
 /// The pause between attempts to connect doubles up to this time.
@@ -49,7 +50,7 @@ pub struct Client {
     token: RefCell<Option<AsciiMetadataValue>>,
 }
 
-/// The beginning of a call.
+/// What is needed to start a call.
 pub struct Opening {
     pub path: &'static str,
     pub message: Bytes,
@@ -73,7 +74,7 @@ impl Opening {
     }
 }
 
-/// The options of the flags, with the endpoints of the DNS if a flag asks for these.
+/// The options from the flags. With `--discovery-srv`, the endpoints come from DNS.
 pub async fn discover(args: &Args) -> Result<Options> {
     let mut options = Options::new(args)?;
     let domain = args.text("discovery-srv");
@@ -91,7 +92,7 @@ pub async fn discover(args: &Args) -> Result<Options> {
     Ok(options)
 }
 
-/// What most commands begin with.
+/// Makes the client and the printer, which most commands begin with.
 pub async fn connect(args: &Args) -> Result<(Client, Printer)> {
     let printer = Printer::new(args)?;
     Ok((Client::new(discover(args).await?).await?, printer))
@@ -102,7 +103,7 @@ pub fn decode<M: Message + Default>(bytes: Bytes) -> Result<M> {
 }
 
 impl Client {
-    /// Connects only if there is a password to log in with.
+    /// Creates a client. It connects right away only if there is a password to log in with.
     pub async fn new(options: Options) -> Result<Client> {
         let failures = Mutex::new(vec![None; options.endpoints.len()]);
         let client = Client { options, failures, connection: None.into(), current: 0.into(), token: None.into() };
@@ -142,7 +143,8 @@ impl Client {
         decode(self.exchange(&Opening::new(C::PATH, request, C::RETRY), deadline).await?)
     }
 
-    /// Returns all answers in a row. To protobuf that is one message with the content of all.
+    /// Makes a call and returns all its answers concatenated. Protobuf decodes that as one message with the content of
+    /// all.
     pub async fn exchange(&self, opening: &Opening, deadline: Instant) -> Result<Bytes> {
         let Opened { first, mut rest, .. } = self.open(opening, deadline).await?;
         let mut later = Vec::new();
@@ -169,7 +171,8 @@ impl Client {
             matches!(self.options.login, Login::Password { .. }) && opening.path != AuthenticateRequest::PATH;
         let endpoints = self.options.endpoints.len();
         for attempt in 1.. {
-            // A member without a leader then refuses at once. If all do, one of them gets the call nevertheless.
+            // With this set, a member without a leader refuses at once. If all members refuse, one of them gets the
+            // call anyway.
             let prefers_leader = endpoints > 1 && attempt <= endpoints;
             let connection =
                 timeout_at(deadline, self.connection()).await.map_err(|_| self.timed_out(opening, false))?;
@@ -273,19 +276,19 @@ impl Client {
         })
     }
 
-    /// The next call opens a new connection.
+    /// Drops the connection, so that the next call opens a new one.
     pub fn disconnect(&self) {
         self.connection.take();
     }
 
-    /// The next call tries another member first.
+    /// Gives up on the current member, so that the next call tries another one first.
     pub fn leave(&self, why: &str) {
         self.failures.lock()[self.current.get()] = Some(why.to_owned());
         self.disconnect();
         self.current.set((self.current.get() + 1) % self.options.endpoints.len());
     }
 
-    /// `is_sent`: whether a member has the request.
+    /// The error for a call that timed out. `is_sent` says whether a member has received the request.
     fn timed_out(&self, opening: &Opening, is_sent: bool) -> Error {
         let advice = if is_sent {
             let endpoint = &self.options.endpoints[self.current.get()];

@@ -17,7 +17,8 @@ impl Lines {
         Lines(BufReader::new(io::stdin()))
     }
 
-    /// The next line, without spaces at its ends. As in etcd, input that ends too early is an error, so that half a transaction does nothing.
+    /// The next line, without spaces at its ends. As in etcd, input that ends too early is an error, so that half a
+    /// transaction does nothing.
     pub fn read(&mut self) -> Result<Vec<u8>> {
         let mut line = Vec::new();
         self.0.read_until(b'\n', &mut line).map_err(|error| Error::new(BAD_INPUT, describe(&error)))?;
@@ -33,7 +34,7 @@ impl Lines {
     }
 }
 
-/// A word that begins with a double quote has Go's escapes. One that begins with a single quote has none.
+/// Splits a line into words. A word in double quotes may have Go's escapes, and one in single quotes has none.
 pub fn words(line: &[u8]) -> Result<Vec<OsString>> {
     let mut words = Vec::new();
     let mut rest = line.trim_ascii_start();

@@ -1,6 +1,7 @@
 //! `etcdctl`: the list of its commands. Each runs on one thread.
 //!
-//! May use `command`, `completion`, `dns`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and `utl`.
+//! This module may use `command`, `completion`, `dns`, `error`, `files`, `go`, `help`, `json`, `output`, `progress` and
+//! `utl`.
 mod answers;
 mod calls;
 mod child;

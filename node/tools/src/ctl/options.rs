@@ -1,4 +1,5 @@
-//! The flags of all commands: where the cluster is, and how to talk to it.
+//! The flags of all commands: where the cluster is, and how to talk to it. etcd reads them in
+//! `etcdctl/ctlv3/command/global.go`.
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -46,7 +47,7 @@ pub const FLAGS: &[Flag] = &[
 
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// As the user wrote them.
+    /// The endpoints as the user wrote them.
     pub endpoints: Vec<String>,
     pub dial_timeout: Duration,
     pub command_timeout: Duration,
@@ -93,7 +94,7 @@ impl Options {
         Ok(Options::with(args, endpoints, tls, login))
     }
 
-    /// For the cluster to which `make-mirror` writes.
+    /// The options for the cluster to which `make-mirror` writes.
     pub fn of_destination(args: &Args, endpoint: String) -> Result<Options> {
         let login = Login::new(args, "dest-", "Destination Password: ")?;
         Ok(Options::with(args, vec![endpoint], Tls::new(args, "dest-", false)?, login))
@@ -119,14 +120,14 @@ impl Options {
         }
     }
 
-    /// For calls to this member alone.
+    /// The options for calls to this endpoint alone.
     pub fn only(&self, endpoint: &str) -> Options {
         Options { endpoints: vec![endpoint.to_owned()], ..self.clone() }
     }
 }
 
 impl Login {
-    /// `prefix` begins the names of the flags.
+    /// Reads the flags about the log-in, whose names begin with `prefix`.
     fn new(args: &Args, prefix: &str, prompt: &str) -> Result<Login> {
         let user = args.text(&format!("{prefix}user"));
         let password = args.text(&format!("{prefix}password"));
@@ -143,7 +144,7 @@ impl Login {
 }
 
 impl Tls {
-    /// `prefix` begins the names of the flags.
+    /// Reads the flags about TLS, whose names begin with `prefix`.
     fn new(args: &Args, prefix: &str, skips_verification: bool) -> Result<Tls> {
         let file = |name: &str| {
             let name = format!("{prefix}{name}");
@@ -170,7 +171,7 @@ impl Tls {
         Ok(tls)
     }
 
-    /// The CAs of the machine are read only if they are needed.
+    /// The TLS connector. It is loaded on first use, so that the machine's CAs are read only if they are needed.
     pub fn connector(&self) -> std::result::Result<&Connector, &String> {
         self.connector.get_or_init(|| Connector::load(&self.flags)).as_ref()
     }

@@ -1,4 +1,4 @@
-//! Reads passwords from standard input. A terminal does not show them.
+//! Reads passwords from standard input. On a terminal they are not echoed.
 use std::{
     io::{self, Read},
     mem::MaybeUninit,
@@ -21,7 +21,7 @@ pub fn ask(prompt: &str) -> Result<String> {
     line
 }
 
-/// Asks twice.
+/// Asks for a new password, and then again for confirmation.
 pub fn ask_for_new(user: &str) -> Result<String> {
     let password = ask(&format!("Password of {user}: "))?;
     if password.is_empty() {
@@ -33,7 +33,7 @@ pub fn ask_for_new(user: &str) -> Result<String> {
     Ok(password)
 }
 
-/// As in etcd, it ends at the first space.
+/// Reads a password. As in etcd, it ends at the first space.
 pub fn read_word() -> Result<String> {
     let line = read_line()?;
     let mut words = line.split_whitespace();
@@ -60,7 +60,7 @@ fn read_line() -> Result<String> {
 struct Hidden(libc::termios);
 
 impl Hidden {
-    /// `None` if the input is no terminal.
+    /// Turns off the terminal's echo (see `termios(3)`). Returns `None` if the input is not a terminal.
     fn begin() -> Option<Hidden> {
         let mut settings = MaybeUninit::uninit();
         // SAFETY: the call fills the settings if it succeeds.

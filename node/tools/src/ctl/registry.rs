@@ -1,4 +1,5 @@
-//! etcd's discovery by a v3 cluster: the members of a new cluster enter themselves in a registry there, and wait until it is full.
+//! etcd's discovery by a v3 cluster: the members of a new cluster register in a registry there, and wait until it is
+//! full. etcd's side is `server/etcdserver/api/v3discovery/discovery.go`.
 //!
 //! | key below `/_etcd/registry/TOKEN/` | value |
 //! |---|---|
@@ -16,7 +17,7 @@ use crate::{
     error::{Error, Result},
 };
 
-/// Between two looks at the registry.
+/// The pause between two reads of the registry.
 const PAUSE: Duration = Duration::from_millis(500);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_secs(2);
 
@@ -26,9 +27,9 @@ pub struct Registry {
 }
 
 enum Look {
-    /// As the value of `--initial-cluster`.
+    /// All members have registered. The text has the form of `--initial-cluster`.
     Complete(String),
-    /// Why this member must look again.
+    /// This member must read the registry again, for this reason.
     Waiting(String),
     /// The registry has not answered.
     Failed(String),
@@ -36,13 +37,13 @@ enum Look {
 }
 
 impl Registry {
-    /// `flags` are those with which `etcdctl` would reach it.
+    /// Creates a client of the registry. `flags` are the flags with which `etcdctl` would reach its cluster.
     pub fn new(flags: &[OsString], token: &str) -> std::result::Result<Registry, String> {
         let options = Args::parse(&ETCDCTL, "detcd", flags).and_then(|args| Options::new(&args)).map_err(describe)?;
         Ok(Registry { options, prefix: format!("/_etcd/registry/{}", token.trim_matches('/')) })
     }
 
-    /// Enters a member, and returns all members once they are there. As etcd does, it waits without a limit.
+    /// Registers a member, and returns all members once they have registered. Like etcd, it waits without a limit.
     pub async fn join(&self, id: MemberId, own: &str) -> std::result::Result<String, String> {
         let mut logged = String::new();
         loop {
@@ -95,7 +96,8 @@ impl Registry {
     }
 }
 
-/// The cluster may be starting, but a wrong password stays wrong.
+/// Decides whether an error is worth a retry: the registry's cluster may still be starting, but a wrong password stays
+/// wrong.
 fn failed(error: Error) -> Look {
     if error.text.contains("authentication failed") {
         return Look::Refused(format!("discovery: {}; check --discovery-user and --discovery-password", error.text));

@@ -17,7 +17,8 @@ fn run(command: LocalBoxFuture<'_, Result<()>>) -> Result<()> {
     result
 }
 
-/// From this call on, SIGINT and SIGTERM do not end the process but the future. It returns the error of a command that is stopped.
+/// From this call on, SIGINT and SIGTERM resolve the returned future instead of ending the process. Its result is the
+/// error of an interrupted command.
 pub fn interruption() -> impl Future<Output = Error> {
     let listen = |kind| signal(kind).expect("the runtime drives signals");
     let mut interrupt = listen(SignalKind::interrupt());

@@ -16,7 +16,7 @@ pub const MAY_HAVE_HAPPENED: &str = "the request may or may not have taken effec
 pub const USERS_CHANGED: &str = "etcdserver: revision of auth store is old";
 const NO_USER: &str = "etcdserver: user name is empty";
 
-/// etcd's client prints these with their code, like texts that it does not know.
+/// The errors that etcd's client prints with their gRPC code, as it does for texts that it does not know.
 const WITH_CODE: [&str; 5] = [
     "etcdserver: invalid client api version",
     "etcdserver: watch canceled",
@@ -25,7 +25,7 @@ const WITH_CODE: [&str; 5] = [
     "etcdserver: request canceled",
 ];
 
-/// The beginning of an error, and what to do. Each line has both, with a bar between them.
+/// The advice for common errors. Each line has the beginning of an error, a bar, and what to do.
 const ADVICE: &str = "\
 user name is empty|authentication is on; log in with --user
 authentication failed|check name and password; with --password, --user has only the name
@@ -54,7 +54,7 @@ pub fn is_broken(status: &Status) -> bool {
     status.source().is_some()
 }
 
-/// Whether another member, or this one a little later, may do better.
+/// Whether the error is transient, so that another member, or this one a little later, may do better.
 pub fn is_passing(status: &Status) -> bool {
     is_broken(status) || status.code() == Code::Unavailable
 }

@@ -18,32 +18,33 @@ use super::{
 };
 use crate::error::{Error, Result};
 
-/// How often a new token may be out of date.
+/// How often the watch logs in again if its new token turns out to be out of date.
 const LOG_INS_MAX: usize = 3;
 
 pub struct Watcher<'a> {
     client: &'a Client,
-    /// Its revision is that of the next event.
+    /// The request that creates the watch. Its start revision is kept at that of the next event.
     request: WatchCreateRequest,
     needs_leader: bool,
     answers: Option<Streaming<Bytes>>,
     requests: Requests,
 }
 
-/// The way to the member that has the watch now.
+/// The sender for requests to the member that has the watch now.
 #[derive(Clone, Default)]
 pub struct Requests(Rc<RefCell<Option<UnboundedSender<Bytes>>>>);
 
 impl Requests {
     pub fn ask_for_progress(&self) {
         let request = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
-        // A member may leave such a request unanswered, so it may also get lost.
+        // A member may leave such a request unanswered anyway, so it does no harm if it gets lost.
         let _ = self.0.borrow().as_ref().map(|sender| sender.unbounded_send(request.encode_to_vec().into()));
     }
 }
 
 impl<'a> Watcher<'a> {
-    /// A member without a leader gets no events. With `needs_leader` the watch then ends, and otherwise it looks for another member.
+    /// Creates a watcher. A member without a leader gets no events. With `needs_leader` the watch then ends, and
+    /// otherwise it looks for another member.
     pub fn new(client: &'a Client, request: WatchCreateRequest, needs_leader: bool) -> Watcher<'a> {
         Watcher { client, request, needs_leader, answers: None, requests: Requests::default() }
     }
@@ -57,7 +58,8 @@ impl<'a> Watcher<'a> {
         self.requests.clone()
     }
 
-    /// Returns when a member has the watch. Without this call, [`Watcher::next`] waits for one without a limit.
+    /// Returns once a member has created the watch. Without this call, [`Watcher::next`] waits for that without a
+    /// limit.
     pub async fn begin(&mut self, deadline: Instant) -> Result<()> {
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request.clone())) };
         let opening = Opening::new("/etcdserverpb.Watch/Watch", &request, Retry::Repeat);
@@ -82,7 +84,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// After an answer that is `canceled`, and after an error, nothing follows.
+    /// The next answer. Nothing follows an answer that is `canceled`, or an error.
     pub async fn next(&mut self) -> Result<WatchResponse> {
         loop {
             let Some(answers) = &mut self.answers else {
@@ -105,7 +107,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// As [`Watcher::next`], but an answer that is `canceled` is an error.
+    /// Like [`Watcher::next`], but an answer that is `canceled` is an error.
     pub async fn next_or_fail(&mut self) -> Result<WatchResponse> {
         let response = self.next().await?;
         if response.canceled { Err(reason(&response)) } else { Ok(response) }

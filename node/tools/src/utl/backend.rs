@@ -2,7 +2,7 @@
 //!
 //! | file | what is checked besides the structure |
 //! |---|---|
-//! | of `snapshot save` | the SHA-256 at its end |
+//! | from `snapshot save` | the SHA-256 at its end |
 //! | `db` of detcd | the checksum in its first page |
 //! | `db` of etcd | nothing, because it has no checksum |
 use std::{
@@ -27,19 +27,19 @@ const HASH_BYTES: u64 = 32;
 /// The size of every bbolt file is a multiple of this, so the size shows whether a hash follows.
 const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: u64 = 1 << 20;
-/// The offset and the bytes by which gzip, zstd, xz, zip, bzip2 and tar are known.
+/// The offset and the magic bytes by which gzip, zstd, xz, zip, bzip2 and tar files are recognised.
 const ARCHIVES: [(usize, &[u8]); 6] =
     [(0, b"\x1f\x8b"), (0, b"\x28\xb5\x2f\xfd"), (0, b"\xfd7z"), (0, b"PK"), (0, b"BZh"), (257, b"ustar")];
 
 pub struct Backend {
     pub path: PathBuf,
     file: File,
-    /// Without the hash.
+    /// The size of the file without the hash.
     bytes: u64,
     pub has_hash: bool,
 }
 
-/// What a file has, in its order.
+/// An item of a file. Items come in the file's order.
 pub enum Item<'a> {
     Bucket(&'static str),
     Row { bucket: &'static str, key: &'a [u8], value: &'a [u8] },
@@ -90,7 +90,7 @@ impl Backend {
         Ok(())
     }
 
-    /// Only if this succeeds, the items were those of a valid file.
+    /// Passes each item of the file to `each`. The items came from a valid file only if this succeeds.
     pub fn read(&self, each: &mut dyn FnMut(Item<'_>) -> std::result::Result<(), BackendError>) -> Result<Totals> {
         let mut reader = Reader::new(self.bytes);
         let mut buckets = Vec::new();
@@ -160,7 +160,7 @@ impl Backend {
         Ok(())
     }
 
-    /// `each` gets the offset and the bytes.
+    /// Calls `each` with the offset and the bytes of each chunk up to `end`.
     fn each_chunk(&self, end: u64, each: &mut dyn FnMut(u64, &mut [u8])) -> Result<()> {
         let mut progress = Progress::new("checking");
         for offset in (0..end).step_by(CHUNK_BYTES as usize) {

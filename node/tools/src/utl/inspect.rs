@@ -1,4 +1,5 @@
-//! `snapshot status` and `hashkv`, which only read.
+//! `snapshot status` and `hashkv`, which only read. etcd's are `snapshot_command.go` and `hashkv_command.go` in
+//! `etcdutl/etcdutl`.
 use detcd_core::{
     state_machine::backend::{Builder, StatusFold},
     types::Revision,
@@ -25,7 +26,7 @@ struct Figure {
     field: &'static str,
     json_name: &'static str,
     value: String,
-    /// For people.
+    /// The value in a form for people to read.
     shown: String,
 }
 

@@ -1,6 +1,7 @@
-//! `etcdutl`: works on snapshots, and on the directories of stopped members. It checks a file before it writes anything.
+//! `etcdutl`: works on snapshots, and on the directories of stopped members. It checks a file before it writes
+//! anything.
 //!
-//! May use `command`, `completion`, `error`, `files`, `go`, `help`, `json`, `output` and `progress`.
+//! This module may use `command`, `completion`, `error`, `files`, `go`, `help`, `json`, `output` and `progress`.
 mod backend;
 mod inspect;
 mod restore;

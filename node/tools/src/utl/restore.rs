@@ -1,7 +1,7 @@
 //! `snapshot restore` and `snapshot restore-cluster`: the directories of a new cluster that has the data of a snapshot.
 //!
-//! As with etcd's tool, the new log begins with a snapshot in term 1, whose index is the number of members. So each member may
-//! be restored by either tool.
+//! As with etcd's tool (`Restore` in `etcdutl/snapshot/v3_snapshot.go`), the new log begins with a snapshot in term 1,
+//! whose index is the number of members. So each member may be restored by either tool.
 use std::{
     collections::BTreeSet,
     fs,
@@ -144,7 +144,7 @@ fn restore_cluster(args: &Args) -> Result<()> {
     say("Then start all members with their usual flags.")
 }
 
-/// `write` lists what it creates, and after an error that is removed.
+/// Runs `write`, which lists the paths that it creates. After an error they are removed.
 fn all_or_nothing(write: impl FnOnce(&mut Vec<PathBuf>) -> Result<()>) -> Result<()> {
     let mut created = Vec::new();
     let written = write(&mut created);
@@ -184,7 +184,7 @@ fn for_shell(word: &str) -> String {
 fn bump(args: &Args) -> Result<i64> {
     let bump = args.number("bump-revision");
     if bump < 0 || (bump > 0) != args.switch("mark-compacted") {
-        // etcd's text, in which the flag has a wrong name.
+        // This is etcd's text, in which the flag has a wrong name.
         let error = Error::bad_arguments("--mark-compacted required if --revision-bump > 0");
         return Err(error.advise("give both --bump-revision with a positive number and --mark-compacted, or neither"));
     }
@@ -196,7 +196,7 @@ fn members(args: &Args, token: &str) -> Result<Vec<Member>> {
     Ok(listed.into_iter().map(|member| Member::initial(&member.name, member.peer_urls, token)).collect())
 }
 
-/// As in etcd, a name and its address are the same place.
+/// Whether two lists of URLs name the same places. As in etcd, a host name and its address count as the same.
 fn is_same_place(one: &[String], other: &[String]) -> bool {
     use std::net::ToSocketAddrs;
     let resolved = |url: &String| -> BTreeSet<_> {
@@ -209,10 +209,11 @@ fn is_same_place(one: &[String], other: &[String]) -> bool {
 }
 
 fn check_unused(flag: &str, dir: &Path) -> Result<()> {
-    // A file system of its own has the first from the start. The flight recorder's directory has nothing that a member reads.
+    // A mount point has `lost+found` from the start, and the flight recorder's directory has nothing that a member
+    // reads.
     let is_no_data = |entry: fs::DirEntry| ["lost+found", RECORDINGS_DIR].iter().any(|name| entry.file_name() == *name);
     let is_unused = |entries: fs::ReadDir| entries.flatten().all(is_no_data);
-    // Behind `missing/..` there may be anything.
+    // A path through `missing/..` does not exist yet, but may lead to any directory once it is created.
     let is_hidden = dir.ancestors().any(|path| path.ends_with("..") && !path.exists());
     if is_hidden || dir.exists() && !fs::read_dir(dir).is_ok_and(is_unused) {
         let error = Error::failed(format!("{flag} {:?} not empty or could not be read", dir.display().to_string()));
@@ -257,7 +258,8 @@ impl Cluster {
         Ok(Cluster { members, membership, rows })
     }
 
-    /// No member starts from what a crash leaves, because the log comes last, and a member refuses a snapshot without a log.
+    /// Writes one member's directory. No member can start from what a crash leaves, because the WAL is written last,
+    /// and a member refuses a snapshot without a WAL.
     fn write(&self, own: MemberId, data_dir: &Path, wal_dir: Option<&Path>, created: &mut Vec<PathBuf>) -> Result<()> {
         let index = Index(self.members.len() as u64);
         let conf_state = self.membership.conf_state();
@@ -288,7 +290,7 @@ impl Cluster {
     }
 }
 
-/// A record without a key raises the revision, and the member compacts there when it starts.
+/// Adds a record without a key, which raises the revision. The member compacts at that revision when it starts.
 fn bump_revision(rows: &mut Rows, bump: i64) -> Result<()> {
     let last = rows
         .bucket(KEY)

@@ -1,4 +1,5 @@
-//! `defrag` and `migrate`: replace the `db` of a stopped member.
+//! `defrag` and `migrate`: replace the `db` of a stopped member. etcd's are `defrag_command.go` and
+//! `migrate_command.go` in `etcdutl/etcdutl`.
 use std::{
     fs::{self, File, TryLockError},
     os::unix::fs::{FileExt, MetadataExt, chown},
@@ -21,10 +22,10 @@ use crate::{
 };
 
 const OLDEST: MinorVersion = MinorVersion { major: 3, minor: 5 };
-/// etcd 3.7 upgrades a directory by itself, so this is only a version to come from.
+/// The newest version to migrate from. It is never a target, because etcd 3.7 upgrades a directory by itself.
 const NEWEST: MinorVersion = MinorVersion { major: 3, minor: 7 };
 
-/// Two pages of the largest size that machines have.
+/// The most bytes that the two meta pages can take, with the largest page size that machines have.
 const META_PAGES_BYTES_MAX: u64 = 2 << 16;
 
 const DATA_DIR: Flag = text("data-dir", "", "directory of a stopped member");
@@ -45,14 +46,14 @@ pub const MIGRATE: Command = command(
     switch("force", "also set a version that this tool does not know"),
 ]);
 
-/// The `db` of a member that cannot start meanwhile.
+/// The `db` of a stopped member. Locks keep the member from starting meanwhile.
 struct Stopped {
     backend: Backend,
     rows: Rows,
     totals: Totals,
-    /// Locked, as etcd and detcd lock it.
+    /// The old `db`, locked as etcd and detcd lock it.
     old: File,
-    /// detcd also locks the directory.
+    /// The lock on the directory, which detcd also takes.
     _directory: File,
 }
 
@@ -60,7 +61,7 @@ pub fn defragment(args: &Args) -> Result<()> {
     let dir = required(args, "data-dir")?;
     let run = || {
         let member = Stopped::open(&dir)?;
-        // detcd leaves no unused space.
+        // A file that detcd wrote has no unused space, so only etcd's files are rewritten.
         if member.totals.transaction != TRANSACTION {
             member.replace()?;
         }
@@ -144,7 +145,8 @@ fn storage_version(rows: &Rows) -> Result<MinorVersion> {
     Ok(OLDEST)
 }
 
-/// The files of these versions differ only in the row with the storage version.
+/// Fails if the migration is not supported. The files of the supported versions differ only in the row with the storage
+/// version.
 fn check_migration(current: MinorVersion, target: MinorVersion) -> Result<()> {
     if target >= NEWEST || current > NEWEST {
         let error = Error::failed(format!(
@@ -174,7 +176,8 @@ impl Stopped {
         Ok(Stopped { backend, rows, totals, old, _directory })
     }
 
-    /// The new file has the owner of the old one, because root may run this for a member that is not root.
+    /// Replaces `db` by a new file. That gets the owner of the old one, because root may run this for a member that is
+    /// not root.
     fn replace(&self) -> Result<()> {
         let path = &self.backend.path;
         let temporary = files::with_suffix(path, ".tmp");
@@ -192,11 +195,12 @@ impl Stopped {
         self.spoil_old_file().map_err(|error| Error::file("write the old", path, &error))
     }
 
-    /// An etcd that has started meanwhile has the old file open, and waits for its lock. It would run on a file without a name and
-    /// lose its data. Without meta pages it fails, and its next start opens the new file.
+    /// Overwrites the meta pages of the old file. An etcd that started meanwhile has that file open and is waiting for
+    /// its lock. It would run on a file without a name, and lose its data. Without meta pages it fails instead, and its
+    /// next start opens the new file.
     fn spoil_old_file(&self) -> std::io::Result<()> {
         let metadata = self.old.metadata()?;
-        // A backup may be another link to it.
+        // Leave the file alone if it still has a name, because a backup may be a hard link to it.
         if metadata.nlink() > 0 {
             return Ok(());
         }

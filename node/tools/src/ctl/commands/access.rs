@@ -1,4 +1,5 @@
-//! `auth`, `user` and `role`.
+//! The commands `auth`, `user` and `role`. etcd's are `auth_command.go`, `user_command.go` and `role_command.go` in
+//! `etcdctl/ctlv3/command`.
 use bytes::Bytes;
 use detcd_node::proto::{
     authpb::{Permission, UserAddOptions, permission::Type},
@@ -247,7 +248,7 @@ async fn revoke(args: &Args) -> Result<()> {
     change(args, &pb::AuthRoleRevokePermissionRequest { role: utf8(role)?, key, range_end }, &done).await
 }
 
-/// The key and the end of a right's range.
+/// The start key and the range end of a permission.
 fn range(args: &Args, key: &Bytes, end: Option<&Bytes>) -> Result<(Bytes, Bytes)> {
     let wrong = |text| Err(Error::bad_arguments(text));
     match (end, args.switch("prefix"), args.switch("from-key")) {
@@ -256,7 +257,7 @@ fn range(args: &Args, key: &Bytes, end: Option<&Bytes>) -> Result<(Bytes, Bytes)
         (None, false, true) => Ok(kv::from_key(key)),
         (Some(_), true, _) => wrong("unexpected endkey argument with --prefix flag"),
         (Some(_), _, true) => wrong("unexpected endkey argument with --from-key flag"),
-        // As in etcd, an empty key without a flag is the least key alone.
+        // As in etcd, an empty key without a flag means only the smallest key.
         (_, false, false) if key.is_empty() => Ok((kv::from_key(key).0, Bytes::new())),
         (end, false, false) => Ok((key.clone(), end.cloned().unwrap_or_default())),
     }

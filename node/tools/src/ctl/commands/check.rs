@@ -1,4 +1,5 @@
-//! `check perf` and `check datascale`: write keys under a prefix, judge the cluster by etcd's limits, and delete the keys again.
+//! `check perf` and `check datascale`: write keys under a prefix, judge the cluster by etcd's limits, and delete the
+//! keys again. etcd's are in `etcdctl/ctlv3/command/check.go`.
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -33,15 +34,15 @@ use crate::{
 const PERF_SECONDS: u64 = 60;
 const SLOWEST_SECONDS_MAX: f64 = 0.5;
 const DEVIATION_SECONDS_MAX: f64 = 0.1;
-/// Time for the deletion, the compaction and the defragmentation, each.
+/// The timeout for each of the deletion, the compaction and the defragmentation.
 const CLEAN_UP: Duration = Duration::from_secs(30);
 
 struct Size {
     names: [&'static str; 2],
     clients: usize,
-    /// Of `perf`.
+    /// The rate of puts for `check perf`.
     puts_per_second: u64,
-    /// Of `datascale`.
+    /// The number of keys for `check datascale`.
     keys: u64,
 }
 
@@ -87,13 +88,13 @@ struct Load {
     puts: u64,
     key_bytes: usize,
     value_bytes: usize,
-    /// The puts are spread over this time, and those that are left then are not made.
+    /// The puts are spread over this time. Any that are left when it ends are skipped.
     time: Option<Duration>,
 }
 
 #[derive(Default)]
 struct Results {
-    /// Of each put that succeeded.
+    /// The duration of each put that succeeded.
     seconds: Vec<f64>,
     errors: BTreeMap<String, u64>,
 }
@@ -174,7 +175,8 @@ impl Check<'_> {
                 format!("prefix {prefix:?} has keys. Delete with 'etcdctl del --prefix {prefix}' first"),
             ));
         }
-        // Each client has a connection. If the limit stays, its errors say so.
+        // Raise the limit on open files, because each client has its own connection. If that fails, the clients' errors
+        // say so.
         let _ = detcd_os::process_stats::raise_files_max();
         Ok(Check { args, size, client, prefix })
     }
@@ -182,7 +184,7 @@ impl Check<'_> {
     async fn write(&self, load: &Load) -> Result<Results> {
         let options = &self.client.options;
         let mut clients = Vec::new();
-        // Few at a time, because each log-in takes a member long.
+        // Connect a few clients at a time, because each log-in takes a member a long time.
         for numbers in Vec::from_iter(0..self.size.clients).chunks(4) {
             let endpoint = |number: &usize| &options.endpoints[number % options.endpoints.len()];
             clients
@@ -210,7 +212,7 @@ impl Check<'_> {
             }
         };
         let mut interrupted = None;
-        // The puts on their way end before the keys are deleted.
+        // Let the puts in flight finish before the keys are deleted.
         let stop = async {
             interrupted = Some(interruption().await);
             next.set(load.puts);
@@ -248,7 +250,7 @@ impl Check<'_> {
 }
 
 impl Results {
-    /// Prints the errors.
+    /// Whether there were no errors. Prints any that there were.
     fn has_no_errors(&self) -> Result<bool> {
         if !self.errors.is_empty() {
             say("FAIL: too many errors")?;

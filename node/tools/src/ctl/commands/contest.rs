@@ -1,4 +1,5 @@
-//! `lock` and `elect`, with the keys of etcd's Go library. Each contender has a key with a lease, and the oldest key wins.
+//! `lock` and `elect`, with the keys of etcd's Go library (`client/v3/concurrency`). Each contender has a key with a
+//! lease, and the oldest key wins.
 use std::{collections::BTreeMap, pin::pin};
 
 use bytes::Bytes;
@@ -26,7 +27,7 @@ use crate::{
     output::Printer,
 };
 
-/// For an election, and for a lock if `--ttl` is not positive.
+/// The lease's TTL for an election, and for a lock if `--ttl` is not positive.
 const DEFAULT_TTL_SECONDS: i64 = 60;
 
 pub const LOCK: Command = command(
@@ -53,9 +54,9 @@ struct Contender<'a> {
     name: &'a Bytes,
     value: Bytes,
     ttl: i64,
-    /// Runs after the win. It may be empty.
+    /// The command to run after winning. It may be empty.
     command: &'a [Bytes],
-    /// The command's variables for the key and the revision.
+    /// The names of the environment variables in which the command gets the key and the revision.
     variables: [&'static str; 2],
     /// The error if the lease ends.
     expired: &'static str,
@@ -138,7 +139,7 @@ impl Contender<'_> {
         held.and(released.map(drop))
     }
 
-    /// Waits until all older keys are gone. Returns the own key, or `None` if that is gone too.
+    /// Waits until all older keys are gone. Returns this contender's own key, or `None` if that is gone too.
     async fn wait_for_turn(&self, client: &Client, key: &Bytes, created: i64) -> Result<Option<RangeResponse>> {
         let (start, range_end) = key_range(self.name);
         let just_before = RangeRequest {
@@ -155,7 +156,7 @@ impl Contender<'_> {
             let found = client.call_until(&just_before, deadline).await?;
             let Some(older) = found.kvs.first() else { break };
             let mut watcher = Watcher::of(client, (older.key.clone(), Bytes::new()), found.header().revision + 1);
-            // After any change, and after a compaction, the range tells what is left.
+            // Wait for any change, or for a compaction. The next range then shows which keys are left.
             while matches!(watcher.next().await?, response if response.events.is_empty() && !response.canceled) {}
         }
         let own = client.call_until(&RangeRequest { key: key.clone(), ..RangeRequest::default() }, deadline).await?;

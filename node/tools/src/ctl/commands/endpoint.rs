@@ -1,4 +1,5 @@
-//! `endpoint` and `defrag`: commands that go to each of the endpoints.
+//! `endpoint` and `defrag`: commands that go to each of the endpoints. etcd's are `ep_command.go` and
+//! `defrag_command.go` in `etcdctl/ctlv3/command`.
 use std::time::Instant;
 
 use detcd_node::proto::etcdserverpb::{
@@ -67,12 +68,12 @@ const STATUS_TITLES: [&str; 16] = [
 struct Health<'a> {
     endpoint: &'a str,
     took: String,
-    /// Empty if the endpoint is healthy.
+    /// The error, which is empty if the endpoint is healthy.
     error: String,
     advice: Option<String>,
 }
 
-/// The options with the endpoints that are meant.
+/// The options with the endpoints to go to. With `--cluster` these are the endpoints of all members.
 async fn chosen(args: &Args) -> Result<(Options, Printer)> {
     let printer = Printer::new(args)?;
     let options = discover(args).await?;
@@ -92,7 +93,7 @@ async fn ask<C: Call>(options: &Options, endpoint: &str, request: &C) -> Result<
     Client::new(options.only(endpoint)).await?.call(request).await
 }
 
-/// Asks all endpoints at once. Returns the answers, and the last error after it has reported all of them.
+/// Asks all endpoints at once, and reports each error. Returns the answers, and the last error.
 async fn ask_all<'a, C: Call>(
     options: &'a Options,
     request: &C,
@@ -113,7 +114,7 @@ async fn ask_all<'a, C: Call>(
     (answers, failure)
 }
 
-/// `name` is that of an answer in the JSON.
+/// Lists the endpoints' answers. `name` is the JSON key for an answer.
 fn list<R: Response>(printer: Printer, answers: &[(&str, R)], name: &str, fields: fn(&mut Text, &str, &R)) -> Answer {
     let item = |(endpoint, answer): &(&str, R)| {
         json::object(&[("Endpoint", json::text(endpoint)), (name, answers::to_json(answer))])
@@ -241,7 +242,7 @@ async fn examine<'a>(options: &Options, endpoint: &'a str) -> Health<'a> {
     let deadline = client.deadline();
     let read = client.call_until(&RangeRequest { key: "health".into(), ..RangeRequest::default() }, deadline).await;
     let took = go::duration(start.elapsed());
-    // A user without the right to this key has still got an answer of a quorum.
+    // A user without permission for this key has still got an answer from a quorum.
     if let Some(Error { text, advice, .. }) = read.err().filter(|error| error.text != DENIED) {
         return Health { endpoint, took, error: text, advice };
     }
@@ -256,7 +257,7 @@ async fn examine<'a>(options: &Options, endpoint: &'a str) -> Health<'a> {
     Health { endpoint, took, error, advice }
 }
 
-/// One member after the other, because etcd serves nothing meanwhile.
+/// Defragments one member after another, because etcd serves nothing while it defragments.
 async fn defragment(args: &Args) -> Result<()> {
     let (options, _) = chosen(args).await?;
     let mut result = Ok(());

@@ -1,4 +1,5 @@
-//! `get`, `put` and `del`. A transaction has the same requests and prints the same answers.
+//! `get`, `put` and `del`. A transaction has the same requests and prints the same answers. etcd's are
+//! `get_command.go`, `put_command.go` and `del_command.go` in `etcdctl/ctlv3/command`.
 use std::{io::Read, time::Duration};
 
 use bytes::Bytes;
@@ -21,9 +22,9 @@ use crate::{
     output::{Format, Printer, Text},
 };
 
-/// As a key it is the least one, and as the end of a range it means that there is none.
+/// A single zero byte. As a key it is the smallest one, and as a range end it means that the range is unbounded.
 const ZERO: Bytes = Bytes::from_static(&[0]);
-/// Time to notice that two words mean a range.
+/// The time that the user gets to cancel a deletion, after the warning that two arguments mean a range.
 const TIME_TO_CANCEL: Duration = Duration::from_secs(2);
 
 pub const PUT_LACKS_VALUE: &str = "put command needs 1 argument and input from stdin or 2 arguments";
@@ -74,10 +75,10 @@ pub const DEL: Command =
         switch("range", "with RANGE_END, do not wait two seconds for Ctrl-C"),
     ]);
 
-/// An answer that may also be a part of a transaction's.
+/// An answer that can be printed by itself, or as part of a transaction's answer.
 pub trait Printed: Response {
     fn simple(&self, text: &mut Text);
-    /// Those after the header.
+    /// Writes the fields that follow the header.
     fn fields(&self, text: &mut Text);
 
     fn print(&self, printer: Printer) -> Result<()> {
@@ -239,7 +240,7 @@ fn no_key(args: &Args) -> Error {
     Error::bad_arguments(format!("{name} command needs one argument as key and an optional argument as range_end"))
 }
 
-/// The key and the end of the range.
+/// The start key and the range end that the arguments name.
 fn range(args: &Args) -> Result<(Bytes, Bytes)> {
     let key = args.words.first().ok_or_else(|| no_key(args))?;
     args.exclusive("prefix", "from-key")?;

@@ -1,4 +1,5 @@
-//! `lease`, and the renewal of a lease for as long as it lives.
+//! `lease`, and the renewal of a lease for as long as it lives. etcd's command is in
+//! `etcdctl/ctlv3/command/lease_command.go`.
 use std::time::Duration;
 
 use detcd_node::proto::etcdserverpb::{
@@ -22,7 +23,7 @@ use crate::{
     output::{Answer, Format, Printer, Text, say},
 };
 
-/// A member that takes longer for a renewal is left for another one.
+/// If a member takes longer than this for a renewal, the client tries another member.
 const RENEWAL_TIME: Duration = Duration::from_secs(2);
 
 pub const LEASE: Command = group(
@@ -44,7 +45,7 @@ fn id(args: &Args, wrong: &str) -> Result<i64> {
     go::parse_int(&id, 16).map_err(|why| Error::bad_arguments(format!("bad lease ID arg ({why}), expecting ID in Hex")))
 }
 
-/// The JSON of leases has the fields of the header among the others.
+/// Builds the answer of a lease command. Its JSON has the header's fields at the top level, among the others.
 fn answer(
     printer: Printer,
     response: &impl Response,
@@ -147,7 +148,8 @@ async fn keep_alive(args: &Args) -> Result<()> {
     }
 }
 
-/// Renews a lease until it is gone, or may be gone because no member has answered in time. It had `ttl` seconds at `since`.
+/// Renews a lease until it is gone, or may be gone because no member has answered in time. The lease had `ttl` seconds
+/// left at `since`.
 pub async fn renew(
     client: &Client,
     id: i64,

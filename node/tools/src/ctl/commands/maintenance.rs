@@ -1,4 +1,5 @@
-//! `compaction`, `alarm` and `downgrade`.
+//! The commands `compaction`, `alarm` and `downgrade`. etcd's are `compaction_command.go`, `alarm_command.go` and
+//! `downgrade_command.go` in `etcdctl/ctlv3/command`.
 use detcd_node::proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, CompactionRequest, DowngradeRequest, alarm_request::AlarmAction,
     downgrade_request::DowngradeAction,

@@ -1,4 +1,5 @@
-//! `make-mirror`: copies keys to another cluster, and then each change of them.
+//! `make-mirror`: copies keys to another cluster, and then each change of them. etcd's command is in
+//! `etcdctl/ctlv3/command/make_mirror_command.go`.
 use std::{cell::Cell, time::Duration};
 
 use bytes::Bytes;
@@ -84,7 +85,7 @@ async fn mirror(args: &Args) -> Result<()> {
 }
 
 impl Mirror {
-    /// Returns the revision of the copy.
+    /// Copies the existing keys. Returns the revision at which they were read.
     async fn copy_keys(&self) -> Result<i64> {
         let (key, range_end) = kv::with_prefix(&self.prefix);
         let mut request = RangeRequest { key, range_end, limit: KEYS_PER_PAGE, ..RangeRequest::default() };
@@ -103,7 +104,8 @@ impl Mirror {
         }
     }
 
-    /// The changes of one revision are one transaction, as far as they fit.
+    /// Copies changes from revision `first` on. The changes of one revision are written in one transaction, as far as
+    /// they fit.
     async fn copy_changes(&self, first: i64, writes_max: usize) -> Result<()> {
         let mut watcher = Watcher::of(&self.source, kv::with_prefix(&self.prefix), first);
         watcher.begin(self.source.deadline()).await?;
@@ -125,8 +127,9 @@ impl Mirror {
         }
     }
 
-    /// After the first write, the mirror waits for a destination that is down. A write whose outcome is unknown ends it, because a
-    /// late first copy could overwrite a newer value.
+    /// Writes to the destination. After the first write, the mirror waits for a destination that is down. A write whose
+    /// outcome is unknown ends the mirror, because after a retry the first attempt could arrive late and overwrite a
+    /// newer value.
     async fn write(&self, request: &impl Call, writes: usize) -> Result<()> {
         let deadline = if self.writes.get() == 0 { self.destination.deadline() } else { Instant::now() + FOREVER };
         self.destination.call_until(request, deadline).await?;

@@ -1,6 +1,6 @@
-//! The commands of `etcdctl`, one family a file.
+//! The commands of `etcdctl`, one family per file.
 //!
-//! May use all other parts of `ctl`.
+//! This module may use all other parts of `ctl`.
 pub mod access;
 pub mod check;
 pub mod contest;

@@ -36,7 +36,8 @@ pub const REPAIR: Command = command(
 )
 .with(&[flag("wait", Kind::Duration, "10m", "how long to wait for the end of the repair")]);
 
-/// The least time for a comparison. Members read all their data for it, and wait for those that are down.
+/// The shortest timeout for a comparison. It is long because members read all their data, and wait for those that are
+/// down.
 const COMPARISON_TIME: Duration = Duration::from_secs(60);
 /// The pause between two comparisons doubles up to this time.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
@@ -44,7 +45,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 async fn call(client: &Client, path: &'static str, request: &impl Message, retry: Retry) -> Result<Comparison> {
     let mut endpoints_left = client.options.endpoints.len();
     loop {
-        // The usual time is enough to find a member that answers.
+        // First find a member that answers, for which the usual timeout is enough.
         client.call(&AlarmRequest::default()).await?;
         let deadline = client.deadline().max(Instant::now() + COMPARISON_TIME);
         endpoints_left -= 1;
@@ -96,7 +97,7 @@ fn verdict(comparison: &Comparison) -> Result<()> {
     }
 }
 
-/// As `alarm list` prints it, if it is too long to be hexadecimal.
+/// The member id in decimal, as `alarm list` prints it. It is accepted only if it is too long to be hexadecimal.
 fn decimal_id(args: &Args) -> Option<u64> {
     let [id] = args.texts("").ok()?;
     id.parse().ok().filter(|_| id.len() > 16)
@@ -113,7 +114,7 @@ async fn repair(args: &Args) -> Result<()> {
     let after = loop {
         sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
-        // The endpoint may be the member itself, which does not answer meanwhile.
+        // Ignore errors, because the endpoint may be the member under repair, which does not answer meanwhile.
         let comparison = compare(&client).await.unwrap_or_default();
         let member = find(&comparison).filter(|member| member.run != old_run);
         match member.map_or(Standing::Unknown, |member| member.standing()) {

@@ -1,4 +1,5 @@
-//! `snapshot save`. A file gets its name only when it is whole, checked and durable.
+//! `snapshot save`. A file gets its name only when it is whole, checked and durable. etcd's command is in
+//! `etcdctl/ctlv3/command/snapshot_command.go`.
 use std::io::Write;
 
 use detcd_node::proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
@@ -28,7 +29,7 @@ pub const SNAPSHOT: Command = group(
     "backups",
     &[
         command("save", "FILE", "write a snapshot of one member's data to a file", |args| block_on(save(args))),
-        // etcdctl had these up to 3.5.
+        // etcdctl had these two commands up to 3.5.
         utl::STATUS,
         utl::RESTORE,
     ],
@@ -63,7 +64,7 @@ async fn save(args: &Args) -> Result<()> {
     if version.is_empty() { Ok(()) } else { say(format_args!("Server version {version}")) }
 }
 
-/// Returns the version of the file's format.
+/// Receives the snapshot into the file. Returns the version of the file's format.
 async fn receive(client: &Client, Part { file, path }: &mut Part) -> Result<String> {
     let opening = Opening::new("/etcdserverpb.Maintenance/Snapshot", &SnapshotRequest {}, Retry::Repeat);
     let mut opened = client.open(&opening, client.deadline()).await?;

@@ -1,4 +1,4 @@
-//! `txn`: reads a transaction from standard input.
+//! `txn`: reads a transaction from standard input. etcd's command is in `etcdctl/ctlv3/command/txn_command.go`.
 use detcd_node::proto::etcdserverpb::{
     Compare, RequestOp, TxnRequest, TxnResponse,
     compare::{CompareResult, CompareTarget, TargetUnion},

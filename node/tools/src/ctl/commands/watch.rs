@@ -1,4 +1,4 @@
-//! `watch`: prints events, and runs a command for each.
+//! `watch`: prints events, and runs a command for each. etcd's command is in `etcdctl/ctlv3/command/watch_command.go`.
 use std::{env, os::unix::ffi::OsStringExt, thread};
 
 use bytes::Bytes;
@@ -46,7 +46,7 @@ pub const WATCH: Command = command(
 )
 .with(FLAGS);
 
-/// What follows `watch` in a line of standard input.
+/// The command that parses what follows `watch` in a line of standard input.
 static LINE: Command = command("watch", "", "", |_| Ok(())).with(FLAGS);
 
 /// A watch and what to do with its events.
@@ -115,7 +115,7 @@ async fn interact(client: &Client, printer: Printer) -> Result<()> {
     }
 }
 
-/// The watch and the command.
+/// Parses the arguments into the watch request and the command to run.
 fn parse(args: &Args) -> Result<(WatchCreateRequest, Vec<Bytes>)> {
     let (words, command) = args.words.split_at(args.dashes.unwrap_or(args.words.len()));
     let wrong = |detail: &str| Err(Error::bad_arguments(format!("bad number of arguments{detail}")));
@@ -144,7 +144,7 @@ fn parse(args: &Args) -> Result<(WatchCreateRequest, Vec<Bytes>)> {
     Ok((request, command.to_vec()))
 }
 
-/// Nothing, a key, or a key and the end of a range.
+/// The range that the environment variables name: nothing, a key, or a key and a range end.
 fn range_of_variables() -> Result<Vec<Bytes>> {
     let variable =
         |name| env::var_os(name).filter(|value| !value.is_empty()).map(|value| Bytes::from(value.into_vec()));
@@ -158,7 +158,7 @@ fn range_of_variables() -> Result<Vec<Bytes>> {
 }
 
 impl Job<'_> {
-    /// Returns the reason if a member refuses the watch.
+    /// Starts the watch. Returns the reason if a member refuses it.
     async fn begin(&mut self, client: &Client) -> Result<Option<Error>> {
         match self.watcher.begin(client.deadline()).await {
             Ok(()) => Ok(None),
@@ -167,7 +167,7 @@ impl Job<'_> {
         }
     }
 
-    /// Returns why the watch has ended.
+    /// Prints events until the watch ends, and returns why it ended.
     async fn run(mut self) -> Result<Error> {
         loop {
             let response = match self.watcher.next().await {

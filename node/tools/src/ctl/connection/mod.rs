@@ -37,17 +37,17 @@ pub struct Connection {
     origin: Uri,
 }
 
-/// An endpoint, taken apart.
+/// A parsed endpoint.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Place<'a> {
     socket: Option<&'a Path>,
-    /// `host:port`; for a Unix socket the name of its file.
+    /// The address as `host:port`. For a Unix socket it is the name of the socket's file.
     pub address: &'a str,
     has_tls: bool,
 }
 
 impl<'a> Place<'a> {
-    /// `has_tls` holds for an endpoint whose scheme does not decide it.
+    /// Parses an endpoint. `has_tls` is the default for an endpoint whose scheme does not decide it.
     pub fn new(endpoint: &'a str, has_tls: bool) -> Place<'a> {
         let unix = |path: &'a str, has_tls| {
             let path = path.strip_prefix("//").unwrap_or(path);
@@ -70,12 +70,12 @@ impl<'a> Place<'a> {
         self.socket.is_none() && self.address.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_err())
     }
 
-    /// `protocol` is the name in ALPN.
+    /// Connects to the endpoint. `protocol` is the name to offer in ALPN.
     pub async fn dial(&self, options: &Options, protocol: &[u8]) -> io::Result<Io> {
         let stream: Io = match (self.socket, self.address.rsplit_once(':')) {
             (Some(path), _) => Box::new(UnixStream::connect(path).await?),
             (None, Some(("", port))) => Box::new(tcp::connect(format!("localhost:{port}")).await?),
-            // Many guides also put an address of IPv4 in brackets.
+            // Many guides put even an IPv4 address in brackets.
             (None, Some((host, port))) if let Ok(port) = port.parse::<u16>() => {
                 Box::new(proxy::connect(host.trim_matches(['[', ']']), port).await?)
             }
@@ -90,7 +90,8 @@ impl<'a> Place<'a> {
 }
 
 impl Connection {
-    /// Returns when the member has sent its first bytes, because the kernel also accepts connections for a process that hangs.
+    /// Opens a connection. It returns only when the member has sent its first bytes, because the kernel also accepts
+    /// connections for a process that hangs.
     pub async fn open(endpoint: &str, options: &Options) -> io::Result<Connection> {
         let place = Place::new(endpoint, options.tls.is_default);
         let (greeting, greeted) = oneshot::channel();
@@ -147,7 +148,7 @@ fn judge(first: Result<&[u8], &io::Error>) -> Result<(), String> {
     }
 }
 
-/// Reports what the first read returns.
+/// A stream that reports the result of its first read.
 struct Greeting {
     io: Io,
     greeting: Option<oneshot::Sender<Result<(), String>>>,
@@ -157,7 +158,7 @@ impl AsyncRead for Greeting {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = ready!(Pin::new(&mut self.io).poll_read(cx, buffer));
         if let Some(greeting) = self.greeting.take() {
-            // Another endpoint may have answered first.
+            // The receiver may be gone, because another endpoint answered first.
             let _ = greeting.send(judge(read.as_ref().map(|()| buffer.filled())));
         }
         Poll::Ready(read)
@@ -167,7 +168,7 @@ impl AsyncRead for Greeting {
 impl AsyncWrite for Greeting {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match ready!(Pin::new(&mut self.io).poll_write(cx, bytes)) {
-            // The read that follows fails too, and it has the server's reason.
+            // Hide this error, because the read that follows fails too, and has the server's reason.
             Err(_) if self.greeting.is_some() => Poll::Ready(Ok(bytes.len())),
             written => Poll::Ready(written),
         }
@@ -183,7 +184,8 @@ impl AsyncWrite for Greeting {
     }
 }
 
-/// Leaves the encoding to the caller, so that the code of a call exists once and not for each method.
+/// A codec that leaves the encoding to the caller, so that the code of a call is compiled once instead of for each
+/// method.
 struct Raw;
 
 impl Codec for Raw {

@@ -10,7 +10,7 @@ use tokio::{
 
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-/// To `host:port`, through the proxy if there is one for it.
+/// Connects to `host:port`, through the proxy if one applies to it.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let variable = |names: [&str; 2]| names.into_iter().flat_map(env::var).find(|value| !value.is_empty());
     let proxy = variable(["HTTPS_PROXY", "https_proxy"]).unwrap_or_default();
@@ -31,7 +31,7 @@ fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Interc
     if host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) {
         return None;
     }
-    // In Go an exception may have a port, and begin with `*.`.
+    // In Go, an entry of `NO_PROXY` may have a port, and may begin with `*.`.
     let own_port = format!(":{port}");
     let exceptions = exceptions.split(',').map(str::trim).map(|name| name.strip_suffix(&own_port).unwrap_or(name));
     let exceptions = exceptions.map(|name| name.strip_prefix("*.").unwrap_or(name)).collect::<Vec<_>>();
@@ -52,7 +52,7 @@ async fn tunnel(proxy: &Intercept, target: &str) -> io::Result<TcpStream> {
     let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
     let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
     stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n").as_bytes()).await?;
-    // Byte by byte, because the member's first frame may follow at once.
+    // Read byte by byte, because the member's first frame may follow at once.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
         head.push(stream.read_u8().await?);
