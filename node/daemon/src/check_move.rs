@@ -11,7 +11,7 @@ use detcd_os::{cgroups, threads::SystemThreads, tls::Tls};
 
 use crate::{flags::Flags, host};
 
-/// It accepts no connections.
+/// The limit on open files to assume. Its value hardly matters, because this command accepts no connections.
 const FILES_MAX: u64 = 1_024;
 
 /// Fails if the check cannot even begin.
@@ -40,7 +40,7 @@ fn line(finding: &Finding) -> String {
     }
 }
 
-/// That of the machine, or less if a control group limits this process.
+/// The machine's memory, or less if a cgroup limits this process.
 fn memory_bytes() -> Option<u64> {
     let text = fs::read_to_string("/proc/meminfo").ok()?;
     let kibibytes = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;

@@ -13,7 +13,8 @@ use crate::flags::{
     bootstrap::{Bootstrap, own_entry, set_members},
 };
 
-/// Puts them into the configuration. A member with data needs them only if its log has none yet, or for a repair, so it goes on without.
+/// Finds the initial members, and puts them into the configuration. A member with data continues if that fails, because
+/// it needs them only if its log has no members yet, or for a repair.
 pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> Result<(), String> {
     let Flags { config, tls, .. } = flags;
     let found = match replace(&mut flags.bootstrap, Bootstrap::Listed) {
@@ -42,7 +43,8 @@ pub async fn find_members(flags: &mut Flags, net: &dyn Net, has_data: bool) -> R
     }
 }
 
-/// As the value of `--initial-cluster`. The records have no names, so the others are numbered until they tell theirs.
+/// Finds the members in SRV records, and returns them in the form of `--initial-cluster`. The records have no names, so
+/// the other members are numbered until they publish theirs.
 async fn by_dns(config: &Config, net: &dyn Net, domain: &str, suffix: &str) -> Result<String, String> {
     let services =
         dns::services("etcd-server", suffix, domain, true).await.map_err(|text| format!("{text}; {}", dns::ADVICE))?;
@@ -67,7 +69,8 @@ async fn by_dns(config: &Config, net: &dyn Net, domain: &str, suffix: &str) -> R
             // The record is for this member's port, with a scheme that it does not have.
             Ok(address) if own.contains(&(address, !has_tls(url))) => {}
             resolved => {
-                // etcd leaves it out, so that members that start at different times may found different clusters.
+                // etcd leaves out such a record, with the result that members that start at different times may form
+                // different clusters.
                 if let Err(error) = resolved {
                     tracing::warn!(url, %error, "an SRV record has no address, and counts as a member; remove it if it is stale");
                 }

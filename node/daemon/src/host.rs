@@ -13,7 +13,8 @@ use detcd_os::{files::Files, net::Sockets, threads::SystemThreads, tls::Tls};
 
 use crate::log::events::EventLog;
 
-/// `files_max`: the number of files that the process may have open. `is_stopping`: see [`Files::new`].
+/// Creates the host. `files_max` is the number of files that the process may have open. For `is_stopping`, see
+/// [`Files::new`].
 pub fn real(
     tls: Tls,
     files_max: u64,

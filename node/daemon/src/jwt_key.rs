@@ -45,7 +45,7 @@ enum PrivateKey {
 
 enum Keys {
     Shared(Box<hmac::Key>),
-    /// Without a private key the member accepts tokens that others have signed.
+    /// A key pair. Without the private key, the member can only accept tokens that others have signed.
     Pair(ParsedPublicKey, Option<PrivateKey>),
 }
 
@@ -94,7 +94,7 @@ fn read(option: &str, path: &str) -> Result<Vec<u8>, String> {
     fs::read(path).map_err(|error| format!("cannot read {option}={path}: {error}; check the path and the permissions"))
 }
 
-/// As in etcd, the file may have a certificate in place of the key.
+/// Reads a public key. As in etcd, the file may have a certificate in place of the key.
 fn public_der(pem: &[u8]) -> Option<Vec<u8>> {
     if let Ok(key) = SubjectPublicKeyInfoDer::from_pem_slice(pem) {
         return Some(key.to_vec());
@@ -102,7 +102,7 @@ fn public_der(pem: &[u8]) -> Option<Vec<u8>> {
     if let Ok(certificate) = CertificateDer::from_pem_slice(pem) {
         return Some(X509Certificate::from_der(&certificate).ok()?.1.public_key().raw.to_vec());
     }
-    // `RSA PUBLIC KEY`
+    // What remains is a section `RSA PUBLIC KEY`.
     Some(x509_parser::pem::parse_x509_pem(pem).ok()?.1.contents)
 }
 
@@ -171,7 +171,7 @@ impl JwtKey for Key {
     }
 }
 
-/// It shows no secret.
+/// Prints the key without any secret.
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "a key for {}", self.algorithm)

@@ -1,8 +1,9 @@
-//! `detcd`: runs one node as a process, as a replacement for etcd. It is also etcd's client and its tool for files, see `tools`.
+//! `detcd`: runs one node as a process, as a replacement for etcd. It is also etcd's client and its tool for files, see
+//! `tools`.
 //!
 //! It turns flags into a [`Config`](detcd_node::config::Config), and files, sockets and clock into a
-//! [`Host`](detcd_node::runtime::host::Host). One thread runs the node, and `threads` says what runs elsewhere. The log's writes
-//! also have a thread of their own, and `memory` has another one.
+//! [`Host`](detcd_node::runtime::host::Host). One thread runs the node, and `threads` says what runs elsewhere. WAL
+//! writes also have a thread of their own, and `memory` has another one.
 mod check_move;
 mod discovery;
 mod flags;
@@ -110,11 +111,11 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(Exit
     });
     tokio::spawn(limits::run());
     let (stopping, stopped) = tokio::sync::oneshot::channel();
-    // From here on no signal is lost, also not for the first process of a container.
+    // From here on no signal is lost, not even for the first process of a container.
     let mut signal = Box::pin(stop_signal());
     let is_stopping = Arc::new(AtomicBool::new(false));
     let host = host::real(tls, files_max, threads, is_stopping.clone(), &flags.config, flags.has_profiles);
-    // The node reports an error of the disk when it meets it again.
+    // Ignore a disk error here, because the node reports it when it meets it again.
     let has_data = storage::exists(&flags.config, &*host.disk).await.unwrap_or(true);
     tokio::select! {
         biased;
@@ -125,7 +126,7 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(Exit
     let stop = async move {
         let signal = signal.await;
         is_stopping.store(true, Relaxed);
-        let _ = stopping.send(signal); // the node may have ended by itself
+        let _ = stopping.send(signal); // The node may have ended by itself.
     };
     let recordings = flags.flight.map(|options| Recordings::start(&options, host.clock.clone())).transpose()?;
     let wrap = |replica| match &recordings {
@@ -139,7 +140,8 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(Exit
     let signal = match &reason {
         ExitReason::Stopped => stopped.await.unwrap_or(libc::SIGTERM),
         ExitReason::Repair => {
-            // The next process would not learn of a signal. So later ones end this process, and earlier ones get time to be noticed.
+            // The next process would not learn of a signal that this one has caught. So restore the default action for
+            // later signals, and give earlier ones a moment to be noticed.
             [libc::SIGTERM, libc::SIGINT].into_iter().for_each(restore_default);
             match tokio::time::timeout(SIGNAL_TIME, stopped).await {
                 Ok(Ok(signal)) => return Ok((ExitReason::Stopped, signal)),
@@ -152,9 +154,9 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads) -> Result<(Exit
     Ok((reason, signal))
 }
 
-/// Replaces this process by a new one with the same id and arguments. Returns only if that fails.
+/// Replaces this process by a new one with the same id and arguments (see `execve(2)`). Returns only if that fails.
 fn start_again() -> String {
-    // If an upgrade has replaced the file, only Linux still has the running program.
+    // If an upgrade has replaced the file, only `/proc/self/exe` still leads to the running program.
     let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let mut line = std::env::args_os();
     memory::restore_huge_pages();
@@ -179,7 +181,7 @@ fn start_default_log() {
     log::start(&LogOptions::default()).expect("standard error is open");
 }
 
-/// For an error in the flags, which may be those about the log.
+/// Reports an error in the flags. It uses the default log, because the flags about logging may be the wrong ones.
 fn fail_before_log(error: &str) -> ExitCode {
     start_default_log();
     fatal::of_flags(error);
@@ -206,15 +208,16 @@ fn print(text: &str) -> ExitCode {
     }
 }
 
-/// Ends the process by the signal that stopped it, as etcd does, so that the parent process sees why it ended. The kernel does not let
-/// the first process of a container end in this way, so that one succeeds.
+/// Ends the process by the signal that stopped it, as etcd's `HandleInterrupts` does, so that the parent process sees
+/// why it ended. The kernel does not let the first process of a container end in this way, so that process exits with
+/// success (see `pid_namespaces(7)`).
 fn exit_by(signal: i32) -> ExitCode {
     if std::process::id() == 1 {
         return ExitCode::SUCCESS;
     }
     let status = std::process::ExitStatus::from_raw(signal);
     debug_assert_eq!(status.signal(), Some(signal));
-    // A build with counters, as bench/pgo makes it, writes them to this file only if `main` returns.
+    // An instrumented build, as bench/pgo makes it, writes its counters to this file only if `main` returns.
     if std::env::var_os("LLVM_PROFILE_FILE").is_none() {
         restore_default(signal);
         // SAFETY: the call is defined for every signal number.

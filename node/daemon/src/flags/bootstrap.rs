@@ -6,7 +6,8 @@ use detcd_os::tls::TlsFlags;
 
 use super::{Result, tls::check_peers, values::Values};
 
-/// etcd's default. Files with all settings have it beside any name.
+/// etcd's default for `--initial-cluster`. Configuration files that list all settings have it whatever the member's
+/// name is.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Each flag `discovery-X`, and the flag of `etcdctl` with the same meaning.
@@ -25,15 +26,15 @@ const CLIENT_FLAGS: [(&str, &str); 10] = [
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// The configuration has the members.
+    /// The configuration already lists the members.
     Listed,
-    /// The error for a member without data. As in etcd, one with data starts.
+    /// The members cannot be found. A member without data fails with this error, and, as in etcd, one with data starts.
     Impossible(String),
     Dns {
         domain: String,
         suffix: String,
     },
-    /// `flags` are those with which `etcdctl` would reach the cluster that has the registry.
+    /// The members meet in a registry. `flags` are the flags with which `etcdctl` would reach the cluster that has it.
     Registry {
         flags: Vec<OsString>,
         token: String,
@@ -86,7 +87,8 @@ pub fn own_entry(config: &Config) -> String {
     Vec::from_iter(config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name))).join(",")
 }
 
-/// The error also holds for a member with data, which could not reach its peers either.
+/// Sets the initial members, and checks that they can be verified. An error also applies to a member with data, which
+/// could not reach its peers either.
 pub fn set_members(config: &mut Config, tls: &TlsFlags, members: Vec<InitialMember>) -> Result<()> {
     config.initial_cluster = members;
     check_peers(config, tls)

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 /// No network has this address (RFC 5737), so only the default route leads there.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 
-/// As in etcd: if the first of `listen` is at `0.0.0.0` and `advertised` is only the flag's `default`, the machine's own address is advertised.
+/// The URLs to advertise, as in etcd's `UpdateDefaultClusterFromName`: if the first of `listen` is at `0.0.0.0` and
+/// `advertised` is only the flag's `default`, the machine's own address is advertised.
 pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> Vec<String> {
     let port = listen.first().and_then(|url| url.split_once("://0.0.0.0:")).map(|(_, port)| port);
     match port.filter(|_| advertised == [default]).and_then(|port| Some((own_address()?, port))) {
@@ -13,7 +14,7 @@ pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> 
     }
 }
 
-/// That of the default route of IPv4.
+/// The machine's own address on its default IPv4 route.
 fn own_address() -> Option<IpAddr> {
     // This only chooses the route, and sends nothing.
     let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;

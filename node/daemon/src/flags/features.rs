@@ -1,19 +1,19 @@
-//! The features of etcd 3.6 that `--feature-gates` turns on and off.
+//! The features of etcd 3.6 that `--feature-gates` turns on and off (`server/features/etcd_features.go`).
 use std::collections::BTreeMap;
 
 use detcd_node::config::{self, parse_switch};
 
 use super::{Result, values::Values};
 
-/// Each sets all features of a stage that are not named.
+/// The gates that each set all features of one stage, apart from those that are named explicitly.
 const STAGES: [(&str, &str); 2] = [("AllAlpha", "ALPHA"), ("AllBeta", "BETA")];
 
 struct Feature {
     name: &'static str,
-    /// As etcd says how mature it is.
+    /// The feature's maturity, as etcd labels it.
     stage: &'static str,
     default: bool,
-    /// The flag of an implemented feature before etcd 3.6.
+    /// The flag that an implemented feature had before etcd 3.6.
     former: Option<&'static str>,
     /// Whether only the default is accepted.
     is_fixed: bool,
@@ -23,7 +23,7 @@ const fn implemented(name: &'static str, former: &'static str) -> Feature {
     Feature { name, stage: "ALPHA", default: false, former: Some(former), is_fixed: false }
 }
 
-/// It is about a part of etcd that detcd does not have.
+/// A feature that concerns a part of etcd that detcd does not have.
 const fn without_effect(name: &'static str, stage: &'static str, default: bool) -> Feature {
     Feature { name, stage, default, former: None, is_fixed: false }
 }
@@ -32,7 +32,7 @@ const FEATURES: &[Feature] = &[
     implemented("CompactHashCheck", "experimental-compact-hash-check-enabled"),
     implemented("InitialCorruptCheck", "experimental-initial-corrupt-check"),
     implemented("LeaseCheckpoint", "experimental-enable-lease-checkpoint"),
-    // As in etcd 3.6, checkpoints are always persistent.
+    // As in etcd 3.6, lease checkpoints are always persistent.
     implemented("LeaseCheckpointPersist", "experimental-enable-lease-checkpoint-persist"),
     Feature { name: "SetMemberLocalAddr", stage: "ALPHA", default: false, former: None, is_fixed: true },
     without_effect("StopGRPCServiceOnDefrag", "ALPHA", false),
@@ -40,7 +40,7 @@ const FEATURES: &[Feature] = &[
 ];
 
 impl Values {
-    /// Each is set by `--feature-gates`, or by the flag that it had before etcd 3.6.
+    /// The state of each feature. It is set by `--feature-gates`, or by the flag that the feature had before etcd 3.6.
     pub fn features(&self) -> Result<Vec<config::Feature>> {
         let gates = self.gates()?;
         let state = |feature: &Feature| {

@@ -1,4 +1,5 @@
-//! Reads etcd's configuration file: YAML or JSON, whose keys are the names of the flags in any letter case.
+//! Reads etcd's configuration file: YAML or JSON, whose keys are the names of the flags in any letter case. etcd reads
+//! it with `ConfigFromFile` in `server/embed/config.go`.
 use std::{collections::BTreeMap, fs, rc::Rc};
 
 use super::{
@@ -29,12 +30,12 @@ const RENAMED: [(&str, &str); 8] = [
     ("discovery-username", "discovery-user"),
     ("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries"),
 ];
-/// For the others an empty text means the default.
+/// The settings that may be empty. For all others an empty text means the default.
 const MAY_BE_EMPTY: [&str; 2] = ["initial-cluster-token", "auth-token"];
-/// A section of `discovery-config` has sections.
+/// The deepest nesting of sections. `discovery-config` has sections that have sections of their own.
 const SECTION_DEPTH_MAX: usize = 3;
 
-/// `shown`: the flag or variable that names the file.
+/// Reads the file. `shown` is the flag or variable that names it, for error messages.
 pub fn read(path: &str, shown: &str, warnings: &mut Vec<String>) -> Result<Vec<Setting>> {
     let bytes = fs::read(path).map_err(|error| format!("{shown}: cannot read {path}: {error}"))?;
     let mut file = File { path, warnings, settings: Vec::new() };
@@ -72,7 +73,7 @@ impl File<'_> {
         Ok(())
     }
 
-    /// As in etcd, it is no error if no flag has the name.
+    /// Reads one setting. As in etcd, a name that no flag has is not an error.
     fn read_setting(&mut self, name: String, value: &Node, shown: String) -> Result<()> {
         let Some(is_switch) = is_switch(canonical(&name)) else {
             self.warnings

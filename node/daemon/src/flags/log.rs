@@ -1,4 +1,4 @@
-//! The flags about the log.
+//! The flags about logging.
 use percent_encoding::percent_decode_str;
 use tracing::Level;
 
@@ -49,7 +49,7 @@ impl Values {
             return Ok(None);
         }
         let files = outputs.iter().filter(|output| matches!(output, Output::File(_))).count();
-        // etcd also takes both standard outputs.
+        // etcd also accepts the two standard outputs without any file.
         if files > 1 || files == 0 && outputs.len() == 1 {
             return Err(format!("{} needs one file in --log-outputs", self.shown("enable-log-rotation")));
         }
@@ -61,7 +61,7 @@ impl Values {
 
 fn output(text: &str) -> Option<Output> {
     match text {
-        // What systemd starts has its journal as standard error.
+        // For a process that systemd starts, standard error is the journal.
         "default" | "stderr" | "systemd/journal" => Some(Output::Stderr),
         "stdout" => Some(Output::Stdout),
         "" => None,

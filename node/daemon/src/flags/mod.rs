@@ -1,12 +1,12 @@
 //! Turns etcd's flags, environment variables and configuration file into the configuration of a node.
 //!
-//! As in etcd:
-//! - `--name value`, `--name=value` and `-name value` mean the same. The variable `ETCD_NAME` stands for the flag `--name`, and it is
-//!   an error to give both.
+//! The rules are those of etcd's `server/etcdmain/config.go` and `pkg/flags/flag.go`:
+//! - `--name value`, `--name=value` and `-name value` mean the same. The variable `ETCD_NAME` stands for the flag
+//!   `--name`, and it is an error to give both.
 //! - An unknown `ETCD_` variable causes only a warning, because Kubernetes sets such variables.
 //! - If there is a configuration file, it replaces all flags and variables.
 //!
-//! May use `flight`, `jwt_key` and `log`.
+//! This module may use `flight`, `jwt_key` and `log`.
 mod auth;
 pub mod bootstrap;
 mod default_host;
@@ -43,11 +43,11 @@ pub struct Flags {
     pub log: LogOptions,
     /// Threads that serve clients' connections; 0 if the node's own thread does.
     pub connection_threads: usize,
-    /// `None` if nothing is recorded.
+    /// The options of the flight recorder, or `None` if nothing is recorded.
     pub flight: Option<FlightOptions>,
     /// Whether clients may take profiles.
     pub has_profiles: bool,
-    /// To be logged once the log is set up.
+    /// Warnings to log once logging is set up.
     pub warnings: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ impl Flags {
         while let Some(arg) = args.next() {
             let arg = arg?;
             if arg == "--" {
-                // It ends the flags, and nothing else may follow.
+                // `--` ends the flags, and nothing may follow it.
                 args.next().map_or(Ok(()), |next| Err(not_a_flag(&next?, None)))?;
                 break;
             }
@@ -92,7 +92,7 @@ impl Flags {
     }
 }
 
-/// The flag `arg`. Its value may be the next argument.
+/// Parses the flag `arg`, whose value may be the next argument.
 fn flag(arg: &str, rest: &mut dyn Iterator<Item = Result<String>>) -> Result<Setting> {
     let (name, inline) = match arg.split_once('=') {
         Some((name, value)) => (name, Some(value.to_owned())),

@@ -12,7 +12,7 @@ use super::{
 };
 use crate::flight::{self, FlightOptions};
 
-/// As in etcd, `http` and `https` URLs may have the same host and port. They become one URL `http+https`, see `net`.
+/// Joins `http` and `https` URLs with the same host and port, which etcd allows, into one `http+https` URL (see `net`).
 fn join_schemes(urls: &[String]) -> Vec<String> {
     let joined = urls.iter().filter_map(|url| {
         if url.starts_with("https://") && urls.contains(&url.replacen("https", "http", 1)) {
@@ -29,7 +29,7 @@ fn join_schemes(urls: &[String]) -> Vec<String> {
 impl Values {
     pub fn into_flags(mut self) -> Result<Flags> {
         self.check_listeners()?;
-        // As in etcd, a configuration file need not have both.
+        // As in etcd, a configuration file may set the listen URLs without the advertised ones.
         if !self.is_file && self.is_given("listen-client-urls") && !self.is_given("advertise-client-urls") {
             return Err(
                 "--listen-client-urls needs --advertise-client-urls, the URLs at which clients reach this member"
@@ -116,7 +116,7 @@ impl Values {
         Ok(None)
     }
 
-    /// By default half of the cores, if there are at least four.
+    /// The number of threads for connections. The default is half of the cores, if there are at least four.
     fn connection_threads(&self) -> Result<usize> {
         if self.is_given("connection-threads") {
             return Ok(self.number("connection-threads", 0, 64)? as usize);
@@ -125,7 +125,7 @@ impl Values {
         Ok(if cores >= 4 { cores / 2 } else { 0 })
     }
 
-    /// Each listener needs an address of its own.
+    /// Fails if two listeners have the same address.
     fn check_listeners(&self) -> Result<()> {
         let mut known = BTreeMap::new();
         for flag in ["listen-client-urls", "listen-peer-urls", "listen-client-http-urls", "listen-metrics-urls"] {
@@ -143,7 +143,8 @@ impl Values {
         Ok(())
     }
 
-    /// As in etcd, an empty flag allows no host, and an empty setting of the configuration file allows every host.
+    /// The value of `--host-whitelist`. As in etcd, an empty flag allows no host, and an empty setting in the
+    /// configuration file allows every host.
     fn allowed_hosts(&self) -> Vec<String> {
         let name = "host-whitelist";
         match self.is_given(name) && self.text(name).is_empty() && !self.is_file {
@@ -152,7 +153,7 @@ impl Values {
         }
     }
 
-    /// Browsers send the addresses of web sites without a path.
+    /// The value of `--cors`. An origin must have no path, because browsers send none.
     fn allowed_origins(&self) -> Result<Vec<String>> {
         let origins = self.list("cors");
         let is_site = |text: &str| {
@@ -179,13 +180,13 @@ impl Values {
         Ok((heartbeat, election))
     }
 
-    /// `listen`: the flag with the URLs at which the member listens for the same callers.
+    /// The URLs to advertise. `listen` is the flag with the URLs on which the member listens for the same callers.
     fn advertised(&self, name: &str, listen: &str) -> Result<Vec<String>> {
         let default = find(name).expect("the flag is in the table").default;
         Ok(default_host::advertised(self.urls(name)?, default, &self.urls(listen)?))
     }
 
-    /// As in etcd, 0 means the default, and the shortest interval is 100 ms.
+    /// The interval of progress notifications. As in etcd, 0 means the default, and the shortest interval is 100 ms.
     fn watch_progress_ms(&self) -> Result<u64> {
         let ms = self.time("watch-progress-notify-interval")?;
         Ok(if ms == 0 { limits::WATCH_PROGRESS_MS } else { ms.max(100) })
@@ -265,7 +266,8 @@ impl Values {
         Ok(self.number(name, 0, u64::MAX)? as usize)
     }
 
-    /// `None` if the flag is not given, or is 0. Then the size of the log decides when a checkpoint is due.
+    /// The value of `--snapshot-count`. `None` if the flag is not given, or is 0. The size of the log then decides when
+    /// a checkpoint is due.
     fn checkpoint_entries(&self) -> Result<Option<u64>> {
         let given = self.is_given("snapshot-count");
         Ok(given.then(|| self.number("snapshot-count", 0, u64::MAX)).transpose()?.filter(|count| *count > 0))

@@ -5,7 +5,7 @@ use detcd_os::tls::ListenerFlags;
 
 use super::{unsupported, *};
 
-/// For a member without data.
+/// Parses the flags of a member without data.
 pub fn parse(args: &[&str], env: &[(&str, &str)]) -> Result<Flags> {
     let env = env.iter().map(|(key, value)| (key.into(), value.into()));
     match Flags::parse(args.iter().map(OsString::from), env)? {

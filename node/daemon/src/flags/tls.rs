@@ -13,8 +13,8 @@ struct Names {
     key: &'static str,
     trusted_ca: &'static str,
     cert_auth: &'static str,
-    /// The flags for the certificate and the key with which a member connects to peers. `None` for clients, because no member connects to
-    /// them.
+    /// The flags for the certificate and the key with which a member connects to peers. `None` for clients, because no
+    /// member connects to them.
     connecting: Option<(&'static str, &'static str)>,
     crl: &'static str,
     allowed_common_names: &'static str,
@@ -113,7 +113,7 @@ impl Values {
         let mut cert_auth = self.switch(names.cert_auth)?;
         if side.self_signed.is_some() && (cert_auth || side.trusted_ca.is_some()) {
             let (auto, flags) = (self.shown(names.auto), format!("--{} and --{}", names.trusted_ca, names.cert_auth));
-            // For peers these flags are ignored, as in etcd. For clients that would admit everyone.
+            // For peers these flags are ignored, as in etcd. For clients, ignoring them would admit every caller.
             if names.kind == CLIENT.kind {
                 return Err(format!("{auto} does not go together with {flags}; give the member a certificate instead"));
             }
@@ -182,7 +182,8 @@ impl Values {
         }
     }
 
-    /// Reads the flags that restrict certificates. They need a trusted CA: without one, the other side needs no certificate.
+    /// Reads the flags that restrict certificates. They need a trusted CA: without one, the other side needs no
+    /// certificate.
     fn restrictions(&self, names: &Names) -> Result<RestrictionFlags> {
         let (common_names, hosts) = (self.list(names.allowed_common_names), self.list(names.allowed_hosts));
         if !common_names.is_empty() && !hosts.is_empty() {

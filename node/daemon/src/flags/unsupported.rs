@@ -1,8 +1,8 @@
 //! The flags of etcd 3.6 that detcd does not implement, in one table for the parser and for `--help`.
 //!
-//! Some of them cannot change what is served: they tune etcd's own parts, or help to debug them. These are accepted, and ignored with a
-//! warning. The others are accepted only with etcd's default. Any other value is an error, because detcd would serve other data, or
-//! other clients, than the operator asked for.
+//! Some of them cannot change what is served: they tune etcd's own parts, or help to debug them. These are accepted,
+//! and ignored with a warning. The others are accepted only with etcd's default. Any other value is an error, because
+//! detcd would serve other data, or other clients, than the operator asked for.
 
 struct Subject {
     name: &'static str,
@@ -90,7 +90,7 @@ const SUBJECTS: &[Subject] = &[
 /// A flag that detcd does not implement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unsupported {
-    /// Its default in etcd.
+    /// The flag's default in etcd.
     default: &'static str,
     is_ignored: bool,
 }
@@ -104,12 +104,12 @@ pub fn find(name: &str) -> Option<Unsupported> {
 }
 
 impl Unsupported {
-    /// Whether the flag may stand without a value, meaning true.
+    /// Whether this is a boolean flag, which means true without a value.
     pub fn is_switch(self) -> bool {
         ["true", "false"].contains(&self.default)
     }
 
-    /// Returns a warning if the value is ignored. `shown`: the flag as the operator wrote it.
+    /// Checks a value, and returns a warning if it is ignored. `shown` is the flag as the operator wrote it.
     pub fn check(self, shown: &str, value: &str) -> Result<Option<String>, String> {
         let default = self.default;
         if value == default {

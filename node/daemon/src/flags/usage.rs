@@ -4,11 +4,11 @@ use super::unsupported;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Value,
-    /// As Go writes it, such as `4096` or `0x1000`.
+    /// A number in Go's syntax, such as `4096` or `0x1000`.
     Number,
-    /// As Go writes it, such as `1h30m`.
+    /// A duration in Go's syntax, such as `1h30m`.
     Duration,
-    /// May stand without a value, meaning true.
+    /// A boolean flag. Without a value it means true.
     Switch,
 }
 

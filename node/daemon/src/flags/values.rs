@@ -11,20 +11,20 @@ use super::{
 /// A flag with its value, wherever it comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// Without dashes.
+    /// The flag's name, without dashes.
     pub name: String,
     pub value: String,
-    /// As the operator wrote it: the flag, the variable, or the key of the configuration file.
+    /// The name as the operator wrote it: the flag, the variable, or the key in the configuration file.
     pub shown: String,
 }
 
 #[derive(Default)]
 pub struct Values {
-    /// By the present names of the flags.
+    /// The settings that were given, by the current names of their flags.
     given: BTreeMap<&'static str, Setting>,
-    /// Whether they come from a configuration file.
+    /// Whether the settings come from a configuration file.
     pub is_file: bool,
-    /// To be logged once the log is set up.
+    /// Warnings to log once logging is set up.
     pub warnings: Vec<String>,
 }
 
@@ -42,7 +42,7 @@ pub fn advice_for_unknown(name: &str) -> String {
     }
 }
 
-/// Whether the flag may stand without a value, meaning true. `None` if etcd has no such flag.
+/// Whether this is a boolean flag, which means true without a value. `None` if etcd has no such flag.
 pub fn is_switch(name: &str) -> Option<bool> {
     match find(name) {
         Some(flag) => Some(flag.kind == Kind::Switch),
@@ -71,7 +71,7 @@ const ONCE_EXPERIMENTAL: [&str; 17] = [
     "watch-progress-notify-interval",
 ];
 
-/// The present name of a flag.
+/// The current name of a flag.
 pub fn canonical(name: &str) -> &str {
     name.strip_prefix("experimental-").filter(|name| ONCE_EXPERIMENTAL.contains(name)).unwrap_or(name)
 }
@@ -105,7 +105,7 @@ fn url_error(url: &str) -> String {
 }
 
 impl Values {
-    /// As in etcd, the last value of a flag counts. Repeated `--feature-gates` are combined.
+    /// Sets a flag. As in etcd, its last value counts, but repeated `--feature-gates` are combined.
     pub fn set(&mut self, setting: Setting) -> Result<()> {
         let Some(flag) = find(canonical(&setting.name)) else {
             let flag = unsupported::find(canonical(&setting.name)).expect("callers know that etcd has this flag");
@@ -135,7 +135,8 @@ impl Values {
         self.given.get(name).map_or_else(|| format!("--{name}"), |given| given.shown.clone())
     }
 
-    /// Go takes `08` for a wrong octal number. It can only mean 8.
+    /// A flag's value as an integer. Go rejects `08` as an invalid octal number, but it can only mean 8, so it is
+    /// accepted.
     pub fn integer(&self, name: &str) -> Option<i128> {
         let text = self.text(name);
         parse_integer(&text).or_else(|| text.parse().ok())
@@ -153,7 +154,7 @@ impl Values {
         parse_switch(&text).ok_or_else(|| format!("{}={text:?} is neither true nor false", self.shown(name)))
     }
 
-    /// As in etcd, they are sorted, each is there once, and an empty value means the default.
+    /// A flag's URLs. As in etcd, they are sorted and without duplicates, and an empty value means the default.
     pub fn urls(&self, name: &str) -> Result<Vec<String>> {
         let text = self.text(name);
         let text = if text.is_empty() { find(name).expect("the flag is in the table").default } else { &text };
@@ -164,7 +165,7 @@ impl Values {
         }
     }
 
-    /// What stands between commas.
+    /// A flag's value as a comma-separated list.
     pub fn list(&self, name: &str) -> Vec<String> {
         let text = self.text(name);
         text.split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()

@@ -1,4 +1,5 @@
-//! Reads YAML as etcd's library does: version 1.1, in UTF-8 or UTF-16, with aliases and merges. Of two equal keys the last one counts.
+//! Reads YAML as etcd's library does: version 1.1, in UTF-8 or UTF-16, with aliases and merges. Of two equal keys the
+//! last one counts.
 use std::{collections::BTreeMap, rc::Rc};
 
 use detcd_node::config::parse_integer;
@@ -6,14 +7,14 @@ use granit_parser::{Event, Parser, ScalarStyle};
 
 use super::Result;
 
-/// A configuration file has three levels.
+/// The deepest nesting that is accepted. A configuration file needs only three levels.
 const DEPTH_MAX: usize = 32;
 
-/// An alias shares its node, so no file can need much memory.
+/// A node of the document. An alias shares the node that it refers to, so no file can take much memory.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Node {
     Null,
-    /// Without quotes. It may stand for a number or a truth value.
+    /// A scalar without quotes. It may stand for a number or a boolean.
     Plain(Rc<str>),
     Text(Rc<str>),
     List(Rc<[Node]>),
@@ -38,7 +39,7 @@ impl Node {
         }
     }
 
-    /// Helm writes large numbers as `8.589934592e+09`.
+    /// The node as an integer. Whole floats count too, because Helm writes large numbers as `8.589934592e+09`.
     pub fn integer(&self) -> Option<i128> {
         let Node::Plain(text) = self else { return None };
         let text = text.replace('_', "");
@@ -74,7 +75,7 @@ struct Reader<E> {
 }
 
 impl<'a, E: Iterator<Item = Result<Event<'a>>>> Reader<E> {
-    /// `None` at the end of a list, a map or the file.
+    /// Reads the next node. Returns `None` at the end of a list, a map or the file.
     fn node(&mut self, depth: usize) -> Result<Option<Node>> {
         if depth > DEPTH_MAX {
             return Err(format!("it has more than {DEPTH_MAX} levels"));
@@ -112,7 +113,7 @@ impl<'a, E: Iterator<Item = Result<Event<'a>>>> Reader<E> {
     }
 }
 
-/// `items` are keys and values in turns.
+/// Builds a map from `items`, in which keys and values alternate.
 fn map_of(items: &[Node]) -> Result<Node> {
     let mut map = BTreeMap::new();
     for [key, value] in items.as_chunks().0 {
@@ -121,7 +122,7 @@ fn map_of(items: &[Node]) -> Result<Node> {
             continue;
         }
         let merged = if let Node::List(maps) = value { &maps[..] } else { std::slice::from_ref(value) };
-        // The first map of a list counts most.
+        // Earlier maps in the list take precedence.
         for other in merged.iter().rev() {
             let Node::Map(other) = other else { return Err("only maps can be merged with <<".into()) };
             map.extend(other.iter().map(|(key, value)| (key.clone(), value.clone())));

@@ -6,7 +6,7 @@ use detcd_core::{
 };
 use detcd_node::driver::Step;
 
-/// From this revision on, the driver reports each batch as durable twice.
+/// The environment variable with the revision from which the driver reports each batch as durable twice.
 const VARIABLE: &str = "DETCD_REPORT_TWICE_FROM";
 
 struct ReportsTwice {

@@ -1,8 +1,8 @@
-//! `--flight-recorder`: writes a recording when the member stops by a fault, on SIGUSR1, and on request.
+//! `--flight-recorder`: writes a recording when the member stops because of a fault, on SIGUSR1, and on request.
 //!
-//! A thread of its own waits for the signal and for requests, so that a member that hangs gives a recording, too.
+//! A separate thread waits for the signal and for requests, so that even a member that hangs gives a recording.
 //!
-//! May use `host`.
+//! This module may use `host`.
 #[cfg(debug_assertions)]
 mod injected_bug;
 
@@ -35,17 +35,19 @@ use parking_lot::Mutex;
 
 use crate::host;
 
-/// After each half of its bytes the tape clones the replica, with all its watches and leases.
+/// The smallest size of a tape. A smaller one would be costly, because each time half of it is full the tape clones the
+/// replica, with all its watches and leases.
 pub const BYTES_MIN: u64 = 16 << 20;
 const THREAD: &str = "recorder";
-/// The tape has the last two and a half to five minutes, unless these have too many bytes.
+/// The tape holds the last two and a half to five minutes, unless those have too many bytes.
 const TIME: Duration = Duration::from_secs(300);
-/// The time between two looks for a signal or a request.
+/// The time between two checks for a signal or a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// A file of this name in the directory is a request.
 const REQUEST: &str = "request";
 const EXTENSION: &str = "recording";
-/// Of each kind of recording the oldest one stays, too. In a loop of crashes that shows how it began.
+/// The number of newest recordings of each kind that are kept. The oldest one is kept too, because in a crash loop it
+/// shows how the loop began.
 const NEWEST_KEPT: usize = 2;
 
 static HAS_SIGNAL: AtomicBool = AtomicBool::new(false);
@@ -62,12 +64,12 @@ pub struct Recordings {
     recorder: FlightRecorder,
     dir: PathBuf,
     has_values: bool,
-    /// Held while one is written.
+    /// This lock is held while a recording is written.
     writing: Arc<Mutex<()>>,
 }
 
 impl Recordings {
-    /// To be called on the thread that runs the node.
+    /// Starts the recorder. To be called on the thread that runs the node.
     pub fn start(options: &FlightOptions, clock: Arc<dyn Clock>) -> Result<Recordings, String> {
         let FlightOptions { dir, bytes, has_values } = options;
         let mask = (!has_values).then(|| Mask(host::secret()));
@@ -82,7 +84,8 @@ impl Recordings {
     }
 
     pub fn wrap(&self, replica: Replica) -> Box<dyn Step> {
-        // Not earlier, because the node makes only those parents of its data directory durable that it has created itself.
+        // Create the directory only now, because the node syncs only those parents of its data directory that it has
+        // created itself.
         if let Err(error) = create_dir(&self.dir) {
             tracing::error!(dir = %self.dir.display(), %error, "cannot create the directory of --flight-recorder-dir");
         }
@@ -93,7 +96,7 @@ impl Recordings {
         recorded
     }
 
-    /// The member has stopped with this error.
+    /// Writes a recording, because the member has stopped with this error.
     pub fn write_failure(&self, error: String) {
         self.write("fault", |_| Cause::Failure(error));
     }
@@ -106,7 +109,7 @@ impl Recordings {
             if thread::current().name() == Some(THREAD) {
                 return;
             }
-            // A message may quote values.
+            // A panic message may quote values, so without values only its location is recorded.
             let message = match self.has_values {
                 true => info.payload_as_str().unwrap_or_default().to_owned(),
                 false => info.location().map(ToString::to_string).unwrap_or_default(),
@@ -141,7 +144,7 @@ impl Recordings {
         match write_file(excerpt, &self.dir, &partial).and_then(|()| fs::rename(&partial, &path)) {
             Ok(()) => tracing::warn!(path = %path.display(), "wrote a flight recording"),
             Err(error) => {
-                let _ = fs::remove_file(partial); // it may not exist
+                let _ = fs::remove_file(partial); // The partial file may not exist.
                 tracing::error!(path = %path.display(), %error, "cannot write a flight recording");
             }
         }
@@ -151,7 +154,8 @@ impl Recordings {
     }
 }
 
-/// Until a recorder starts. The default would end a member that does not record, and etcd survives this signal.
+/// Ignores SIGUSR1 until a recorder starts. The default action would end a member that does not record, whereas etcd
+/// survives this signal.
 pub fn ignore_signal() {
     // SAFETY: no handler runs.
     unsafe { libc::signal(libc::SIGUSR1, libc::SIG_IGN) };
@@ -169,7 +173,8 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// The disk may be that of the member, which raises an alarm unless it has room for a snapshot and a segment.
+/// Fails if the disk has too little room for a recording. It may be the member's own disk, and the member raises an
+/// alarm unless there is room for a snapshot and a WAL segment.
 fn check_room(dir: &Path, bytes: u64) -> io::Result<()> {
     let (free, needed) = (files::free_bytes(dir)?, 2 * (bytes + SEGMENT_BYTES));
     let error = || {

@@ -50,7 +50,8 @@ impl Probe for EventLog {
             NodeEvent::Serving => {
                 memory::end_huge_pages();
                 info!("ready to serve client requests");
-                // systemd then starts the units that depend on this member. If systemd did not start the member, this does nothing.
+                // systemd then starts the units that depend on this member. If systemd did not start the member, this
+                // does nothing.
                 if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
                     warn!(%error, "cannot tell systemd that this member is ready");
                 }
@@ -176,7 +177,7 @@ mod tests {
         let mut quorum = Quorum::default();
         for (event, expected) in [
             (members, vec![]),
-            (role(Role::Follower, 0), vec![]), // a new cluster has lost no leader
+            (role(Role::Follower, 0), vec![]), // A new cluster has not lost a leader.
             (role(Role::PreCandidate, 0), vec![no_quorum]),
             (role(Role::PreCandidate, 0), vec![]),
             (connected, vec![]),

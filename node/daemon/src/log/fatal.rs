@@ -1,4 +1,5 @@
-//! The line of the log about an error that ends the process. Programs match etcd's words in `msg` and `error`, so ours are in `advice`.
+//! The log line for an error that ends the process. Programs match etcd's words in `msg` and `error`, so detcd's own
+//! words go into `advice`.
 use std::io;
 
 use detcd_node::{config::parse_url, error::Failure};
@@ -6,7 +7,7 @@ use tracing::error;
 
 /// Errors with this target have the level `fatal`.
 pub const TARGET: &str = "fatal";
-/// How the error begins if a variable and a flag set the same. The name of the variable follows.
+/// The beginning of the error for a variable and a flag that set the same option. The name of the variable follows.
 pub const CONFLICT: &str = "the environment variable ";
 
 pub fn of_flags(text: &str) {
@@ -19,14 +20,15 @@ pub fn of_flags(text: &str) {
     }
 }
 
-/// Our errors say what to do behind their first semicolon.
+/// Logs an error. detcd's errors say what to do after their first semicolon, and that part becomes `advice`.
 pub fn of(message: &str, text: &str) {
     let (error, advice) = text.split_once("; ").unzip();
     error!(target: TARGET, error = error.unwrap_or(text), advice, "{message}");
 }
 
 pub fn of_failure(failure: &Failure) {
-    // etcd has this message for every error of its start.
+    // etcd logs the message "discovery failed" for these errors of its start, although they have nothing to do with
+    // discovery.
     let (message, error) = match failure {
         Failure::Listen { url, error, .. } => ("discovery failed", listen_error(url, error)),
         Failure::AlreadyBootstrapped { member, .. } => {

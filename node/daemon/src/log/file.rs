@@ -1,4 +1,5 @@
-//! A log file. When it is full it is renamed, and a new one begins, as etcd does it.
+//! A log file. When it is full it is renamed, and a new one begins, as in etcd (`setupLogRotation` in
+//! `server/embed/config_logging.go`).
 use std::{
     ffi::OsStr,
     fs::{self, File, OpenOptions},
@@ -12,11 +13,12 @@ use serde::Deserialize;
 
 use super::utc;
 
-/// The value of `--log-rotation-config-json`. Old names have the time in UTC, so `localtime` has no effect.
+/// The value of `--log-rotation-config-json`. The names of rotated files have the time in UTC, so `localtime` has no
+/// effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct Rotation {
-    /// Of a file, in megabytes; 0 means 100.
+    /// The size limit of a file, in megabytes; 0 means 100.
     #[serde(rename = "maxsize")]
     megabytes: u64,
     /// Days after which an old file is removed; 0 means never.
@@ -35,7 +37,7 @@ impl Default for Rotation {
 }
 
 impl Rotation {
-    /// As in Go, upper and lower case of names are the same.
+    /// Parses the JSON. As in Go, names are case-insensitive.
     pub fn parse(json: &str) -> Result<Rotation, serde_json::Error> {
         let given: serde_json::Map<String, serde_json::Value> = serde_json::from_str(json)?;
         let given = given.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
@@ -53,7 +55,7 @@ pub struct LogFile {
 }
 
 impl LogFile {
-    /// Appends to an existing file.
+    /// Opens the log file. An existing one is appended to.
     pub fn open(path: PathBuf, rotation: Option<Rotation>) -> io::Result<LogFile> {
         if let Some(dir) = path.parent().filter(|dir| !dir.as_os_str().is_empty()) {
             fs::create_dir_all(dir)?;
@@ -69,17 +71,18 @@ impl LogFile {
         fs::rename(&self.path, &old)?;
         (self.file, self.bytes) = (append_to(&self.path)?, 0);
         let surplus = self.surplus(rotation)?;
-        // This may take long, and the line that is being written belongs to the node's own thread.
+        // Do this on another thread, because it may take long, and the node's own thread may be the one that is
+        // logging.
         let work = move || {
             surplus.iter().for_each(|file| drop(fs::remove_file(file)));
             if rotation.compress && !surplus.contains(&old) {
-                let _ = compress(&old); // the file then stays as it is
+                let _ = compress(&old); // If this fails, the file stays uncompressed.
             }
         };
         std::thread::Builder::new().spawn(work).map(drop)
     }
 
-    /// `detcd.log` becomes `detcd-2026-11-23T04-05-06.007.log`.
+    /// The name of a rotated file: `detcd.log` becomes `detcd-2026-11-23T04-05-06.007.log`.
     fn old_name(&self, time: SystemTime) -> PathBuf {
         let (date, [hour, minute, second], micros) = utc(time);
         let (stem, extension) = parts(&self.path);
@@ -116,7 +119,7 @@ impl Write for LogFile {
             && self.bytes > 0
             && self.bytes + line.len() as u64 > rotation.megabytes.saturating_mul(1 << 20)
         {
-            // If it fails, the line goes to the present file.
+            // If the rotation fails, the line goes to the current file.
             let _ = self.rotate(rotation);
         }
         let written = self.file.write(line)?;

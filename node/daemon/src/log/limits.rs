@@ -1,9 +1,9 @@
-//! Logs the limits that peers have met. The core has no log, and counts how often it has reached each.
+//! Logs the limits that peers have hit. The core does no logging, and only counts how often it has reached each limit.
 use std::time::Duration;
 
 use detcd_core::rare::{self, Rare};
 
-/// The time between two looks at the counts, and so between two lines about the same limit.
+/// The time between two checks of the counts, and so between two lines about the same limit.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 const LIMITS: [(Rare, &str); 8] = [
@@ -35,7 +35,7 @@ const LIMITS: [(Rare, &str); 8] = [
     ),
 ];
 
-/// Runs as long as the process.
+/// Logs new hits for as long as the process runs.
 pub async fn run() {
     let mut logged = [0; LIMITS.len()];
     loop {

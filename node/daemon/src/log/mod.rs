@@ -1,6 +1,6 @@
 //! Writes log lines: JSON objects with etcd's fields, or text for a console.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 pub mod events;
 pub mod fatal;
 mod file;
@@ -34,7 +34,7 @@ pub struct LogOptions {
     pub level: Level,
     pub json: bool,
     pub outputs: Vec<Output>,
-    /// For the log file. `None`: it grows without a limit.
+    /// The rotation of the log file. With `None` the file grows without a limit.
     pub rotation: Option<Rotation>,
 }
 
@@ -79,7 +79,7 @@ pub fn start(options: &LogOptions) -> Result<(), String> {
 struct Outputs(Vec<Box<dyn Write + Send>>);
 
 impl Write for Outputs {
-    /// Writes a line everywhere. An output that fails, such as a file on a full disk, does not keep the others from having it.
+    /// Writes a line to all outputs. An output that fails, such as a file on a full disk, does not affect the others.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         for output in &mut self.0 {
             let _ = output.write_all(line);
@@ -117,7 +117,7 @@ where
         let ts = timestamp();
         let caller = format!("{}:{}", metadata.file().unwrap_or("?"), metadata.line().unwrap_or(0));
         if self.json {
-            // In etcd's order, because patterns for its lines begin with `{"level":`.
+            // Keep etcd's order of fields, because patterns for its lines begin with `{"level":`.
             let [caller, message] = [&caller, message].map(Value::from);
             write!(out, r#"{{"level":"{level}","ts":"{ts}","caller":{caller},"msg":{message}"#)?;
             fields.0.iter().try_for_each(|(key, value)| write!(out, r#","{key}":{value}"#))?;
@@ -140,7 +140,7 @@ struct Fields(Map<String, Value>);
 impl Visit for Fields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         let mut text = String::new();
-        let _ = write!(text, "{value:?}"); // a String accepts every write
+        let _ = write!(text, "{value:?}"); // Writing to a `String` cannot fail.
         // etcd's fields with URLs are lists.
         let list = field.name().ends_with("-urls").then(|| serde_json::from_str(&text).ok()).flatten();
         self.0.insert(field.name().to_owned(), list.unwrap_or_else(|| text.into()));

@@ -1,4 +1,4 @@
-//! etcd's line with the settings that a member starts with.
+//! The log line with the settings that a member starts with, as etcd's `print` in `server/embed/etcd.go` writes it.
 use std::time::Duration;
 
 use detcd_node::config::{ClusterState, Config, ETCD_VERSION, Retention};
@@ -17,7 +17,7 @@ pub fn log(config: &Config, has_data: bool) {
     let members = members.flat_map(|member| member.peer_urls.iter().map(|url| format!("{}={url}", member.name)));
     let mut members = Vec::from_iter(members);
     members.sort();
-    // Those that are on, whether by default or by a flag.
+    // List the features that are on, whether by default or by a flag.
     let features =
         config.features.iter().filter(|feature| feature.is_enabled).map(|feature| format!("{}=true", feature.name));
     tracing::info!(
