@@ -1,4 +1,4 @@
-//! etcd's protobuf messages and gRPC services. Uses no other crate of detcd.
+//! etcd's protobuf messages and gRPC services. This crate uses no other crate of detcd.
 //!
 //! A test generates the folder `generated` from the `.proto` files. It is committed, so that a build needs no `protoc`.
 mod generated;

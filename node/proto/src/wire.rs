@@ -1,7 +1,8 @@
-//! Protobuf by hand, for where a generated message would cost a copy or too much memory.
+//! Hand-written protobuf encoding and decoding, for places where a generated message would cost a copy or too much
+//! memory.
 //!
-//! Callers name a field by the constant of its message, such as `RangeResponse::KVS`. `tests/build.rs` lists the messages that have
-//! them. A *delimited* field is one with a length: bytes, a string or a message.
+//! Callers name a field by the constant of its message, such as `RangeResponse::KVS`. `tests/build.rs` lists the
+//! messages that have them. A *delimited* field is one with a length: bytes, a string or a message.
 use prost::{
     Message,
     bytes::BufMut,
@@ -11,14 +12,14 @@ use prost::{
     },
 };
 
-/// Appends what stands before the content of a delimited field.
+/// Appends the key and the length that come before the content of a delimited field.
 #[inline]
 pub fn put_prefix(field: u32, len: usize, out: &mut impl BufMut) {
     encode_key(field, WireType::LengthDelimited, out);
     encode_varint(len as u64, out);
 }
 
-/// Appends a delimited field, also an empty one.
+/// Appends a delimited field, even an empty one.
 #[inline]
 pub fn put_delimited(field: u32, content: &[u8], out: &mut Vec<u8>) {
     put_prefix(field, content.len(), out);
@@ -29,7 +30,7 @@ pub fn put_message(field: u32, message: &impl Message, out: &mut Vec<u8>) {
     encoding::message::encode(field, message, out);
 }
 
-/// The bytes of a delimited field whose content has `len` bytes.
+/// The encoded size of a delimited field whose content has `len` bytes.
 #[inline]
 pub fn delimited_len(field: u32, len: usize) -> usize {
     key_len(field) + encoded_len_varint(len as u64) + len
@@ -56,7 +57,7 @@ pub fn put_number(field: u32, number: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Also appends 0.
+/// Appends a number, even if it is 0.
 #[inline]
 pub fn put_any_number(field: u32, number: u64, out: &mut Vec<u8>) {
     encode_key(field, WireType::Varint, out);
@@ -76,10 +77,11 @@ pub enum Value<'a> {
     Other,
 }
 
-/// Takes the first field of a message. `None` at the end and at damage, and then `message` stays as it is.
+/// Takes the first field of a message. Returns `None`, and leaves `message` unchanged, at the end or if the field is
+/// damaged.
 #[inline(always)]
 pub fn take<'a>(message: &mut &'a [u8]) -> Option<(u32, Value<'a>)> {
-    // prost would allocate an error at the end.
+    // Check for the end first, because prost would allocate an error there.
     message.first()?;
     let mut rest = *message;
     let (field, kind) = decode_key(&mut rest).ok()?;
@@ -121,22 +123,23 @@ fn short_key(field: u32, kind: WireType) -> u8 {
     (field as u8) << 3 | kind as u8
 }
 
-/// The field with this key is not as this module would write it.
+/// How the field with this key differs from what this module would write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inexact {
-    /// Its number or its length is 0, damaged, or has more bytes than it needs.
+    /// The field's value or length is 0, is damaged, or has more bytes than it needs.
     Number(u8),
-    /// It ends after the message.
+    /// The field extends past the end of the message.
     CutOff(u8),
 }
 
-/// Takes what [`put_number`] has written. 0 if `message` begins with another field. The field's number is below 16.
+/// Takes a field exactly as [`put_number`] writes it. Returns 0 if `message` begins with another field. The field's
+/// number must be below 16.
 #[inline]
 pub fn take_exact_number(field: u32, message: &mut &[u8]) -> Result<u64, Inexact> {
     take_exact_varint(short_key(field, WireType::Varint), message)
 }
 
-/// The same for [`put_bytes`].
+/// Like [`take_exact_number`], but for a field that [`put_bytes`] writes.
 #[inline]
 pub fn take_exact_bytes<'a>(field: u32, message: &mut &'a [u8]) -> Result<&'a [u8], Inexact> {
     let key = short_key(field, WireType::LengthDelimited);
