@@ -1,10 +1,10 @@
-//! Puts the scenarios into the program, so that it has them where there is no checkout.
+//! Embeds the scenarios in the binary, so that they are available without a checkout.
 use std::{env, fmt::Write, fs, io, path::Path};
 
 fn main() -> io::Result<()> {
     let folder = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("../../scenarios");
     println!("cargo::rerun-if-changed=build.rs");
-    // Only a release build is redone when a scenario changes, because in a checkout the program reads the files.
+    // Only a release build is rebuilt when a scenario changes, because in a checkout the program reads the files.
     if env::var("PROFILE").expect("cargo sets it") == "release" {
         println!("cargo::rerun-if-changed={}", folder.display());
     }

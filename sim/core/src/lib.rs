@@ -1,6 +1,7 @@
 //! The simulator: runs a whole cluster with its clients, disks, network and clocks in one thread, from one seed.
 //!
-//! `cargo sim` and `detcd-test` are built on it, and it exports what they need. A part may use those before it:
+//! `cargo sim` and `detcd-test` are built on it, and it exports what they need. Each module may use the ones listed
+//! before it:
 //!
 //! 1. `world`: the executor, disks, network, clocks and processes. It does not know that it is part of a test.
 //! 2. `history`: the events of a run. `model` is what a correct etcd answers, and `describe` puts both into words.

@@ -1,18 +1,18 @@
 //! Callers get what their roles permit, and nothing else.
 //!
-//! How it checks: the model decides each call in the states that its member had during the call.
-//! - A write is in the log in the name of the user whose token it had. The replay of the log decides it there, and
-//!   `strict_serializability` compares the answer.
-//! - A read of keys is permitted in a state with the revision of its answer, and a list of a lease's keys in a state in which it has
-//!   these. Any other answer is permitted in some state.
-//! - A denial has its reason in some state. A member need not know a simple token after a restart or a snapshot. As in
-//!   etcd, it also calls a token invalid if it has waited in vain for the entry of the log-in.
-//! - If the request is linearizable, these states have all that any member had applied before the call.
-//! - A watch is decided as a serializable read, when it is created. `watch` checks that its events are in its range. A
-//!   restarted member may decide by old roles, but then the watch gets no events from after their change, unless the
-//!   member has reached a state in which authentication is off again.
+//! How it checks: the model decides whether each call is permitted, in each state that its member had during the call.
+//! - A write's log entry names the user whose token the write carried. The replay of the log decides whether it is
+//!   permitted at that index, and `strict_serializability` compares the answer.
+//! - A read of keys must be permitted in a state with the revision of its answer. A list of a lease's keys must be
+//!   permitted in a state in which the lease has these keys. Any other answer must be permitted in some state.
+//! - A denial must be justified in some state. A member need not know a simple token after a restart or a snapshot. As
+//!   in etcd, it also rejects a token as invalid if it times out waiting for the log entry of the login.
+//! - If the request is linearizable, these states include everything that any member had applied before the call.
+//! - A watch is authorized like a serializable read, when it is created. The `watch` checker verifies that its events
+//!   are in its range. A restarted member may authorize it by outdated roles. The watch must then get no events from
+//!   after the roles changed, unless the member has reached a state in which authentication is off again.
 //!
-//! What it does not see: the end of a token's time to live, certificates, and the operator's conf changes.
+//! What it does not see: the expiry of tokens, certificates, and the operator's conf changes.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
@@ -37,31 +37,32 @@ use crate::{
 
 pub struct Access {
     signs_tokens: bool,
-    /// How long a member waits for a log-in at least, in simulated nanoseconds. Its clock may be off by a quarter.
+    /// The minimum time that a member waits for a login to be applied, in simulated nanoseconds. It allows for a clock
+    /// that is off by a quarter.
     wait_ns: u64,
     now: Nanos,
     replay: LogReplay,
-    /// The model after each index of the log, from 0.
+    /// The model's state after each log index, starting with index 0.
     states: Vec<State>,
     pasts: MemberPasts,
     members: PerNode<Member>,
-    /// The log-ins that have returned a token, by the ids of their calls.
+    /// The logins that have returned a token, by the ids of their calls.
     logins: BTreeMap<u64, Login>,
     /// Calls that may still return or take effect.
     calls: BTreeMap<OpId, Call>,
     /// Requests for watches that have no answer yet.
     asked: BTreeMap<WatcherId, Call>,
-    /// Watches that a member has created by old roles, each with the last revision that its watcher may see.
+    /// Watches that a member authorized by outdated roles, each with the last revision that its watcher may see.
     outdated: BTreeMap<WatcherId, (Call, i64)>,
-    /// The key of each contender, with each user that has called for it.
+    /// The key of each lock or election contender, paired with each user that has made a call for that key.
     entrants: BTreeSet<(Text, Text)>,
-    /// The contender's key of each step that a member has proposed.
+    /// The contender's key for each lock or election step that a member has proposed.
     steps: BTreeMap<OpId, Text>,
 }
 
 #[derive(Default)]
 struct Member {
-    /// The event at which it last started or installed a snapshot.
+    /// The number of the event at which the member last started or installed a snapshot.
     forgot_at: u64,
     /// The last index that any member had applied when this one started.
     index_at_start: usize,
@@ -69,11 +70,11 @@ struct Member {
 
 #[derive(Clone)]
 struct Login {
-    /// The event at which it was called.
+    /// The number of the event at which the login was called.
     called_at: u64,
-    /// The last index at which it may have taken effect.
+    /// The last index at which the login may have taken effect.
     index: usize,
-    /// The revisions of users and roles at which it may have taken effect.
+    /// The auth revisions at which the login may have taken effect.
     revisions: BTreeSet<u64>,
 }
 
@@ -81,17 +82,17 @@ struct Call {
     node: NodeNumber,
     request: Request,
     token: Option<Token>,
-    /// `None` if the token is forged.
+    /// The login that issued the call's token. `None` if the token is forged.
     login: Option<Login>,
-    /// The number of its event, and the time.
+    /// The number and the time of the call's event.
     called_at: (u64, Nanos),
-    /// The place in the member's past at which the call began.
+    /// The position in [`MemberPasts`] at which the call began.
     since: usize,
-    /// The last index that any member had applied then.
+    /// The last index that any member had applied when the call began.
     index: usize,
 }
 
-/// What was expected instead.
+/// A description of what the checker expected instead of the actual outcome.
 type Expected = String;
 
 impl Checker for Access {
@@ -176,7 +177,7 @@ impl Access {
         if matches!(outcome, Outcome::Unknown(_)) {
             return Ok(NOTHING);
         }
-        // A write that was applied is no longer among the calls.
+        // A write that was applied has already been removed from `calls`.
         let Some(call) = self.calls.remove(&op) else { return Ok(NOTHING) };
         let checked = match outcome {
             Outcome::Ok(answer) => self.check_answer(&call, answer).map_err(|it| (it, describe::answer(answer))),
@@ -213,7 +214,8 @@ impl Access {
         Err(self.expected(call))
     }
 
-    /// Other refusals than denials tell something about the store, so the request must have been permitted.
+    /// Checks a refusal. Any refusal other than a denial reveals something about the store, so the request must have
+    /// been permitted.
     fn check_refusal(&self, call: &Call, refusal: Refusal) -> Result<(), Expected> {
         let request = &call.request;
         let has_reason = if refusal.is_denial() {
@@ -226,7 +228,8 @@ impl Access {
         if has_reason { Ok(()) } else { Err(self.expected(call)) }
     }
 
-    /// The member may have identified the caller in another state than that in which it decided.
+    /// Whether the denial is justified. The member may have identified the caller in one state and checked permissions
+    /// in another.
     fn has_reason(&self, call: &Call, denial: Refusal) -> bool {
         let mut callers: Vec<_> = self.moments(call, 0).flat_map(|(_, state)| self.callers(call, state)).collect();
         callers.dedup();
@@ -285,15 +288,16 @@ impl Access {
         Ok(NOTHING)
     }
 
-    /// The watch was permitted at `index`. If its watcher had lost the right when the member started, this is the last
-    /// revision before the loss.
+    /// Takes a watch that was permitted at `index`. If its user had lost the permission by the time the member started,
+    /// returns the last revision before that loss.
     fn last_visible(&self, call: &Call, index: usize) -> Option<i64> {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);
         replayed.iter().rev().take_while(is_denied).last().map(|state| state.revision)
     }
 
-    /// Whether the member had a state since the call, not older than its start, in which authentication was off.
+    /// Whether authentication was off in some state that the member had since the call, ignoring states from before its
+    /// start.
     fn is_off_again(&self, call: &Call) -> bool {
         let mut moments = self.moments(call, self.members[call.node].index_at_start);
         moments.any(|(_, state)| !state.users.is_enabled)
@@ -302,13 +306,14 @@ impl Access {
     /// The states in which the call may have been decided, with their indexes. The member's latest one comes first.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
-        // The keys of a lease are those that the leader knows, which may be ahead of this member.
+        // The keys of a lease come from the leader, which may be ahead of this member.
         let asks_leader = matches!(&call.request, Request::TimeToLive(asked) if asked.keys);
         let indexes = indexes.chain((call.index..self.states.len()).filter(move |_| asks_leader));
         indexes.filter(move |index| *index >= index_min).filter_map(|index| Some((index, self.states.get(index)?)))
     }
 
-    /// All that the member may make of the call's token in this state. It has to wait for the log-in of a simple one.
+    /// Every result that the member may get from checking the call's token in this state. For a simple token, the
+    /// member has to wait until it has applied the login.
     fn callers(&self, call: &Call, state: &State) -> Vec<Result<Option<Identity>, Refusal>> {
         let users = &state.users;
         let credentials = match (&call.token, &call.login) {
@@ -340,7 +345,8 @@ impl Access {
         self.replay.model.decide(request, caller.as_ref(), state).is_ok()
     }
 
-    /// A question about a user that does not exist has the error of a denial.
+    /// Decides whether the call is permitted. Asking about a user that does not exist fails with the same error as a
+    /// denial.
     fn decide(&self, call: &Call, caller: Option<&Identity>, state: &State) -> Result<(), Refusal> {
         self.replay.model.decide(&call.request, caller, state)?;
         match &call.request {
@@ -349,7 +355,7 @@ impl Access {
         }
     }
 
-    /// The decision in the member's latest state.
+    /// Describes what the model decides in the member's latest state.
     fn expected(&self, call: &Call) -> Expected {
         let latest = self.moments(call, 0).next();
         let Some(((index, state), caller)) =
@@ -365,8 +371,8 @@ impl Access {
     }
 }
 
-/// The index that the member must have applied when it decides. As in etcd, it decides about maintenance alone, and about leases
-/// unless it tells their keys.
+/// The index that the member must have applied before it checks permissions. As in etcd, it need not catch up for
+/// maintenance requests, nor for lease requests unless they return the lease's keys.
 fn index_min(call: &Call) -> usize {
     match &call.request {
         Request::Range(_) | Request::Txn(_) if call.request.is_serializable() => 0,

@@ -1,15 +1,18 @@
-//! What a member tells is true: each answer is that of the model, in a state that the member had during the call.
+//! Members answer truthfully: each answer matches the model in some state that the member had during the call.
 //!
-//! How it checks: it keeps each member's past, which is where it stood in Raft after each of its events.
+//! How it checks: it records each member's Raft status after each of the member's events.
 //! - A header has the id of the member and a term that it had during the call. A refusal has etcd's code and text.
-//! - The answer to a request that neither writes nor waits is the model's for one of the applied indexes of the call. So
-//!   is a refusal. If the request is linearizable, this index is at least what any member had applied before the call.
-//! - The leader answers about the time of a lease. A deposed one may do so for [`DEPOSED_ELECTIONS`] election timeouts.
-//! - A process in a cluster of its own answers only about itself, with the revision of an empty store.
+//! - The answer to a request that neither writes nor waits must match the model at one of the indexes that the member
+//!   had applied during the call. So must a refusal. If the request is linearizable, this index is at least what any
+//!   member had applied before the call.
+//! - The leader answers requests for a lease's remaining TTL. A deposed leader may do so for [`DEPOSED_ELECTIONS`]
+//!   election timeouts.
+//! - A process that has formed a separate cluster answers only requests about itself, with the revision of an empty
+//!   store.
 //!
 //! What it does not see: sizes, versions, names and URLs, and the hash of the whole backend. Writes, and reads of the
-//! current keys, are left to `strict_serializability` and `serializable_reads`; requests that wait to `contests`; denials to
-//! `access`.
+//! current keys, are left to `strict_serializability` and `serializable_reads`. Lock and election requests are left to
+//! `contests`, and denials to `access`.
 use std::collections::BTreeMap;
 
 use super::{
@@ -33,7 +36,7 @@ pub struct Answers {
     deposed_ns: u64,
     has_users: bool,
     replay: LogReplay,
-    /// The model after each index of the log, from 0, and when the first member applied it.
+    /// The model's state after each log index, starting with index 0, and when the first member applied that index.
     states: Vec<(Nanos, State)>,
     pasts: MemberPasts,
     calls: BTreeMap<OpId, Call>,
@@ -42,13 +45,13 @@ pub struct Answers {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The place in the member's past at which the call began.
+    /// The position in [`MemberPasts`] at which the call began.
     since: usize,
-    /// The answer must have all entries up to this index.
+    /// The answer must reflect all entries up to this index.
     index_min: u64,
 }
 
-/// What was expected instead of an answer.
+/// A description of what the checker expected instead of the actual answer.
 type Expected = String;
 
 impl Checker for Answers {
@@ -124,7 +127,8 @@ impl Answers {
         self.find_moment(call, |state, member| self.replay.model.read(&call.request, state, member) == Err(refusal))
     }
 
-    /// Such a cluster has no quorum. So its process only tells about itself, and its store is empty.
+    /// Whether the answer may come from a process that has formed a separate cluster. Such a cluster has no quorum, so
+    /// the process only reports on itself, and its store is empty.
     fn may_be_of_own_cluster(&self, call: &Call, answer: &Answer) -> bool {
         self.pasts.had_own_cluster_since(call.node, call.since)
             && call.request.is_serializable()
@@ -146,7 +150,7 @@ impl Answers {
         if !self.moments(past).any(|(state, _)| is_at(state)) {
             return Err("a revision that the member had during the call".into());
         }
-        // A member reads its store and its place in Raft one after the other.
+        // A member reads its store and its Raft status one after the other.
         let raft = match &answer.body {
             Body::Status { raft, .. } => past.iter().map(|member| member.raft).find(|own| own == raft),
             _ => None,
@@ -158,7 +162,7 @@ impl Answers {
         })
     }
 
-    /// Looks for a moment that the answer may be of, and at which it is right.
+    /// Looks for a moment during the call at which the answer is right.
     fn find_moment(&self, call: &Call, is_right: impl Fn(&State, &Member) -> bool) -> Result<(), Expected> {
         let past = self.pasts.since(call.node, call.since);
         let is_new = |member: &Member| member.raft.applied >= call.index_min;

@@ -1,20 +1,21 @@
-//! A quorum that can talk and is affected by no fault goes on, whatever happens to the other members.
+//! A quorum of connected, fault-free members keeps serving, whatever happens to the other members.
 //!
 //! How it checks: fault injection says which members are healthy, and they always include a quorum. All times are in
 //! election timeouts.
 //! - Within [`ELECTED`], a majority of the voters agrees on a leader.
 //! - A leader that has led for [`SETTLED`], while it and a quorum were healthy, stays leader, unless it is asked to
-//!   transfer its leadership, its disk stalls, a member comes back with a later term, or lost packets keep it from the quorum
-//!   for an election timeout.
+//!   transfer its leadership, its disk stalls, a member comes back with a later term, or lost packets cut it off from
+//!   the quorum for an election timeout.
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
-//! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what that had committed. No
-//!   further write may be needed for it.
-//! - Within [`ENDED`], the process of a healthy member ends after the member was removed. After a fault, or
-//!   the end of any process, the member's streams may be dead. It opens new ones after the read timeout, and only these may
-//!   tell it of its removal. A member that has applied nothing is not checked: it may still be asking for its cluster.
+//! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
+//!   had committed. No further write may be needed for it.
+//! - Within [`ENDED`], the process of a healthy member ends after the member was removed. After a fault, or the end of
+//!   any process, the member's streams may be dead. It opens new ones after the read timeout, and it may learn of its
+//!   removal only through these. A member that has applied nothing is not checked: it may still be asking for its
+//!   cluster.
 //!
-//! What it does not see: how fast clients are served (see `bounded_latency`), and, while an operator changes the cluster,
-//! anything but the end of removed members.
+//! What it does not see: how fast clients are served (see `bounded_latency`), and, while an operator changes the
+//! cluster, anything but the end of removed members.
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_core::event::{NodeEvent, Role};
@@ -36,9 +37,11 @@ use crate::{
 
 const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
-/// Fewer failed writes prove nothing, because a write also fails if its client's connection breaks.
+/// The number of failed writes that shows an outage. Fewer prove nothing, because a write also fails if its client's
+/// connection breaks.
 const FAILED_MIN: u64 = 5;
-/// A few steps of a client's own tasks take less than this many nanoseconds.
+/// A write that fails within this many nanoseconds was never sent, because that is only enough time for a few steps of
+/// the client's own tasks.
 const UNSENT_NS: u64 = 2_000;
 const CAUGHT_UP: u64 = 20;
 const ENDED: u64 = 3;
@@ -47,36 +50,38 @@ pub struct Availability {
     /// An election timeout, in simulated nanoseconds.
     election_ns: u64,
     heartbeat_ns: u64,
-    /// The silence after which a member opens the stream of a peer again, in simulated nanoseconds.
+    /// How long a peer's stream may be silent before a member reopens it, in simulated nanoseconds.
     silence_ns: u64,
     /// When a process last ended. Its peers may not have noticed yet.
     process_ended_at: Nanos,
     healthy: Healthy,
     latest_config: LatestConfig,
     delays: NetworkDelays,
-    /// The last time in which lost packets kept the leader from a quorum without a break: its beginning and its end.
+    /// The start and the end of the last unbroken period in which lost packets cut the leader off from a quorum.
     cut_off: (Nanos, Nanos),
     members: PerNode<Member>,
     /// When a majority last agreed on a leader.
     agreed_at: Nanos,
     /// The highest term of any member when the healthy members last changed.
     highest_term: u64,
-    /// Without them each candidate's term counts for that, too. `raft_rules` checks that it had not heard its leader.
+    /// Whether members use pre-votes. If they do not, each candidate's term also counts toward `highest_term`, and
+    /// `raft_rules` checks that the candidate had not heard from its leader.
     has_pre_votes: bool,
-    /// The leader was asked to transfer its leadership, or steps down because its disk stalls.
+    /// Whether the leader was asked to transfer its leadership, or is stepping down because its disk stalls.
     may_step_down: bool,
-    /// Commit indexes of the leader and when it had them, oldest first: those of the last [`CAUGHT_UP`], and one before.
+    /// The leader's commit indexes with their times, oldest first. The queue covers the last [`CAUGHT_UP`] election
+    /// timeouts, plus one older entry.
     committed: VecDeque<(Nanos, u64)>,
     checked_at: Nanos,
-    /// An entry whose commit is awaited, and a time at which the leader had it.
+    /// The index of an entry that the leader must commit, and a time at which the leader had it.
     awaited: (u64, Nanos),
     /// The member and the time of each open write.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
-    /// When a write of each client at each node first returned, since that node is healthy.
+    /// When each client's first write at each node returned, counted from when that node became healthy.
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
     /// When a write last succeeded.
     served_at: Nanos,
-    /// Writes that were called since then and have failed: when the first one was called, and their number.
+    /// The writes that were called since `served_at` and failed: when the first one was called, and how many there are.
     failed_writes: Option<(Nanos, u64)>,
 }
 
@@ -85,7 +90,7 @@ struct Member {
     is_running: bool,
     term: u64,
     leads: bool,
-    /// The leader that it follows; itself if it leads; 0 if it knows none.
+    /// The id of the leader that this member follows: its own id if it leads, and 0 if it knows no leader.
     follows: u64,
     last: u64,
     committed: u64,
@@ -122,7 +127,7 @@ impl Availability {
         now.0 > since.0 + elections * self.election_ns
     }
 
-    /// Whether a majority of the voters follows a leader that runs.
+    /// Whether a majority of the voters follows a running leader.
     fn is_agreed(&self) -> bool {
         let voters: Vec<_> = self.latest_config.voters().flatten().map(|node| &self.members[node]).collect();
         let followers = |leader: u64| voters.iter().filter(|member| member.follows == leader).count();
@@ -218,7 +223,7 @@ impl Availability {
         match outcome.trouble() {
             // A fault may have broken the connection, and the client learns that only now.
             Some(error) if is_first && is_broken_connection(error) => return Ok(NOTHING),
-            // It was never sent: the client had not yet replaced the broken connection.
+            // The write was never sent: the client had not yet replaced the broken connection.
             Some(error) if at.0 - called_at.0 < UNSENT_NS && is_broken_connection(error) => return Ok(NOTHING),
             Some(error) if !model::is_refusal(error) => {}
             _ => {
@@ -226,8 +231,8 @@ impl Availability {
                 return Ok(CHECKED);
             }
         }
-        // A failed write counts if its member was healthy all the time, and if no write has succeeded since it was called.
-        // One that failed at once was never sent, because its client's connection had broken.
+        // A failed write counts if its member was healthy all the time, and if no write has succeeded since it was
+        // called. A write that failed at once was never sent, because its client's connection had broken.
         let was_healthy = self.healthy.since(node).is_some_and(|since| since <= called_at);
         let counts = was_healthy && called_at >= self.served_at && called_at < at;
         let Some(quorum_since) = self.healthy.quorum_since(&self.latest_config).filter(|_| counts) else {
@@ -243,7 +248,8 @@ impl Availability {
         Violation::new("the cluster", expected, got).report()
     }
 
-    /// Whether no write of this client had returned from the node, since that is healthy, when this one was called.
+    /// Whether this write was called before any of the client's writes had returned from the node since it became
+    /// healthy.
     fn is_first_write(&mut self, op: OpId, node: NodeNumber, called_at: Nanos, now: Nanos) -> bool {
         let first = self.first_returns.entry((op.client(), node)).or_insert(now);
         if self.healthy.since(node).is_none_or(|since| *first < since) {
@@ -263,7 +269,8 @@ impl Availability {
         }
     }
 
-    /// Whether the leader has just been without a quorum for an election timeout, counted from the heartbeat before.
+    /// Whether the leader has just been without a quorum for an election timeout, counted from the last heartbeat
+    /// before that.
     fn was_cut_off(&self, now: Nanos) -> bool {
         let (begun, ended) = self.cut_off;
         ended.min(now).0 + self.heartbeat_ns >= begun.0 + self.election_ns && !self.has_passed(1, ended, now)
@@ -319,7 +326,7 @@ impl Availability {
             return Violation::new(format!("the leader {leader}"), expected, got).at_index(awaited).report();
         }
         let Some((_, target)) = self.committed.iter().rfind(|(at, _)| *at <= due) else { return Ok(CHECKED) };
-        // A removed member gets no entries. `check_removed` judges it.
+        // A removed member gets no entries. `check_removed` checks it instead.
         for node in self.healthy.nodes().filter(|node| self.latest_config.removed_at(*node).is_none()) {
             let member = &self.members[node];
             if self.healthy.since(node).is_some_and(|since| since.max(led_since) <= due) && member.applied < *target {

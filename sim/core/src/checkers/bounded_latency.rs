@@ -1,23 +1,24 @@
 //! Every call at a healthy member succeeds within a bound.
 //!
-//! How it checks: a missed wake-up does not stop a cluster. It delays a call until the next tick. So a call must return in
-//! time if its member, the leader and a quorum have been healthy for [`SETTLED`] election timeouts before, and stay so: no
-//! fault affects them, and they can talk to each other. Some errors are right answers nevertheless: the store refuses some
-//! requests, a learner rejects what only voters answer, and queues that the scenario makes short are full now and then.
+//! How it checks: a missed wake-up does not stop a cluster. It delays a call until the next tick. So a call must return
+//! in time if its member, the leader and a quorum have been healthy for [`SETTLED`] election timeouts before, and stay
+//! so: no fault affects them, and they can talk to each other. Some errors are correct answers all the same: the store
+//! refuses some requests, a learner rejects what only voters answer, and queues that the scenario has shortened are
+//! full now and then.
 //!
 //! A member without a leader must answer, too: with an error, once the request has waited as long as it may
-//! (`request_timeout_ms`). This is checked at members that no fault affects, except partitions between
-//! members, if the client waits so long.
+//! (`request_timeout_ms`). This is checked at members that no fault affects, except partitions between members, if the
+//! client waits that long.
 //!
 //! Healthy connections may also lose bytes, and deliver them late. Time in which the network delays a message that the
-//! call needs does not count ([`NetworkDelays`]). If a client gives up before the rest exceeds the bound, the call is
-//! undecided.
+//! call needs does not count ([`NetworkDelays`]). If a client gives up before the remaining time exceeds the bound, the
+//! call is undecided.
 //!
-//! Neither does time count in which the call rightly waits: for its turn in a lock or an election, or for the end of an
-//! expired lease, which no leader can revoke during the alarm CORRUPT.
+//! Time in which the call waits legitimately does not count either. It may wait for its turn in a lock or an election,
+//! or for the end of an expired lease, which no leader can revoke during a CORRUPT alarm.
 //!
-//! What it does not see: delays during elections and shortly after faults (see `availability` and `recovery`), those of
-//! watches (see `watch`), writes at a member that receives a snapshot meanwhile, and changes of users and roles
+//! What it does not see: delays during elections and shortly after faults (see `availability` and `recovery`), delays
+//! of watches (see `watch`), writes at a member that receives a snapshot meanwhile, and changes of users and roles
 //! while authentication is off.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -45,7 +46,7 @@ use crate::{
 
 pub struct BoundedLatency {
     bound_ns: u64,
-    /// A member may take so long to answer with an error, in simulated nanoseconds.
+    /// The longest that a member may take to answer with an error, in simulated nanoseconds.
     timeout_ns: u64,
     /// [`SETTLED`], in simulated nanoseconds.
     settled_ns: u64,
@@ -57,11 +58,12 @@ pub struct BoundedLatency {
     replay: LogReplay,
     /// When each node last started.
     started_at: PerNode<Nanos>,
-    /// The member that each client calls now, and its first call since it went there.
+    /// The member that each client currently calls, and the client's first call to that member.
     connected: BTreeMap<u64, (NodeNumber, OpId)>,
-    /// When each client last got an answer. One from a member that it had left does not count.
+    /// When each client last got an answer. An answer from a member that it had left does not count.
     answered_at: BTreeMap<u64, Nanos>,
-    /// The open calls of `Observe`. Each returns at a time of its own, and its answer may be much older.
+    /// The open `Observe` calls. The client decides when each one returns, so its answer may be much older than its
+    /// return.
     observers: BTreeSet<OpId>,
     /// Calls at healthy members that have not returned, in the order in which they began.
     calls: VecDeque<Call>,
@@ -74,11 +76,12 @@ struct Call {
     client: u64,
     node: NodeNumber,
     request: Request,
-    /// Also a serializable request does if it has a token, because the member may have to wait for the entry of its log-in.
+    /// Whether the call needs a leader. Even a serializable request does if it has a token, because the member may have
+    /// to wait for the log entry of the login.
     needs_leader: bool,
     called_at: Nanos,
-    /// The node has restarted since the client's last answer, or was affected by a fault. The client may notice only now
-    /// that its connection is broken.
+    /// Whether the node has restarted since the client's last answer, or was affected by a fault. The client may notice
+    /// only now that its connection is broken.
     is_disconnected: bool,
     /// How long the call took until `measured_at` without the network's delays, in nanoseconds.
     latency_ns: u64,
@@ -110,13 +113,14 @@ impl BoundedLatency {
 
 impl Checker for BoundedLatency {
     fn observe(&mut self, event: &Stamped) -> Finding {
-        // This comes first: a call that is late now was late before this event, after which it may be excused.
+        // Late calls are checked first, because a call that is late now was already late before this event, which might
+        // excuse it.
         self.check_late_calls(event.at)?;
         let finding = self.update(event);
         self.healthy.observe(event);
         self.latest_config.observe(event);
         self.delays.observe(event);
-        let _ = self.replay.observe(event); // `strict_serializability` reports what is wrong with the log
+        let _ = self.replay.observe(event); // `strict_serializability` reports what is wrong with the log.
         if let Event::Node { event: NodeEvent::Applied { .. } | NodeEvent::Previewed { .. }, .. } = event.event {
             // Authentication may have been turned off before the member looked at the call.
             self.calls.retain(|call| !asks_all_members(&self.replay.model, &call.request));
@@ -137,7 +141,7 @@ impl BoundedLatency {
                     self.connected.insert(*client, (*node, *op));
                 }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
-                // A fault that has ended since then may have reset the connection, too.
+                // A fault that has ended since the last answer may have reset the connection, too.
                 let unaffected_since = self.healthy.unaffected_since(*node);
                 let is_disconnected =
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
@@ -180,7 +184,7 @@ impl BoundedLatency {
             Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } } => {
                 self.calls.retain(|call| call.node != *node || !has_entry(&call.request, self.signs_tokens));
             }
-            // These change which delays count. The time until now is measured by the old ones.
+            // These events change which delays count, so the time until now is measured with the old delays first.
             Event::Delayed { .. }
             | Event::Silent { .. }
             | Event::Healthy { .. }
@@ -197,10 +201,11 @@ impl BoundedLatency {
         Ok(NOTHING)
     }
 
-    /// Brings the latency of each call up to now.
+    /// Updates the latency of each call to the current time.
     fn measure(&mut self, now: Nanos) {
         let BoundedLatency { calls, delays, latest_config, healthy, settled_ns, replay, .. } = self;
-        // The others are excused, because their member, the leader or the quorum is no longer the one that was healthy.
+        // All other calls are excused, because their member, the leader or the quorum is no longer the one that was
+        // healthy.
         calls.retain(|call| {
             let serves_since = healthy.serves_since(call.node, latest_config);
             serves_since.is_some_and(|since| since.0 + *settled_ns <= call.called_at.0)
@@ -221,7 +226,7 @@ impl BoundedLatency {
             return Ok(());
         }
         self.measure(now);
-        // An observer returns at a time of its own. It was served too late only if it has heard nothing by then.
+        // The client decides when an `Observe` call returns, so the call is late only if it has heard nothing by then.
         match self.calls.iter().find(|call| call.latency_ns > self.bound_ns && !observes(&call.request)) {
             Some(call) => self
                 .violation(call, format!("none within {} ms, until {now}", (now.0 - call.called_at.0) / 1_000_000))
@@ -230,7 +235,8 @@ impl BoundedLatency {
         }
     }
 
-    /// The client has given up. The member should have answered before, if only with an error.
+    /// Checks a call on which the client has given up. The member should have answered before that, if only with an
+    /// error.
     fn check_hung_call(&mut self, now: Nanos, op: OpId, outcome: &Outcome) -> Result<(), Stop> {
         let Some((node, called_at)) = self.unaffected_calls.remove(&op) else { return Ok(()) };
         let is_unaffected = self.healthy.unaffected_since(node).is_some_and(|since| since < called_at);
@@ -258,7 +264,7 @@ impl BoundedLatency {
     }
 
     fn is_right_error(&self, call: &Call, error: &str) -> bool {
-        // Other checkers check that these are right.
+        // Other checkers verify that refusals are correct.
         let is_refusal = model::is_refusal(error);
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(call.called_at.0.saturating_sub(self.bound_ns));
@@ -279,7 +285,7 @@ impl BoundedLatency {
     }
 }
 
-/// Whether its answer needs an entry of the log. A log-in does, unless its token is signed.
+/// Whether the request needs a log entry. A login does, unless its token is signed.
 fn has_entry(request: &Request, signs_tokens: bool) -> bool {
     let logs_in = matches!(request, Request::Auth(Auth::LogIn(..)));
     request.writes() || request.entrant().is_some() || logs_in && !signs_tokens
@@ -289,7 +295,7 @@ fn observes(request: &Request) -> bool {
     matches!(request, Request::Contest(Contest::Observe { .. }))
 }
 
-/// Its member asks all others for their versions first, also those that do not answer.
+/// Whether the member first asks all other members for their versions, including members that do not respond.
 fn asks_all_members(model: &Model, request: &Request) -> bool {
     matches!(request, Request::Auth(request) if request.changes()) && !model.state().users.is_enabled
 }

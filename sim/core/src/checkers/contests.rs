@@ -3,13 +3,14 @@
 //! How it checks, against the keys in the model:
 //! - At the revision of its answer, the key of a client that gets a lock is the oldest. So these revisions grow from
 //!   holder to holder, and can serve as fencing tokens.
-//! - When a campaign returns, the contender has had its key with its value, and all older keys are gone. As in etcd, its own
-//!   key may be gone, too.
-//! - An observer is told only leaders and values that existed during its call, in their order.
-//! - A refusal has its reason at some moment of the call.
+//! - When a campaign returns, the contender has had its key with its value, and all older keys are gone. As in etcd,
+//!   its own key may be gone, too.
+//! - An observer sees only leaders and values that existed during its call, in the order in which they occurred.
+//! - A refusal is justified at some moment of the call.
 //!
 //! What it does not see: how long a holder keeps its key, and an observer that misses some leaders. `bounded_latency`
-//! checks that contenders and observers are told in time, and `own_writes` what a member writes for a contender.
+//! checks that contenders and observers are notified in time, and `own_writes` checks what a member writes for a
+//! contender.
 use std::collections::BTreeMap;
 
 use super::shared::{
@@ -33,7 +34,7 @@ pub struct Contests {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The model when the call began, and after each entry since then.
+    /// The model's state when the call began, and after each entry since then.
     states: Vec<State>,
 }
 
@@ -81,7 +82,7 @@ impl Contests {
         }
     }
 
-    /// The error says what was expected.
+    /// Checks a successful answer. The error says what was expected.
     fn check_answer(&self, call: &Call, answer: &Answer) -> Result<(), String> {
         let since = call.states[0].revision;
         let now = self.replay.model.store.revision();

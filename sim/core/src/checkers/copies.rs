@@ -1,10 +1,11 @@
-//! A member's disk is enough to go on with. Started with `--force-new-cluster`, a copy serves what its whole log leads to.
+//! One member's disk is enough to recover the cluster. A copy of it, started with `--force-new-cluster`, serves the
+//! state that results from its whole log.
 //!
-//! How it checks: the fault `recovery_drill` records the backup of such a copy. If the cluster applies the copy's last entry,
-//! before or after that, the backup must be the model's at this entry.
+//! How it checks: the fault `recovery_drill` records the backup of such a copy. If the cluster applies the copy's last
+//! entry, before or after that, the backup must match the model at this entry.
 //!
-//! What it does not see: copies whose last entry the cluster drops, and those with a conf change that they do not know to be
-//! committed. That may be their own removal, which they cut off with all that follows.
+//! What it does not see: copies whose last entry the cluster drops, and copies with a conf change that they do not know
+//! to be committed. That change may be their own removal, which they truncate together with all later entries.
 use detcd_core::event::NodeEvent;
 
 use super::{
@@ -22,7 +23,7 @@ use crate::{
 
 pub struct Copies {
     replay: LogReplay,
-    /// The term of each applied entry and the model after it, from index 0.
+    /// The term of each applied entry and the model's state after it, starting with index 0.
     entries: Vec<(u64, State)>,
     /// The indexes of applied conf changes.
     conf_changes: Vec<u64>,

@@ -1,11 +1,11 @@
 //! An acknowledged write is on the disks of a quorum, and no crash or change of leader loses it.
 //!
 //! How it checks: the checker follows each member's log, in memory and on disk, by the events that the member reports.
-//! - When a leader commits an entry, a quorum of the voters that the leader knows holds this entry durably. So it does if
-//!   another member commits the entry first.
+//! - When a leader commits an entry, a quorum of the voters that the leader knows holds this entry durably. The same
+//!   holds if another member commits the entry first.
 //! - A member acknowledges only committed entries.
 //! - What a member reports durable is on its disk.
-//! - A member that restarts recovers everything that it had reported durable, and of its pending writes a prefix.
+//! - A member that restarts recovers everything that it had reported durable, plus a prefix of its pending writes.
 //! - A new leader has every committed entry of earlier terms. (Late votes can elect a leader of a past term. It may
 //!   lack newer entries, because it cannot commit anything.)
 //!
@@ -26,30 +26,31 @@ use crate::history::{Damage, Event, Nanos, NodeNumber, Stamped};
 #[derive(Default)]
 pub struct Durability {
     members: PerMember<Member>,
-    /// What leaders committed. The entry of index 1 is at position 0. The entries of the bootstrap are not known.
+    /// The entries that leaders committed. The entry of index 1 is at position 0. The entries of the bootstrap are not
+    /// known.
     committed: Vec<Option<CommittedEntry>>,
-    /// Those of `committed` that were acknowledged.
+    /// The entries in `committed` that were acknowledged.
     acknowledged: Vec<Option<CommittedEntry>>,
 }
 
 #[derive(Clone, Copy)]
 struct CommittedEntry {
     entry: EntryDigest,
-    /// The term of the leader that committed it.
+    /// The term of the leader that committed the entry.
     term: u64,
 }
 
 #[derive(Default)]
 struct Member {
     log: MemberLog,
-    /// The voters, as far as the member has applied its log.
+    /// The voters, according to the entries that the member has applied.
     voters: Vec<u64>,
     is_leader: bool,
-    /// The last term in which it was leader.
+    /// The last term in which the member was leader.
     leader_term: u64,
     stepped_down_at: Option<Nanos>,
     commit: u64,
-    /// The first so many entries of its log are known to include all acknowledged ones.
+    /// The length of the log prefix that is known to include all acknowledged entries.
     verified: usize,
 }
 
@@ -140,10 +141,10 @@ impl Durability {
             };
             let pairs = (1..).zip(durable.iter().zip(&member.log.memory));
             let other = pairs.into_iter().find(|(_, (a, b))| !a.matches(**b));
-            // The first entry that is lost or replaced. If there is none, the term or the vote is lost.
+            // Find the first entry that is lost or replaced. If there is none, the term or the vote is lost.
             let missing = (member.log.memory.len() < durable.len()).then_some(member.log.memory.len() + 1);
             let lost = other.map(|(index, _)| index as usize).or(missing);
-            // A client's write convinces more.
+            // A lost write of a client is more convincing evidence, so the report prefers one.
             let is_acknowledged = |index: &usize| self.acknowledged.get(index - 1).is_some_and(Option::is_some);
             let lost = lost.map(|lost| (lost..=durable.len()).find(is_acknowledged).unwrap_or(lost) as u64);
             let other = other.map_or(String::new(), |(index, (a, b))| {
@@ -155,8 +156,9 @@ impl Durability {
         Ok(CHECKED)
     }
 
-    /// A leader decides what it commits, so the quorum is checked then. A follower only repeats what a leader decided.
-    /// A member that steps down at this very moment may have committed as either, so only a right commit counts.
+    /// Handles a new commit index. A leader decides what it commits, so the quorum is checked then. A follower only
+    /// repeats what a leader decided. A member that steps down at this very moment may have committed in either role,
+    /// so its commit counts if it is valid and is ignored otherwise.
     fn committed(&mut self, at: Nanos, node: NodeNumber, index: u64) -> Finding {
         let member = &mut self.members[node];
         let before = std::mem::replace(&mut member.commit, index).min(index);
@@ -171,7 +173,7 @@ impl Durability {
             let got = format!("its log ends at index {}", member.log.memory.len());
             return Violation::new(subject(), "the entry in its log", got).at_index(index).report();
         };
-        // As a follower it may have committed an entry of any term.
+        // As a follower, the member may have committed an entry of any term.
         if !decides && last.term != leader_term {
             return Ok(NOTHING);
         }
@@ -252,7 +254,8 @@ impl Durability {
         self.has_last_committed(node, term)
     }
 
-    /// With the last entry that was committed before this term, a log has all earlier ones (see `log_matching`).
+    /// Checks that the log has the last entry that was committed before this term. It then has all earlier ones too
+    /// (see `log_matching`).
     fn has_last_committed(&self, node: NodeNumber, term: u64) -> Finding {
         let mut committed = self.committed.iter().enumerate().filter_map(|(position, it)| Some((position, (*it)?)));
         let Some((position, last)) = committed.rfind(|(_, it)| it.term < term) else { return Ok(CHECKED) };

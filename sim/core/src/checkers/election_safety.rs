@@ -26,12 +26,12 @@ pub struct ElectionSafety {
 
 #[derive(Default)]
 struct Member {
-    /// The highest term that it reported since it started.
+    /// The highest term that the member reported since it started.
     term: u64,
-    /// The last hard state that it handed to its disk.
+    /// The last hard state that the member handed to its disk.
     written: HardState,
     durable: HardState,
-    /// Batches with a new hard state that are not durable, by number.
+    /// The batches with a new hard state that are not durable yet, by batch number.
     pending: VecDeque<(u64, HardState)>,
 }
 
@@ -121,7 +121,7 @@ impl ElectionSafety {
     }
 }
 
-/// Whether a member with hard state `before` may go on with hard state `after`.
+/// Whether a member with hard state `before` may move to hard state `after`.
 fn may_follow(before: HardState, after: HardState) -> bool {
     after.term > before.term || after.term == before.term && (before.vote == 0 || after.vote == before.vote)
 }

@@ -1,12 +1,14 @@
 //! A cluster that has lost its quorum acknowledges nothing.
 //!
-//! How it checks: it runs only in scenarios that expect such an outage. So many voters have stopped because of their
-//! disks that the others are no quorum. From then on, no new call may be acknowledged, except serializable reads. If
-//! the scenario expects that members stop, the outage must happen at some time. If it expects that members refuse to
-//! start, the outage must last until the end. Otherwise the checker is undecided, because the run proves nothing.
+//! How it checks: it runs only in scenarios that expect such an outage. The outage begins when disk faults have stopped
+//! so many voters that the rest are not a quorum. From then on, no new call may be acknowledged, except serializable
+//! reads. If the scenario expects that members stop, the outage must happen at some time. If it expects that members
+//! refuse to start, the outage must last until the end. Otherwise the checker is undecided, because the run proves
+//! nothing.
 //!
-//! What it does not see: calls that began before the outage. They may still be acknowledged. So may a renewal of a lease, or the
-//! question for its time, during one election timeout: the leader answers these by itself for so long, and `leases` checks that.
+//! What it does not see: calls that began before the outage. They may still be acknowledged. So may a renewal of a
+//! lease, or a request for its TTL, during one election timeout: the leader answers these by itself for that long, and
+//! `leases` checks that.
 use std::collections::BTreeSet;
 
 use detcd_core::event::NodeEvent;
@@ -25,7 +27,7 @@ pub struct ExpectedOutage {
     latest_config: LatestConfig,
     /// Why each node's process ended by itself; `None` while it runs.
     exits: PerNode<Option<ExitKind>>,
-    /// During an outage: the calls that began since then.
+    /// The calls that began during the current outage. `None` if there is no outage.
     calls: Option<BTreeSet<OpId>>,
     /// When the last outage began.
     since: Nanos,
@@ -57,7 +59,7 @@ impl ExpectedOutage {
         self.exits[node].is_some_and(is_expected)
     }
 
-    /// A process started or ended, or the membership changed: is there a quorum?
+    /// Checks whether a quorum is left, after a process has started or ended or the membership has changed.
     fn update(&mut self, now: Nanos) -> Counts {
         let voters = self.latest_config.voters();
         // No member has applied its first conf change yet.

@@ -4,7 +4,8 @@
 //! - refusals of a correct store, such as "key not found", and the end of a client's wait for a lock;
 //! - "no connection": the client had not sent the call. etcd's clients then use another connection;
 //! - Unavailable as the answer to a read, as after a change of the leader. etcd's clients repeat such reads.
-//! - errors after which etcd's clients log in and repeat the call, unless a client gets more than [`LOG_INS_MAX`] in a row.
+//! - errors after which etcd's clients log in and retry the call, unless a client gets more than [`LOG_INS_MAX`] in a
+//!   row.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};
@@ -13,7 +14,8 @@ use crate::{
     model::{self, Refusal},
 };
 
-/// A client may try its own token, then a newer one of another client, and then one whose member restarts.
+/// The most login errors in a row that are excused. A client may try its own token, then a newer token of another
+/// client, and then a token from a member that restarts.
 const LOG_INS_MAX: u64 = 3;
 
 pub struct FailedCalls {

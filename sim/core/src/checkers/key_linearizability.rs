@@ -5,12 +5,13 @@
 //! thing: a write with an unknown outcome took effect before the first node applied it, or never. Without this, such
 //! writes would make the search too long.
 //!
-//! Of a transaction it checks what it says about each key. If a transaction got no answer, each branch is possible.
+//! For a transaction, it checks what the transaction says about each key. If a transaction got no answer, each branch
+//! is possible.
 //!
 //! The search is exponential in the number of concurrent calls, and nearly linear in the length of a history. It tries
 //! the order in which nodes applied the writes first. If a search exceeds its budget, the checker is undecided.
 //!
-//! What it does not see: wrong relations between keys, such as reads of a range that mixes two revisions; the keys of
+//! What it does not see: wrong relations between keys, such as a range read that mixes two revisions, and the keys of
 //! locks and elections.
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,11 +28,11 @@ use crate::history::{
     Text, Txn,
 };
 
-/// The budget of a search in configurations. A correct history needs little more than one for each call.
+/// The search budget for each call, in configurations. A correct history needs little more than one for each call.
 const CONFIGURATIONS_PER_CALL: u64 = 500;
 const CONFIGURATIONS_MIN: u64 = 20_000;
 
-/// Stands for the client of revocations that leaders decide.
+/// The client number under which revocations by leaders are recorded.
 const LEADERS: u64 = u64::MAX;
 /// The key was deleted, or did not exist.
 const DELETED: Step = Step::Delete { existed: None, previous: None };
@@ -44,13 +45,13 @@ pub struct KeyLinearizability {
     calls: BTreeMap<OpId, Call>,
     /// Writes with an unknown outcome that no node has applied.
     lost_writes: BTreeMap<OpId, Call>,
-    /// The calls behind requests that no node has applied, by the request's id in the log.
+    /// The call behind each request that no node has applied yet, keyed by the request's id in the log.
     requests: BTreeMap<u64, OpId>,
     /// The keys that clients wanted to attach to each lease.
     leases: BTreeMap<i64, BTreeSet<Text>>,
     /// Whether an alarm may have been raised so far, or access control enabled. Then any write may be refused.
     may_refuse: bool,
-    /// The keys that members write for contenders. No call says when.
+    /// The keys that members write for lock and election contenders. No call shows when they are written.
     contenders: BTreeSet<Text>,
     /// The history of each key.
     keys: BTreeMap<Text, Vec<Operation<KeyOp>>>,
@@ -60,7 +61,7 @@ struct Call {
     client: u64,
     called_at: u64,
     request: Request,
-    /// When the first node applied it, as the number of the event.
+    /// The number of the event at which the first node applied the call.
     applied_at: Option<u64>,
 }
 
@@ -122,7 +123,7 @@ impl Checker for KeyLinearizability {
     }
 }
 
-/// Adds each key that a put, or a read of a single key, names. No other key ever exists.
+/// Adds each key that a put or a single-key read names. No other key ever exists.
 fn add_keys(
     request: &Request,
     keys: &mut BTreeMap<Text, Vec<Operation<KeyOp>>>,
@@ -142,7 +143,7 @@ fn add_keys(
 }
 
 impl KeyLinearizability {
-    /// For members that report no events.
+    /// Creates a checker for members that report no events.
     pub fn blind() -> KeyLinearizability {
         KeyLinearizability { is_blind: true, ..KeyLinearizability::default() }
     }
@@ -174,7 +175,7 @@ impl KeyLinearizability {
         let Call { client, called_at, request, .. } = call;
         for (key, history) in &mut self.keys {
             let alternatives = match answer {
-                // Whether the key was still attached is not known.
+                // It is not known whether the key was still attached to the lease.
                 _ if let Request::Revoke(Lease { lease }) = request => {
                     let is_candidate = self.leases.get(lease).is_some_and(|keys| keys.contains(key));
                     if is_candidate { vec![vec![DELETED], Vec::new()] } else { vec![Vec::new()] }
@@ -195,7 +196,8 @@ impl KeyLinearizability {
 fn check_key(key: &str, history: &[Operation<KeyOp>]) -> Finding {
     let key = describe::key(key);
     let budget = Budget(CONFIGURATIONS_MIN + CONFIGURATIONS_PER_CALL * history.len() as u64);
-    // Dozens of concurrent writes have too many orders. The order of the log is right nearly always.
+    // Dozens of concurrent writes have too many orders. The log order is tried first, because it is nearly always
+    // right.
     let verdict = match check_history(&KeyModel, &in_log_order(history), budget) {
         detcd_linearizability::Verdict::Linearizable => detcd_linearizability::Verdict::Linearizable,
         _ => check_history(&KeyModel, history, budget),
@@ -217,7 +219,7 @@ fn check_key(key: &str, history: &[Operation<KeyOp>]) -> Finding {
     }
 }
 
-/// The same history, as if each write took effect at the moment at which the first node applied it. An order that
+/// Returns the history as if each write took effect at the moment at which the first node applied it. An order that
 /// explains this history explains the original one, too.
 fn in_log_order(history: &[Operation<KeyOp>]) -> Vec<Operation<KeyOp>> {
     let narrow = |operation: &Operation<KeyOp>| {
@@ -233,7 +235,7 @@ fn value(kv: &KeyValue) -> (Text, i64) {
     (kv.value.clone(), kv.version)
 }
 
-/// What the call did to this key, by its answer.
+/// What the call did to this key, according to its answer.
 fn answered(request: &Request, answer: &Body, key: &Text) -> Vec<Step> {
     let mut steps = Vec::new();
     if let (Request::Txn(txn), Body::Txn { succeeded, .. }) = (request, answer) {
@@ -264,18 +266,18 @@ fn add_answered(request: &Request, answer: &Body, key: &Text, steps: &mut Vec<St
                 .zip(responses)
                 .for_each(|(request, answer)| add_answered(request, &answer.body, key, steps));
         }
-        // `strict_serializability` reports an answer to another kind of request.
+        // If the answer does not match the kind of request, `strict_serializability` reports that.
         _ => {}
     }
 }
 
-/// What the call may have done to this key.
+/// What a call without an answer may have done to this key.
 fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
     match request {
         Request::Put(put) if put.key == *key => {
             let mut alternatives = vec![vec![Step::Put { value: put.value.clone(), previous: None }]];
             if put.needs_key() || put.lease != 0 {
-                alternatives.push(Vec::new()); // it is refused if the key or the lease does not exist
+                alternatives.push(Vec::new()); // The put is refused if the key or the lease does not exist.
             }
             alternatives
         }
@@ -294,7 +296,7 @@ fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
             });
             let mut alternatives: Vec<_> = branches.collect();
             if txn.as_compare_and_set().is_none() {
-                alternatives.push(Vec::new()); // it may be refused
+                alternatives.push(Vec::new()); // The transaction may be refused.
             }
             alternatives.dedup();
             alternatives

@@ -1,12 +1,13 @@
-//! A lease lives for at least its time to live after a client has sent a grant or a renewal that succeeds. A lease
-//! that no client renews ends soon after that, and members then reject its renewal.
+//! A lease lives for at least its TTL after a client has sent a successful grant or renewal. A lease that no client
+//! renews expires soon after that, and members then reject its renewal.
 //!
-//! How it checks: a leader reports which request revokes an expired lease, and the lease ends when the first node applies that
-//! request. The checker compares this moment with the calls of clients. Which keys a revocation deletes, and that they go in one
-//! revision, is checked by `strict_serializability`.
+//! How it checks: a leader reports which request revokes an expired lease, and the lease ends when the first node
+//! applies that request. The checker compares this moment with the calls of clients. Which keys a revocation deletes,
+//! and that they go in one revision, is checked by `strict_serializability`.
 //!
-//! Times are those of the members' clocks, with the drift that these had. A leader that has been healthy for [`SETTLED`] election timeouts
-//! beyond a lease's time has revoked it, within the bound for calls. No lease ends during the alarm CORRUPT.
+//! Times are measured on the members' clocks, including their drift. A leader that has been healthy for [`SETTLED`]
+//! election timeouts past a lease's expiry must have revoked it, within the latency bound for calls. No lease expires
+//! during a CORRUPT alarm.
 use std::collections::BTreeMap;
 
 use detcd_core::event::{NodeEvent, Role};
@@ -33,7 +34,8 @@ const MS: u64 = 1_000_000;
 pub struct Leases {
     election_ms: u64,
     latency_bound_ms: u64,
-    /// Then a lease may grow with each new leader, and not all leaders report their answers.
+    /// Whether some members run an earlier release. If so, each new leader may extend a lease, and not all leaders
+    /// report their answers.
     has_earlier_release: bool,
     replay: LogReplay,
     clocks: Clocks,
@@ -44,20 +46,22 @@ pub struct Leases {
     applied: PerNode<u64>,
     /// When each node last became leader.
     elected_at: PerNode<Nanos>,
-    /// Open questions about the time that a lease has left, with its last renewal before them.
+    /// Open `TimeToLive` calls, each with its lease and the lease's last renewal before the call.
     questions: BTreeMap<OpId, (i64, Stamp)>,
-    /// The same questions, whenever their lease was renewed, with the most seconds that a leader has told since.
+    /// Open `TimeToLive` calls regardless of renewals, each with its lease and the highest TTL in seconds that a leader
+    /// has reported since the call.
     told: BTreeMap<OpId, (i64, Option<i64>)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
     leases: BTreeMap<i64, State>,
-    /// By the id of each revoke request in the log: its lease, and whether the leader revokes it because it has expired.
+    /// For each revoke request in the log, by its id: the lease, and whether the leader revokes it because it has
+    /// expired.
     revocations: BTreeMap<u64, (i64, bool)>,
     /// Clients' revoke calls that no member has proposed yet.
     revoke_calls: BTreeMap<OpId, i64>,
     /// When the alarm CORRUPT was last seen.
     alarmed_at: Nanos,
-    /// When it last looked for leases that are overdue.
+    /// When the checker last looked for overdue leases.
     checked_at: Nanos,
     last: Nanos,
 }
@@ -78,15 +82,15 @@ struct Stamp {
 
 struct State {
     ttl_ms: u64,
-    /// The entry that has granted it.
+    /// The index of the entry that granted the lease.
     index: u64,
     /// When the first member applied that entry.
     granted_at: Nanos,
-    /// The last grant or renewal that has succeeded: when it was called.
+    /// When the last successful grant or renewal was called.
     renewed: Option<Stamp>,
-    /// When a client last tried to renew the lease or got an answer, or a leader renewed it.
+    /// The last time that a client tried to renew the lease or got an answer about it, or that a leader renewed it.
     touched: Nanos,
-    /// When it was revoked, and whether because it had expired.
+    /// When the lease was revoked, and whether that was because it had expired.
     ended: Option<(Stamp, bool)>,
 }
 
@@ -159,8 +163,8 @@ impl Leases {
         }
     }
 
-    /// A new leader lets each lease live an election timeout longer. A leader's time is that of its last tick, which may be half an election
-    /// timeout ago. Only whole seconds are told.
+    /// Checks the remaining TTL in an answer. A new leader extends each lease by an election timeout. A leader takes
+    /// the time from its last tick, which may be half an election timeout ago. Answers have only whole seconds.
     fn check_time_left(&self, op: OpId, lease: i64, renewed: Stamp, outcome: &Outcome) -> Finding {
         let &Outcome::Ok(Answer { body: Body::TimeToLive { granted: granted @ 1.., left, .. }, .. }) = outcome else {
             return Ok(NOTHING);
@@ -176,7 +180,7 @@ impl Leases {
         Violation::new(subject, expected, format!("{left} s")).about_lease(lease).about_call(op).report()
     }
 
-    /// Other open calls may be about an earlier lease with this id.
+    /// Records a grant. Other open calls are dropped, because they may be about an earlier lease with this id.
     fn granted(&mut self, grant: OpId, index: u64, lease: i64, ttl: i64) {
         self.calls.retain(|op, call| *op == grant || call.lease != lease);
         self.questions.retain(|_, (other, _)| *other != lease);
@@ -185,8 +189,8 @@ impl Leases {
         self.leases.insert(lease, state);
     }
 
-    /// A new leader gives a lease an election timeout on top of what it has left, which is a second at least. The old one may have renewed
-    /// it for so long.
+    /// Checks the grace period after an election. A new leader adds an election timeout to a lease's remaining TTL,
+    /// which is at least one second, because the old leader may have gone on renewing it for that long.
     fn check_grace(&self, node: NodeNumber, lease: i64, now: Stamp) -> Finding {
         let elected_at = self.elected_at[node];
         let led_ms = (self.clocks.own(node, elected_at, now.at) + RESOLUTION_NS) / MS;
@@ -199,8 +203,8 @@ impl Leases {
         Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease).between(vec![now.event]).report()
     }
 
-    /// A leader that has applied the grant of a lease knows it until it has applied its revocation. A question from before the grant
-    /// may have either answer.
+    /// Checks a leader's answer about a lease. A leader that has applied the grant knows the lease until it has applied
+    /// the revocation. A request from before the grant may get either answer.
     fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, asked_at: Nanos, now: Stamp) -> Finding {
         if let LeaseTold::TimeLeft { seconds } = told {
             let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);
@@ -302,7 +306,7 @@ impl Checker for Leases {
         Ok(NOTHING)
     }
 
-    /// The leases that have ended in time.
+    /// Counts the leases that have ended in time.
     fn finish(&mut self) -> Finding {
         Ok(self.leases.values().filter(|state| state.ended.is_some()).fold(NOTHING, |counts, _| counts + CHECKED))
     }
@@ -326,7 +330,7 @@ impl Leases {
         }
     }
 
-    /// Checks that a lease has ended if no client renewed it for a long time. Looks once in an election timeout.
+    /// Checks that a lease has ended if no client renewed it for a long time. This runs once in each election timeout.
     fn check_not_overdue(&mut self, stamped: &Stamped) -> Result<(), Stop> {
         let now = stamped.at;
         if now.0 < self.checked_at.0 + self.election_ms * MS && stamped.event != Event::Phase(Phase::Over) {

@@ -32,10 +32,10 @@ pub struct LogMatching {
 #[derive(Default)]
 struct Member {
     log: MemberLog,
-    /// The term in which it is leader.
+    /// The term in which the member is leader.
     leads_in: Option<u64>,
     commit: u64,
-    /// The first so many entries of its log are known to match `committed`.
+    /// The length of the log prefix that is known to match `committed`.
     verified: usize,
 }
 
@@ -72,7 +72,8 @@ impl LogMatching {
             NodeEvent::Persisted { persist } => member.log.persisted(persist.0),
             NodeEvent::RoleChanged { role, term, .. } => member.leads_in = (role == Role::Leader).then_some(term.0),
             NodeEvent::Recovered { term, vote, commit, before, ref entries, .. } => {
-                let _ = member.log.recover(&RecoveredLog::new(term, vote, before, entries)); // see `durability`
+                // `durability` checks the recovered log.
+                let _ = member.log.recover(&RecoveredLog::new(term, vote, before, entries));
                 (member.leads_in, member.commit, member.verified) = (None, commit.0, 0);
                 self.forget_terms_after(node, term.0);
                 return self.recovered(node, before.0);
@@ -94,8 +95,8 @@ impl LogMatching {
         Ok(CHECKED)
     }
 
-    /// The node restarted and knows only terms up to `term`. Later terms in which no other node has entries are
-    /// forgotten.
+    /// Forgets the terms after `term` in which no other node has entries, because the node has restarted and knows only
+    /// terms up to `term`.
     fn forget_terms_after(&mut self, node: NodeNumber, term: u64) {
         for (term, _) in self.writers.extract_if(term + 1.., |_, writer| *writer == Some(node)) {
             self.known.forget_term(term);
@@ -134,7 +135,7 @@ impl LogMatching {
             return violation(expected, format!("hash {hash:x}"));
         }
         if entry.chain == 0 {
-            entry.chain = known.chain; // the member's log before the entry is not known
+            entry.chain = known.chain; // The member's log before the entry is not known.
         } else if known.chain == 0 {
             *known = entry;
         } else if known.chain != entry.chain {
@@ -181,14 +182,14 @@ impl LogMatching {
 /// The first entry that was seen for each index and term.
 #[derive(Default)]
 struct KnownEntries {
-    /// One entry for each index, as an index rarely has entries of several terms. Index 1 is at position 0.
+    /// One entry for each index, because an index rarely has entries of several terms. Index 1 is at position 0.
     first: Vec<Option<EntryDigest>>,
-    /// The others, by index and term.
+    /// Any further entries for an index, by index and term.
     others: BTreeMap<(u64, u64), EntryDigest>,
 }
 
 impl KnownEntries {
-    /// The known entry of this index and term. If there is none, `entry` becomes it.
+    /// The known entry of this index and term. If there is none, `entry` is stored as the known one.
     fn entry(&mut self, index: u64, entry: EntryDigest) -> &mut EntryDigest {
         let position = index as usize - 1;
         if self.first.len() <= position {

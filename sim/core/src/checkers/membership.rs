@@ -3,13 +3,13 @@
 //! How it checks:
 //! - After the same log index, all members have the same voters and learners. They may know them from a conf change,
 //!   from a snapshot or from their files. Snapshots and files also have the ids of removed members.
-//! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed learners, and never
-//!   adds a removed member.
-//! - A member that stands for election is a voter, as far as it has applied its log. A member that stops because it was
-//!   removed has been removed.
+//! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed
+//!   learners, and never adds a removed member.
+//! - A member that stands for election is a voter, according to the entries that it has applied. A member that stops
+//!   because it was removed has been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A
 //!   leader transfer is acknowledged only if the target became leader.
-//! - A change that was rejected for certain never takes effect.
+//! - A change that was definitely rejected never takes effect.
 //!
 //! What it does not see: which conf change belongs to a request that a member forwarded to the leader.
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,7 @@ pub struct Membership {
 
 struct PendingRequest {
     change: OperatorRequest,
-    /// Of a leader transfer: whether the target has been leader since the request.
+    /// For a leader transfer, whether the target has been leader since the request.
     target_led: bool,
 }
 
@@ -53,19 +53,19 @@ struct PendingRequest {
 /// index is not known.
 #[derive(Default)]
 struct Outcomes {
-    /// By the request's id in the log.
+    /// The number of each proposed request, by its id in the log.
     proposed: BTreeMap<u64, u64>,
-    /// By log index.
+    /// The number of each request, by the index of its log entry.
     entries: BTreeMap<u64, u64>,
-    /// The log indexes of those that took effect.
+    /// The log index of each request that took effect.
     applied: BTreeMap<u64, u64>,
-    /// The errors of those that were rejected for certain.
+    /// The error of each request that was definitely rejected.
     rejected: BTreeMap<u64, Text>,
 }
 
 #[derive(Default)]
 struct Member {
-    /// The log index of the last conf change that it has applied.
+    /// The log index of the last conf change that the member has applied.
     config_index: u64,
     is_leader: bool,
 }
@@ -92,7 +92,7 @@ impl Config {
         self.voters.union(&self.learners).copied().collect()
     }
 
-    /// The number of members that differ.
+    /// The number of members in which the two memberships differ.
     fn distance(&self, other: &Config) -> usize {
         let is_same = |id: &&u64| {
             self.voters.contains(id) == other.voters.contains(id)
@@ -143,7 +143,7 @@ impl Checker for Membership {
     }
 }
 
-/// A fact that is as expected, or the violation.
+/// Counts one checked fact if `is_right`, and reports the violation otherwise.
 fn check(is_right: bool, violation: impl FnOnce() -> Violation) -> Finding {
     if is_right { Ok(CHECKED) } else { violation().report() }
 }
@@ -226,7 +226,7 @@ impl Membership {
         Ok(CHECKED)
     }
 
-    /// The node continues from a snapshot at this index.
+    /// Checks the membership of a node that continues from a snapshot at this index.
     fn continued(&mut self, node: NodeNumber, how: &str, index: u64, members: &Members) -> Finding {
         let Members { voters, learners, removed } = members;
         let now = Config::new(voters, learners);
@@ -261,7 +261,7 @@ impl Membership {
         })
     }
 
-    /// An operator's request succeeded, and these are the members in its answer.
+    /// Checks the members in the answer to an operator's successful request.
     fn acknowledged(&self, request: &PendingRequest, peers: &[Peer]) -> Finding {
         let PendingRequest { change, target_led } = request;
         let subject = format!("the operator's request {change:?}");
@@ -293,7 +293,7 @@ impl Membership {
 }
 
 impl Outcomes {
-    /// Reports a request that was rejected for certain and took effect.
+    /// Reports a request that was definitely rejected but took effect.
     fn check(&self, number: u64) -> Finding {
         let (Some(index), Some(why)) = (self.applied.get(&number), self.rejected.get(&number)) else {
             return Ok(NOTHING);

@@ -1,20 +1,22 @@
 //! The checkers: each one checks a guarantee of the store against the history of a run.
 //!
-//! Each file here is one checker and has its name. `shared/` has what several checkers need: what a checker is and what
-//! it can find, the replay of the log on the model, the logs of the members, the current membership.
+//! Each file here is one checker and is named after it. `shared/` has what several checkers need: what a checker is and
+//! what it can find, the replay of the log on the model, the logs of the members, the current membership. The checkers
+//! are grouped by the evidence that they use:
 //!
-//! - Against what clients were told: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
+//! - The answers to clients: `key_linearizability`, `strict_serializability`, `serializable_reads`, `leases`, `watch`,
 //!   `watch_progress`, `contests`, `answers`, `access`.
-//! - Against what the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
+//! - What the nodes report of their own logs, disks and elections: `durability`, `state_machine_safety`,
 //!   `log_matching`, `election_safety`, `raft_rules`, `quorums`, `preconditions`, `membership`, `own_writes`, `queues`.
-//! - Against what other clients were told, if the members are real processes: `revisions`.
-//! - Against what is tried beside the cluster: `trials`, `copies`.
-//! - Against time: `bounded_latency`, `availability`, `recovery`, `failed_calls`. Against a scenario that breaks the cluster: `expected_outage`.
+//! - The answers to other clients, if the members are real processes: `revisions`.
+//! - The experiments that faults run beside the cluster: `trials`, `copies`.
+//! - Timing: `bounded_latency`, `availability`, `recovery`, `failed_calls`. In a scenario that breaks the cluster on
+//!   purpose, `expected_outage` runs.
 //!
 //! Checkers share no logic with the node, so that a bug there cannot hide itself. The tests prove of each checker that
 //! it can fail: they change one event of a good history and expect a violation.
 //!
-//! May use `describe`, `history` and `model`.
+//! This module may use `describe`, `history` and `model`.
 mod access;
 mod answers;
 mod availability;
@@ -59,14 +61,14 @@ use crate::{
     model::Model,
 };
 
-/// What checkers must know of a run.
+/// The settings of a run that the checkers need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckerConfig {
-    /// Initial members of the cluster. All are voters.
+    /// The number of initial members. All of them are voters.
     pub nodes: usize,
-    /// The cluster must recover within so many simulated milliseconds after the faults end.
+    /// The cluster must recover within this many simulated milliseconds after the faults end.
     pub recovery_bound_ms: u64,
-    /// Without faults, a call must return within so many simulated milliseconds.
+    /// Without faults, a call must return within this many simulated milliseconds.
     pub latency_bound_ms: u64,
     /// How many calls may fail; `None` if that does not matter.
     pub failed_calls_max: Option<u64>,
@@ -82,7 +84,7 @@ pub struct CheckerConfig {
     pub has_short_queues: bool,
     /// Whether the members are whole nodes, and not only their cores.
     pub has_services: bool,
-    /// Whether clients take locks, or campaign.
+    /// Whether clients take locks or campaign in elections.
     pub has_contests: bool,
     /// Whether the scenario starts copies of members' disks.
     pub has_copies: bool,
@@ -93,7 +95,8 @@ pub struct CheckerConfig {
     /// Whether members ask for pre-votes before an election.
     pub pre_vote: bool,
     pub learners_max: usize,
-    /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came later.
+    /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came
+    /// later.
     pub has_earlier_release: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
@@ -110,13 +113,14 @@ impl CheckerConfig {
     }
 }
 
-/// Makes a checker, or `None` if the scenario does not expect its guarantee to hold.
+/// Creates a checker, or returns `None` if the scenario does not expect its guarantee to hold.
 type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 
-/// Every checker by its name. Reports, rows of sweeps and `docs/reference/guarantees.md` use these names, so they do not change.
+/// Every checker by its name. Reports, rows of sweeps and `docs/reference/guarantees.md` use these names, so they do
+/// not change.
 ///
-/// Reports show violations in this order. It begins with what convinces most: a value that a client read and that no
-/// correct store returns. Contradictions in the log, which only an expert can judge, come later.
+/// Reports show violations in this order. It begins with the most convincing evidence: a value that a client read and
+/// that no correct store returns. Contradictions in the log, which only an expert can judge, come later.
 pub const CHECKERS: [(&str, Make); 26] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
@@ -155,20 +159,20 @@ pub const CHECKERS: [(&str, Make); 26] = [
     }),
 ];
 
-/// Checkers that see only what some faults record, or what a member need not send. Whether that must happen is up to the scenario, so such
-/// a checker is left out of the results if it had nothing to check.
+/// The checkers that see only events that some faults record, or that a member need not send. The scenario decides
+/// whether such events must happen, so these checkers are left out of the results if they had nothing to check.
 const OPTIONAL: [&str; 5] = ["watch_progress", "queues", "trials", "copies", "preconditions"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
     Some(Box::new(checker))
 }
 
-/// The checkers for such a run, before its first event.
+/// Creates the checkers for a run with this configuration.
 pub fn all(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>)> {
     CHECKERS.iter().filter_map(|(name, make)| Some((*name, make(config)?))).collect()
 }
 
-/// Those that need not know what clients call.
+/// The checkers that work without knowing the clients' calls.
 pub const OF_MEMBERS: [&str; 9] = [
     "trials",
     "durability",
@@ -185,7 +189,7 @@ pub fn of_members(config: &CheckerConfig) -> Vec<(&'static str, Box<dyn Checker>
     all(config).into_iter().filter(|(name, _)| OF_MEMBERS.contains(name)).collect()
 }
 
-/// Those that need only what clients see.
+/// Creates the checkers that need only what clients see.
 pub fn of_clients() -> Vec<(&'static str, Box<dyn Checker>)> {
     vec![
         ("key_linearizability", Box::new(key_linearizability::KeyLinearizability::blind())),
@@ -193,7 +197,7 @@ pub fn of_clients() -> Vec<(&'static str, Box<dyn Checker>)> {
     ]
 }
 
-/// The one that needs no history from the first entry on.
+/// Creates the only checker that does not need the history from the first log entry on.
 pub fn election_safety() -> (&'static str, Box<dyn Checker>) {
     ("election_safety", Box::<election_safety::ElectionSafety>::default())
 }
@@ -207,7 +211,7 @@ struct Running {
     name: &'static str,
     checker: Box<dyn Checker>,
     counts: Counts,
-    /// Invariant: a checker that has stopped is not called again.
+    /// Why the checker has stopped. A checker that has stopped is not called again.
     stopped: Option<Stop>,
 }
 
@@ -237,7 +241,7 @@ impl Checkers {
 }
 
 impl Running {
-    /// Calls the checker, unless it has stopped. `event` is the event at hand.
+    /// Calls the checker, unless it has stopped. `event` is the number of the current event.
     fn run(&mut self, event: Option<u64>, call: impl FnOnce(&mut dyn Checker) -> Finding) {
         if self.stopped.is_some() {
             return;

@@ -1,10 +1,11 @@
 //! A member writes only what a client or its configuration asks for.
 //!
-//! How it checks: each entry that is no client's write must have a reason when it is proposed.
-//! - A transaction is a step of a `Lock` or `Campaign` at this member that has not succeeded.
-//! - A compaction keeps as much history as the retention says, on its member's clock. After the faults,
+//! How it checks: each entry that is not a client's write must have a reason when it is proposed.
+//! - A transaction must be a step of a `Lock` or `Campaign` call at this member that has not succeeded yet.
+//! - A compaction keeps as much history as the retention says, measured on its member's clock. After the faults,
 //!   compactions go on.
-//! - The alarm NOSPACE needs a quota. The alarm CORRUPT is always a violation: it is false, or members differ.
+//! - The alarm NOSPACE needs a quota. The alarm CORRUPT is always a violation, because either the alarm is false or the
+//!   members' data differs.
 //!
 //! What it does not see: whether the data has really reached the quota. `leases` checks when leases are revoked.
 use std::collections::BTreeMap;
@@ -28,9 +29,9 @@ use crate::{
     model::contest,
 };
 
-/// A leader compacts what is older than the retention within so many times the retention.
+/// A leader compacts what is older than the retention within this many retention periods.
 const COMPACTED_WITHIN: u64 = 3;
-/// A healthy quorum has a leader within so many election timeouts.
+/// A healthy quorum has a leader within this many election timeouts.
 const ELECTED: u64 = 8;
 
 pub struct OwnWrites {
@@ -39,9 +40,9 @@ pub struct OwnWrites {
     clocks: Clocks,
     /// Each revision, and when the first member applied it.
     revisions: Vec<(Nanos, i64)>,
-    /// Calls of `Lock` and `Campaign` that have not succeeded. A member may work on one after its client has given up.
+    /// `Lock` and `Campaign` calls that have not succeeded. A member may work on one after its client has given up.
     entrants: BTreeMap<OpId, (NodeNumber, Contest)>,
-    /// Since when no fault and no alarm keeps the leader from compacting.
+    /// The time since which no fault and no alarm has kept the leader from compacting.
     may_compact_since: Option<Nanos>,
 }
 
@@ -96,7 +97,7 @@ impl OwnWrites {
         }
     }
 
-    /// The error says what was expected.
+    /// Checks that the member has a reason for this write. The error says what was expected.
     fn check(&self, now: Nanos, node: NodeNumber, write: &Request) -> Result<(), String> {
         match write {
             Request::Compact(compact) => {
@@ -138,7 +139,7 @@ impl OwnWrites {
         Ok(CHECKED)
     }
 
-    /// The last revision whose time is old enough; 0 if there is none.
+    /// The last revision whose time satisfies `is_old`, or 0 if there is none.
     fn last_revision(&self, is_old: impl Fn(Nanos) -> bool) -> i64 {
         self.revisions.iter().rfind(|(at, _)| is_old(*at)).map_or(0, |(_, revision)| *revision)
     }

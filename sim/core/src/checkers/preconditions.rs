@@ -1,14 +1,16 @@
-//! What a member must refuse, it refuses, also if nothing would have gone wrong this time.
+//! A member refuses every operation that it must refuse, even if accepting it would have done no harm this time.
 //!
-//! How it checks: it holds each accepted operation against its condition, by what the member itself knew at that moment.
+//! How it checks: it tests the precondition of each accepted operation against what the member itself knew at that
+//! moment.
 //! - A voter is removed only if the connected members are a quorum of the voters that remain.
 //! - A voter is added only if the connected voters are a quorum even without it. A sole voter may always add one.
-//! - A learner is promoted only by the leader, and only if it has acknowledged [`CAUGHT_UP_PERCENT`] of the leader's log.
-//! - A member whose data directory is empty, foreign, or from before its last start exchanges no message of Raft with a member that has
-//!   met it in that last run.
+//! - A learner is promoted only by the leader, and only if it has acknowledged [`CAUGHT_UP_PERCENT`] of the leader's
+//!   log.
+//! - A member whose data directory is empty, foreign, or from before its last start exchanges no Raft message with a
+//!   member that has met it in that last run.
 //!
-//! What it does not see: whether a member is right about its connections, which the fault `refused_removal` tries. The model has the
-//! conditions of compactions and of all other calls.
+//! What it does not see: whether a member is right about its connections, which the fault `refused_removal` tests. The
+//! model checks the preconditions of compactions and of all other calls.
 use std::collections::VecDeque;
 
 use detcd_core::{event::NodeEvent, types::MemberId};
@@ -20,7 +22,8 @@ use super::shared::{
 };
 use crate::history::{Event, NodeNumber, OperatorRequest, Stamped};
 
-/// As in etcd.
+/// The share of the leader's log that a learner must have. It matches etcd's `readyPercentThreshold` in
+/// `server/etcdserver/server.go`.
 const CAUGHT_UP_PERCENT: u64 = 90;
 
 #[derive(Default)]
@@ -31,10 +34,12 @@ pub struct Preconditions {
 #[derive(Default)]
 struct Member {
     view: OwnView,
-    /// The last entry on its disk, and that of each batch that it is writing.
+    /// The index of the last entry on the member's disk. `writing` has the last index of each batch that is being
+    /// written.
     durable: u64,
     writing: VecDeque<(u64, u64)>,
-    /// The members that can tell that its directory is not the one of its last run, and the event since which that is so.
+    /// The members that can tell that this member's directory is not the one from its last run. `wrong_since` is the
+    /// event since which that is so.
     known_to: Vec<MemberId>,
     wrong_since: u64,
 }
@@ -50,7 +55,7 @@ impl Checker for Preconditions {
                 member.wrong_since = event.sequence;
                 return Ok(CHECKED);
             }
-            // With its disk, a member may lose what it knew of the others.
+            // A member whose disk was changed may lose what it knew of the others.
             Event::Tampered { node, .. } => {
                 let id = MemberId(self.members.id(*node));
                 self.members.iter_mut().for_each(|member| member.known_to.retain(|other| *other != id));

@@ -1,7 +1,7 @@
-//! A queue that is full takes nothing more.
+//! A full queue accepts nothing more.
 //!
-//! How it checks: the monitor counts the writes and reads without an answer, and the bytes of events that a watch stream has not taken. It
-//! reports when a queue takes something while more waits in it than ever before.
+//! How it checks: the monitor counts the writes and reads without an answer, and the bytes of events that a watch
+//! stream has not taken. It reports each time a queue accepts an item while it is longer than ever before.
 //!
 //! What it does not see: the queues for peers and disks, and those outside of the core.
 use detcd_core::limits::Limits;

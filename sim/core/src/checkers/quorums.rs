@@ -1,15 +1,18 @@
-//! The recorded messages show a quorum for each commit, read, renewal and repair, also if nothing would have gone wrong without it.
+//! The recorded messages show a quorum for each commit, read, renewal and repair, even if nothing would have gone wrong
+//! without it.
 //!
-//! How it checks: a voter *vouches* for its leader when it answers a heartbeat, or asks for a read index. A member is *confirmed* as of the
-//! latest moment since which a quorum has vouched, as far as messages have told it.
-//! - A member answers a linearizable read only if it is confirmed as of a moment after the call. The answer has all that any member had
-//!   applied by then.
-//! - A leader answers about a lease only if it is confirmed as of one election timeout before the request, on its own clock.
+//! How it checks: a voter *vouches* for its leader when it answers a heartbeat, or asks for a read index. A member is
+//! *confirmed* as of the latest moment since which a quorum has vouched, according to the messages that it has
+//! received.
+//! - A member answers a linearizable read only if it is confirmed as of a moment after the call. The answer reflects
+//!   everything that any member had applied by then.
+//! - A leader answers about a lease only if it is confirmed as of one election timeout before the request, on its own
+//!   clock.
 //! - A leader commits an entry only if a quorum has acknowledged it to this leader in its term.
-//! - A member takes a peer's data in a repair only if a quorum, or all other voters, have told it the same hash.
+//! - A member takes a peer's data in a repair only if a quorum, or all other voters, have sent it the same hash.
 //!
-//! What it does not see: which heartbeat an answer belongs to. It takes a message that arrives for the last one that was sent.
-//! `raft_rules` checks the quorums of elections.
+//! What it does not see: which heartbeat an answer belongs to. It assumes that an arriving message is the last one that
+//! was sent. `raft_rules` checks the quorums of elections.
 use std::collections::BTreeMap;
 
 use detcd_core::{event::NodeEvent, types::MemberId};
@@ -34,9 +37,10 @@ pub struct Quorums {
     checks_repairs: bool,
     clocks: Clocks,
     members: PerNode<Member>,
-    /// When a member last vouched for another one.
+    /// For each pair of members, when one last vouched for the other.
     vouched: BTreeMap<[MemberId; 2], Moment>,
-    /// As of when a leader was confirmed when it last sent a member a read index.
+    /// For a leader and a member, the moment as of which the leader was confirmed when it last sent that member a read
+    /// index.
     passed_on: BTreeMap<[MemberId; 2], Moment>,
     reads: BTreeMap<OpId, Read>,
     /// The highest index that any member has committed, and the highest revision that any has applied.
@@ -57,12 +61,12 @@ struct Moment {
 struct Member {
     id: u64,
     view: OwnView,
-    /// When each other one last vouched for it, as far as it has heard in the term in which it leads.
+    /// When each other member last vouched for this one, as far as it has heard during its term as leader.
     heard: BTreeMap<MemberId, Moment>,
     confirmed: Moment,
-    /// The revisions and hashes that it was told since its start.
+    /// The revisions and hashes that peers have sent to this member since its start.
     hashes: Vec<(MemberId, (i64, u32))>,
-    /// Up to this event the node's process was in a cluster of its own, whose messages are not recorded.
+    /// Up to this event the node's process was in a separate cluster, whose messages are not recorded.
     apart_until: u64,
 }
 
@@ -70,12 +74,12 @@ struct Read {
     node: NodeNumber,
     request: Request,
     called: Moment,
-    /// What any member had applied then.
+    /// The highest revision that any member had applied when the read was called.
     revision: i64,
 }
 
 impl Member {
-    /// A leader vouches for itself at any moment.
+    /// Updates the moment as of which the member is confirmed. A leader vouches for itself at all times.
     fn confirm(&mut self, now: Moment) {
         if self.view.leads_in.is_some() {
             let vouched = |id: MemberId| if id.0 == self.id { Some(now) } else { self.heard.get(&id).copied() };
@@ -193,7 +197,8 @@ impl Quorums {
         Violation::new(subject, expected, member.show_confirmed()).about_lease(lease).between(vec![now.event]).report()
     }
 
-    /// No other member has committed this entry before. `durability` checks the leader's own disk.
+    /// Checks the quorum for an entry that no other member has committed before. `durability` checks the leader's own
+    /// disk.
     fn check_commit(&mut self, node: NodeNumber, index: u64) -> Finding {
         self.committed = index;
         let Member { id, view, .. } = &self.members[node];
@@ -208,12 +213,12 @@ impl Quorums {
         Violation::new(format!("{node} commits entry {index}"), expected, got).at_index(index).report()
     }
 
-    /// The voters are those of the snapshot, whose last entry has this index.
+    /// Checks the quorum for a repair from a snapshot that ends at this index. The voters are taken from the snapshot.
     fn check_repair(&self, node: NodeNumber, index: u64) -> Finding {
         let Member { id, hashes, .. } = &self.members[node];
         let Some((_, voters)) = self.configs.range(..=index).next_back() else { return Ok(NOTHING) };
         let others: Vec<_> = voters.iter().copied().filter(|voter| voter.0 != *id).collect();
-        // Data without keys has two hashes at one revision, and a peer may tell either.
+        // Data without keys has two hashes at one revision, and a peer may report either.
         let agreeing = |(source, (revision, _)): &(MemberId, (i64, u32))| {
             let own = || hashes.iter().filter(|(from, (at, _))| from == source && at == revision);
             Vec::from_iter(

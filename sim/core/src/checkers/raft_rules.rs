@@ -1,22 +1,22 @@
-//! Members follow the rules of Raft from which its guarantees follow.
+//! Members obey the rules on which Raft's guarantees rest.
 //!
 //! A broken rule loses data only if a crash or an election comes at the worst moment. The rule itself is broken long
 //! before, so this checker finds such bugs early.
 //!
 //! How it checks: it follows what is durable on each member's own disk, and compares what the member tells others.
-//! - No message is of a term that is not durable on its sender's disk. (Only requests for pre-votes, and the answers to
+//! - No message has a term that is not durable on its sender's disk. (Only requests for pre-votes, and the answers to
 //!   them, name a later term.)
-//! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate. Both
-//!   votes are durable.
+//! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate.
+//!   Both votes are durable.
 //! - A member that accepts entries has all of them on its disk.
-//! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a majority, if those are on.
-//!   The target of a leader transfer needs no pre-votes, and gets votes while the leader is heard. A member may repeat its vote, and
-//!   does not hear a leader that it knows to be removed.
+//! - A member that hears from a leader asks for no pre-votes and grants no vote. A candidate has the pre-votes of a
+//!   majority, if pre-votes are enabled. The target of a leader transfer needs no pre-votes, and gets votes even from
+//!   members that hear from the leader. A member may repeat its vote, and ignores a leader that it knows to be removed.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
-//! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that it
-//!   does not know to be committed.
-//! - No other member and no caller learns that a conf change is committed before this is durable on the member that says
-//!   so. If it removes that member, it is durable on another one, too.
+//! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that
+//!   it does not know to be committed.
+//! - No other member and no caller learns that a conf change is committed before this is durable on the member that
+//!   says so. If it removes that member, it is durable on another one, too.
 //!
 //! What it does not see: whether a disk keeps what it reports as durable (see `durability`).
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,23 +36,25 @@ use super::{
 };
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// Members count an election timeout in ticks. Two may come right after a message: one that is due, and one that waited with it.
+/// How many ticks early an election timeout may end. Two ticks may come right after a message: one that is due, and one
+/// that was queued together with the message.
 const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
 pub struct RaftRules {
-    /// A member hears from its leader for so long after a message, in nanoseconds on its own clock.
+    /// How long after a message a member still counts as hearing from its leader, in nanoseconds on its own clock.
     hears_ns: u64,
-    /// Without them a member begins an election where it would ask for them.
+    /// Whether members use pre-votes. Without them, a member starts an election where it would otherwise ask for
+    /// pre-votes.
     has_pre_votes: bool,
     clocks: Clocks,
     members: PerMember<Member>,
     /// The members that granted a pre-vote, by the candidate and its term.
     pre_votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The same for votes.
+    /// The members that granted a vote, by the candidate and its term.
     votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The members that their leader has asked to take over, each with the term of its election. It needs no pre-votes, and has
-    /// the votes of members that hear from the leader.
+    /// The members that their leader has asked to take over, each with the term of its election. Such a member needs no
+    /// pre-votes, and gets votes even from members that hear from the leader.
     successors: BTreeSet<(u64, u64)>,
     /// Index and term of each conf change that any member has appended.
     conf_changes: BTreeSet<(u64, u64)>,
@@ -62,26 +64,28 @@ pub struct RaftRules {
 
 #[derive(Default)]
 struct Member {
-    /// The term of each entry in its log. The entry of index 1 is at position 0. 0 for an entry that is not known.
+    /// The term of each entry in the member's log, or 0 if the entry is not known. The entry of index 1 is at
+    /// position 0.
     terms: Vec<u64>,
-    /// The indexes of the conf changes in its log.
+    /// The indexes of the conf changes in the member's log.
     conf_changes: BTreeSet<u64>,
     leads_in: Option<u64>,
-    /// The voters, as far as the member has applied its log.
+    /// The voters, according to the entries that the member has applied.
     voters: Vec<MemberId>,
-    /// It ignores their messages. Learners may be missing.
+    /// The removed members, whose messages this member ignores. Removed learners may be missing here.
     removed: Vec<MemberId>,
-    /// When it last heard from the leader that it follows.
+    /// When the member last heard from the leader that it follows.
     heard_at: Option<Nanos>,
-    /// The same without appends, which it drops unread while its disk hangs.
+    /// Like `heard_at`, but not counting appends, which the member drops unread while its disk hangs.
     heartbeat_at: Option<Nanos>,
-    /// A message may have ended its term. It reports that only after all messages that came at the same time.
+    /// Whether a message may have ended the member's term. The member reports that only after all messages that arrived
+    /// at the same time.
     may_have_left_term: bool,
-    /// Requests for its vote, by candidate and term: whether it heard from a leader whenever one arrived, so that it must
-    /// reject them. Its answer may be sent much later, because it waits for the disk.
+    /// For each vote request, by candidate and term, whether the member must reject it because it was hearing from a
+    /// leader each time the request arrived. The answer may be sent much later, because it waits for the disk.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
-    /// What its disk has after all batches that were written.
+    /// What the member's disk will hold once all written batches are durable.
     written: Disk,
     durable: Disk,
     /// Batches that are not durable yet.
@@ -116,7 +120,7 @@ impl Member {
         }
     }
 
-    /// Its log now ends before `index`.
+    /// Truncates the member's log so that it ends before `index`.
     fn cut_log(&mut self, index: u64) {
         self.terms.truncate(index as usize - 1);
         self.conf_changes.split_off(&index);
@@ -182,8 +186,8 @@ impl RaftRules {
                 member.terms.push(term.0);
             }
             NodeEvent::ConfChangeAppended { index } => return self.conf_change_appended(node, index.0),
-            // `written` and `durable` stay as they are: the snapshot includes their entries, or the member never accepted
-            // them.
+            // `written` and `durable` stay as they are: the snapshot includes their entries, or the member never
+            // accepted them.
             NodeEvent::LogRestarted { index, .. } => {
                 member.terms = vec![0; index.0 as usize];
                 member.conf_changes.clear();
@@ -230,7 +234,8 @@ impl RaftRules {
         let member = &mut self.members[node];
         member.leads_in = (role == Role::Leader).then_some(term);
         member.heard_at = None;
-        // A role is reported after all messages of the same time, also after those that came behind the tick that changed it.
+        // A role is reported after all messages of the same time, including messages that arrived after the tick that
+        // changed it.
         let heartbeat_at = member.heartbeat_at.take().filter(|heartbeat_at| *heartbeat_at < at);
         match role {
             Role::PreCandidate if self.is_recent(node, heartbeat_at, at) => {
@@ -271,7 +276,7 @@ impl RaftRules {
         }
     }
 
-    /// The member gets a request for a vote or a pre-vote.
+    /// Records that the member receives a request for a vote or a pre-vote.
     fn asked(&mut self, node: NodeNumber, kind: &str, from: u64, term: u64, at: Nanos) {
         let is_successor = self.successors.contains(&(from, term));
         let hears = self.is_recent(node, self.members[node].heard_at, at);
@@ -283,7 +288,7 @@ impl RaftRules {
         }
     }
 
-    /// The member grants a vote or a pre-vote.
+    /// Checks a vote or a pre-vote that the member grants.
     fn voted(&mut self, node: NodeNumber, to: u64, kind: &str, term: u64) -> Finding {
         if self.members[node].must_reject.get(&(to, term)).copied().unwrap_or(false) {
             let (does, expected) = (format!("sends {kind} to {to:x}"), "no vote while a leader is alive".to_owned());
@@ -333,7 +338,7 @@ impl RaftRules {
             "vote_response" if !rejects => Some(to.0),
             _ => None,
         };
-        // With a later term on its disk, a member never votes in this one again.
+        // A member with a later term on its disk never votes in the earlier term again.
         if let Some(vote) = vote
             && durable.term == term
             && durable.vote != vote
@@ -341,7 +346,7 @@ impl RaftRules {
             let got = format!("its disk has a vote for {:x} in term {}", durable.vote, durable.term);
             return broken(node, does(), format!("its vote for {vote:x} on its own disk"), got);
         }
-        // In a later term, the leader to which the entries were promised has none of its powers any more.
+        // In a later term, the leader to which the entries were promised no longer has any authority.
         let is_present = term >= self.members[node].written.term;
         if kind == "append_response" && !rejects && is_present && index.0 > durable.last {
             let (expected, got) = (format!("entry {index} on its own disk"), format!("entries up to {}", durable.last));
@@ -353,7 +358,7 @@ impl RaftRules {
         Ok(CHECKED)
     }
 
-    /// Somebody learns from this member that the entries up to `commit` are committed.
+    /// Checks a message or an answer in which this member reveals that the entries up to `commit` are committed.
     fn told(&self, node: NodeNumber, does: String, commit: u64) -> Finding {
         let member = &self.members[node];
         match member.conf_changes.range(..=commit).next_back() {
@@ -366,7 +371,8 @@ impl RaftRules {
         }
     }
 
-    /// The member acknowledges the conf change at this index. If that has removed it, the caller may now erase its disk.
+    /// Checks the acknowledgement of the conf change at this index. If the change removed the member itself, the caller
+    /// may now erase the member's disk.
     fn check_own_removal(&self, node: NodeNumber, index: u64) -> Finding {
         let is_removed = self.members[node].removed.contains(&MemberId(self.members.id(node)));
         if !is_removed {
@@ -384,7 +390,7 @@ impl RaftRules {
         member.commit = index;
         let is_new = index > self.committed;
         self.committed = self.committed.max(index);
-        // An index that another member committed before is not this leader's decision.
+        // If another member committed this index earlier, it was not this leader's decision.
         match (member.leads_in, member.terms.get(index as usize - 1)) {
             (Some(leads_in), Some(term)) if is_new && *term != leads_in => {
                 let expected = format!("an entry of its own term {leads_in}");
@@ -413,7 +419,8 @@ impl RaftRules {
         Ok(CHECKED)
     }
 
-    /// `commit` is that of the batch before, because a crash may keep this batch's entries and lose its commit index.
+    /// Checks that the disk has at most one uncommitted conf change. `commit` comes from the previous batch, because a
+    /// crash may keep this batch's entries and lose its commit index.
     fn check_conf_changes_on_disk(&self, node: NodeNumber, persist: u64, commit: u64, last: u64) -> Finding {
         let conf_changes = self.members[node].conf_changes.range(..=last);
         let uncommitted: Vec<_> = conf_changes.filter(|index| **index > commit).collect();

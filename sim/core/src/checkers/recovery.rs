@@ -2,11 +2,11 @@
 //!
 //! How it checks: the bound begins with [`Phase::Recovery`]. Within it, a running member must lead, a write that began
 //! since then must be acknowledged, and every running member must apply what any member had applied at that moment. At
-//! [`Phase::Over`] all running members must have applied what any member had applied a moment before. The clients have stopped
-//! by then, but leaders still revoke leases. While a fault is still active, because the scenario never repairs it, a quorum is
-//! enough.
+//! [`Phase::Over`] all running members must have applied what any member had applied a moment before. The clients have
+//! stopped by then, but leaders still revoke leases. While a fault is still active, because the scenario never repairs
+//! it, a quorum is enough.
 //!
-//! What it does not see: how the cluster does during the faults (see `bounded_latency` for the time before them).
+//! What it does not see: how the cluster behaves during the faults (see `bounded_latency` for the time before them).
 use std::collections::VecDeque;
 
 use detcd_core::event::{NodeEvent, Role};
@@ -17,7 +17,7 @@ use super::shared::{
 };
 use crate::history::{Event, Nanos, NodeNumber, OpId, Outcome, Phase, Stamped};
 
-/// At the end a member may lack the entries of so many milliseconds.
+/// At the end of the run, a member may lag behind by this many milliseconds.
 const LAG_MS: u64 = 1_500;
 
 pub struct Recovery {
@@ -31,13 +31,13 @@ pub struct Recovery {
     /// When the faults ended.
     begins_at: Option<Nanos>,
     has_leader: bool,
-    /// Writes that began since then and have not returned.
+    /// The writes that began after the faults ended, and have not returned.
     writes: Vec<OpId>,
     any_write_called: bool,
     /// The highest index that any member had applied when the first of these writes was acknowledged.
     target: Option<u64>,
     is_caught_up: bool,
-    /// When each index was first applied, for the last indexes.
+    /// When each of the most recent indexes was first applied.
     first_applied: VecDeque<(Nanos, u64)>,
     is_over: bool,
 }
@@ -125,7 +125,7 @@ impl Recovery {
                 self.members[*node].applied = index.0;
                 self.note_first_applied(event.at, index.0);
             }
-            // A member that restarts applies older ones again.
+            // A member that restarts applies older conf changes again.
             Event::Node { event: NodeEvent::ConfChangeApplied { index, voters, valid: true, .. }, .. }
                 if index.0 > self.config_index =>
             {
@@ -173,7 +173,7 @@ impl Recovery {
         counts
     }
 
-    /// Whether this is true of all running members, or of a quorum while a fault is active.
+    /// Whether `is_true` holds for all running members, or for a quorum while a fault is active.
     fn is_true_of_enough(&self, is_true: impl Fn(&Member) -> bool) -> bool {
         let running = || self.members.iter().filter(|(_, member)| member.is_running);
         let all = running().count();
@@ -202,7 +202,7 @@ impl Recovery {
             return Ok(());
         }
         if self.has_leader && !self.any_write_called {
-            return Ok(()); // nothing shows whether writes succeed
+            return Ok(()); // Nothing shows whether writes succeed.
         }
         let subject = format!("the cluster, {} ms after it could recover", self.bound_ms);
         Violation::new(subject, self.missing(), self.show()).at_index(self.highest_applied()).report()

@@ -1,13 +1,16 @@
 //! Revisions give all clients one order, and a watch misses no change that was acknowledged.
 //!
-//! How it checks, by what clients see alone:
-//! - A linearizable answer has at least the revision of each answer that returned before its call. A change has a later one.
-//! - A key has one version at a revision, in the answers to puts and ranges, and in the events of watches without a filter.
-//! - The events of a watch are in order, and include each acknowledged change of its keys, from its start to its last event or notification.
+//! How it checks, using only what clients see:
+//! - A linearizable answer has at least the revision of each answer that returned before its call. A change has a later
+//!   one.
+//! - A key has one version at a revision, in the answers to puts and ranges, and in the events of watches without a
+//!   filter.
+//! - The events of a watch are in order, and include each acknowledged change of its keys, from its start to its last
+//!   event or notification.
 //! - After the faults a write succeeds.
 //!
-//! What it does not see: changes that no client has seen, and a watch that misses deletions whose answer does not name the keys.
-//! The checkers that know the log of simulated members see those, too.
+//! What it does not see: changes that no client has seen, and a watch that misses deletions whose answer does not name
+//! the keys. The checkers that know the log of simulated members do see these.
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};
@@ -24,16 +27,16 @@ pub struct Revisions {
     /// The value of each key at each revision. `None` for a deletion.
     versions: BTreeMap<(i64, Text), Option<Text>>,
     acknowledged: BTreeSet<Change>,
-    /// Each watcher's watches, the present one last.
+    /// Each watcher's watches, the current one last.
     watches: BTreeMap<WatcherId, Vec<Seen>>,
-    /// Set once the faults are over.
+    /// Whether a write has succeeded since the faults ended. `None` until they have ended.
     has_written_since: Option<bool>,
 }
 
 /// What one watch has delivered.
 struct Seen {
     watch: Watch,
-    /// The revisions from `watch.start` on and before this one are complete.
+    /// The watch has delivered all revisions from `watch.start` up to, but not including, this one.
     next: i64,
     events: BTreeSet<Change>,
 }
@@ -51,8 +54,8 @@ impl Change {
     }
 }
 
-/// Collects the keys that an answer tells to be changed, each with whether its last change is a deletion. A compaction may remove the
-/// earlier changes of one transaction. Returns whether anything has changed, also an unknown key.
+/// Collects the keys that an answer reports as changed, each with whether its last change is a deletion. A compaction
+/// may remove the earlier changes of one transaction. Returns whether anything has changed, even if the key is unknown.
 fn changes_of(request: &Request, body: &Body, last: &mut BTreeMap<Text, bool>) -> bool {
     match (request, body) {
         (Request::Put(put), _) => last.extend([(put.key.clone(), false)]),
@@ -176,7 +179,8 @@ impl Revisions {
                         is_deletion: event.deleted,
                     });
                 }
-                // A transaction may delete a key and put it again, so only its last event counts. A filter may hide that one.
+                // A transaction may delete a key and put it again, so only its last event counts. A filter may hide
+                // that event.
                 if seen.watch.no_puts || seen.watch.no_deletes {
                     return Ok(NOTHING);
                 }
@@ -216,7 +220,8 @@ mod tests {
         runner::run(&plan, &|_: Duration| {}).history
     }
 
-    /// Those of the checkers for real processes that report a violation, if they see only the clients of a simulated run.
+    /// Runs the checkers for real processes on only the client events of a simulated run. Returns the ones that report
+    /// a violation.
     fn violated(history: &[Stamped]) -> Vec<&'static str> {
         let mut checkers = Checkers::new(checkers::of_clients());
         history.iter().filter(|it| !matches!(it.event, Event::Node { .. })).for_each(|event| checkers.observe(event));

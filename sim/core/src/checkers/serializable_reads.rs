@@ -6,7 +6,7 @@
 //! - The member had applied this revision when it answered.
 //! - A read is at least as new as every answer of its member that returned before the read was called. After a restart,
 //!   the member replays its log and may show older revisions again.
-//! - A member that starts for the first time answers only after a leader has confirmed a read of it.
+//! - A member that starts for the first time answers only after a leader has confirmed one of its reads.
 //!
 //! What it does not see: how old a serializable read is. It may be arbitrarily old.
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use crate::{
 
 #[derive(Default)]
 pub struct SerializableReads {
-    /// The fast world lacks the service that holds reads back.
+    /// Whether to check that new members hold reads back. The fast world lacks the service that does so.
     checks_new_members: bool,
     replay: LogReplay,
     /// Calls that have not returned.
@@ -48,7 +48,7 @@ struct Call {
 #[derive(Default)]
 struct Member {
     starts: u64,
-    /// Whether it has started without having seen an election, and has not caught up since.
+    /// Whether the member has started without having seen an election, and has not caught up since.
     is_new: bool,
     /// The newest answer since the last start.
     newest: NewestAnswer,

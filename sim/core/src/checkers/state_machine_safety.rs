@@ -21,7 +21,7 @@ use crate::history::{Content, Event, NodeNumber, Stamped};
 #[derive(Default)]
 pub struct StateMachineSafety {
     replay: LogReplay,
-    /// The replay has failed, so the content of stores cannot be checked any more.
+    /// Whether the replay has failed, so that the content of stores can no longer be checked.
     is_replay_broken: bool,
     /// The state after each index. Index 1 is at position 0.
     states: Vec<AppliedState>,
@@ -37,7 +37,7 @@ struct AppliedState {
     request: u64,
     revision: i64,
     digest: u64,
-    /// The first node that applied it.
+    /// The first node that applied the entry.
     first: NodeNumber,
 }
 
@@ -75,7 +75,7 @@ impl StateMachineSafety {
         }
     }
 
-    /// The node continues from a snapshot at `index`.
+    /// Checks the state of a node that continues from a snapshot at `index`.
     fn continued(&mut self, node: NodeNumber, how: &str, index: u64, digest: u64) -> Finding {
         self.applied[node] = index;
         let Some(position) = (index as usize).checked_sub(1) else { return Ok(NOTHING) };

@@ -5,7 +5,7 @@
 //! order to search for, and each answer is checked on its own:
 //! - An answer, including its revision, is what the model of the store answers at that place in the log.
 //! - A read is at least as new as every answer that returned before the read was called.
-//! - An acknowledged write is applied once, at the index that the member reports. A write that failed for certain is
+//! - An acknowledged write is applied once, at the index that the member reports. A write that definitely failed is
 //!   never applied, unless the store refused it then, with this error. A write with an unknown outcome is applied once
 //!   or never.
 //!
@@ -40,9 +40,9 @@ pub struct StrictSerializability {
     /// Calls that may still return or take effect, and writes that must not take effect any more.
     calls: BTreeMap<OpId, Call>,
     newest: NewestAnswer,
-    /// The acknowledged write that has made each revision, and the event with which it returned.
+    /// The acknowledged write that created each revision, and the event with which it returned.
     writes: BTreeMap<i64, (OpId, u64)>,
-    /// The last revision of a compaction that has returned.
+    /// The highest revision of any compaction that has returned.
     compacted: i64,
     /// The id of each node's member.
     members: PerNode<u64>,
@@ -53,24 +53,24 @@ pub struct StrictSerializability {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The number of its event.
+    /// The number of the call's event.
     called: u64,
     /// The newest answer that returned before this call began.
     newest_before: NewestAnswer,
-    /// The last compaction that returned before this call began.
+    /// The revision of the last compaction that returned before this call began.
     compacted_before: i64,
-    /// Of a write: where it was applied.
+    /// For a write, where in the log it was applied.
     applied: Option<Applied>,
-    /// Of a write: why it must not take effect.
+    /// For a write, the reason why it must not take effect.
     failed: Option<String>,
 }
 
 struct Applied {
     index: u64,
     revision: i64,
-    /// Whether it has made this revision.
+    /// Whether the write created this revision.
     is_change: bool,
-    /// The right answer.
+    /// The correct answer to the write.
     answer: Result<Body, Refusal>,
 }
 
@@ -142,7 +142,7 @@ impl StrictSerializability {
         }
     }
 
-    /// A write took effect.
+    /// Checks a write that has taken effect.
     fn applied(&mut self, index: u64, revision_before: i64, write: AppliedWrite) -> Finding {
         let AppliedWrite { op, answer, .. } = write;
         let revision = self.replay.model.store.revision();
@@ -241,7 +241,8 @@ impl StrictSerializability {
 
     fn failed(&mut self, op: OpId, error: &str) -> Finding {
         let Some(call) = self.calls.get(&op) else { return Ok(NOTHING) };
-        // Without an entry, a member refuses a write only if it is invalid or exceeds the quota. `access` checks denials.
+        // Without an entry, a member refuses a write only if it is invalid or exceeds the quota. `access` checks
+        // denials.
         if let Some(refusal) = Refusal::of(error)
             && call.request.writes()
             && call.applied.is_none()
@@ -293,7 +294,7 @@ impl StrictSerializability {
 }
 
 impl Call {
-    /// The write failed for certain: it must not be applied, unless the store refuses it for this reason.
+    /// Checks a write that definitely failed. It must not be applied, unless the store refuses it with this error.
     fn check_failure(&self, op: OpId, why: &str) -> Finding {
         let Some(Applied { index, revision, answer, .. }) = &self.applied else { return Ok(NOTHING) };
         let expected = match answer {

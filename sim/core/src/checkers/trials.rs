@@ -1,7 +1,8 @@
-//! Each trial has the outcome that follows from its input: a malformed request gets its error, and a copy of good data starts.
+//! Each trial, an experiment beside the cluster, has the expected outcome. For example, a malformed request gets the
+//! right error, and a copy of good data starts.
 //!
-//! How it checks: the faults of `faults/trials` record what they expect and what they got. In an expected text `…` stands for
-//! anything.
+//! How it checks: the faults of `faults/trials` record what they expect and what they got. In an expected text `…`
+//! stands for anything.
 use super::shared::finding::{CHECKED, Checker, Finding, NOTHING, Violation};
 use crate::history::{Event, Stamped};
 

@@ -8,8 +8,9 @@
 //! - A progress notification comes after all changes up to its revision.
 //! - In a calm period, a watch is created in time, delivers in time what its member has applied, and ends only when its
 //!   watcher cancels it. A period is calm after some time without an active fault and without a start or stop of a
-//!   member. Learners reject watches. Nothing is late while the network itself delays the connection, or if the
-//!   watcher reads slowly. A new member that has known a leader creates watches only once it serves, because it may lack the users.
+//!   member. Learners reject watches. Nothing is late while the network itself delays the connection, or if the watcher
+//!   reads slowly. A new member that has known a leader creates watches only once it serves, because it may lack the
+//!   users.
 //!
 //! What it does not see: late changes outside of calm periods.
 use std::collections::{BTreeMap, VecDeque};
@@ -29,14 +30,14 @@ use crate::{
     history::{self, Event, NO_ANSWER, Nanos, NodeNumber, Phase, Stamped, Watched, WatchedEvent, WatcherId},
 };
 
-/// So long a period must be calm, and so long a response may take then, in multiples of the bound for calls.
+/// How long a period must be calm, and how long a response may then take, as a multiple of the latency bound for calls.
 const DELIVERY: u64 = 4;
-/// So many checks for late responses are made in that time.
+/// How often the checker looks for late responses within [`DELIVERY`].
 const LATE_CHECKS: u64 = 8;
 
 #[derive(Default)]
 pub struct Watch {
-    /// See [`DELIVERY`], in simulated nanoseconds.
+    /// [`DELIVERY`], in simulated nanoseconds.
     delivery_ns: u64,
     has_short_queues: bool,
     replay: LogReplay,
@@ -50,7 +51,7 @@ pub struct Watch {
     disturbed_at: Nanos,
     latest_config: LatestConfig,
     delays: NetworkDelays,
-    /// When it last checked for late responses.
+    /// When the checker last checked for late responses.
     late_check_at: Nanos,
 }
 
@@ -60,7 +61,7 @@ struct OpenWatch {
     requested_at: Nanos,
     /// When the client opened the stream. If the member has restarted since then, the client may not have noticed yet.
     stream_since: Nanos,
-    /// The next revision to deliver; 0 while the server has not told where the watch begins.
+    /// The next revision to deliver; 0 while the server has not said where the watch begins.
     next: i64,
     is_created: bool,
     /// The revision in the latest header.
@@ -71,19 +72,20 @@ struct OpenWatch {
 struct Member {
     is_running: bool,
     started_at: Nanos,
-    /// Whether it started without having seen an election, and does not serve yet.
+    /// Whether the member started without having seen an election, and does not serve yet.
     is_new: bool,
     has_known_leader: bool,
-    /// When it began to serve, if it was new.
+    /// When the member began to serve, if it was new.
     caught_up_at: Nanos,
-    /// The revisions that it applied within [`DELIVERY`], and the newest one before.
+    /// The revisions that the member applied within [`DELIVERY`], and the newest one before.
     applied: VecDeque<(Nanos, i64)>,
 }
 
 impl Checker for Watch {
     fn observe(&mut self, event: &Stamped) -> Finding {
         self.replay.observe(event).map_err(Stop::into_undecided)?;
-        // This comes first: what is late now was late before this event, which may end the calm period.
+        // Late responses are checked first, because they were already late before this event, which may end the calm
+        // period.
         let mut counts = NOTHING;
         if event.at.0 >= self.late_check_at.0 + self.delivery_ns / LATE_CHECKS
             || matches!(event.event, Event::Phase(Phase::Over))
@@ -197,12 +199,12 @@ impl Watch {
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(watch.requested_at.0.saturating_sub(self.delivery_ns));
         self.latest_config.is_learners_error(watch.node, since, self.delays.end_for_peers(watch.node), reason)
-            || !self.members[watch.node].is_running // clients also try spare machines
+            || !self.members[watch.node].is_running // Clients also try spare machines.
             || self.has_short_queues && !watch.is_created && reason.contains("too many requests")
             || reason == NO_ANSWER && self.delays.end_for_watcher(watcher, watch.node) >= now
     }
 
-    /// In a calm period, checks of each watch that it has delivered what its member applied some time ago.
+    /// In a calm period, checks that each watch has delivered what its member applied some time ago.
     fn check_late_responses(&mut self, now: Nanos) -> Finding {
         let due = Nanos(now.0.saturating_sub(self.delivery_ns));
         if self.active_faults > 0 || self.disturbed_at > due {
@@ -306,7 +308,7 @@ impl OpenWatch {
         Ok(())
     }
 
-    /// The watch continues at this revision. No change before it may be missing.
+    /// Moves the watch forward to this revision, and checks that no change before it is missing.
     fn skip_to(&mut self, watcher: WatcherId, replay: &LogReplay, revision: i64) -> Result<(), Stop> {
         if let Some((missing, key)) = self.next_change(replay, revision) {
             let expected = format!("the change of {key} at revision {missing}");

@@ -2,9 +2,10 @@
 //!
 //! How it checks:
 //! - A stream gets no more answers about its progress than its client has asked for.
-//! - Any other notification is for a watch that wants them. It gets one in each interval at most, on its member's clock, and none within an
-//!   interval after events.
-//! - No notification has a revision from before the start of its watch. A client that went on from there would get changes twice.
+//! - Any other notification is for a watch that wants them. It gets one in each interval at most, on its member's
+//!   clock, and none within an interval after events.
+//! - No notification has a revision from before the start of its watch. A client that went on from there would get
+//!   changes twice.
 //!
 //! What it does not see: whether all changes before a notification were delivered (see `watch`).
 use std::collections::BTreeMap;
@@ -27,9 +28,9 @@ pub struct WatchProgress {
     clocks: Clocks,
     /// When the first member applied each revision.
     applied: BTreeMap<i64, Nanos>,
-    /// The requests for progress on each stream, by its client and its number.
+    /// The number of progress requests on each stream, by its client and its number.
     requests: BTreeMap<(u64, u64), u64>,
-    /// The answers that each watcher has got, by the number of the stream.
+    /// The number of progress responses that each watcher has received, by the number of the stream.
     answers: BTreeMap<(WatcherId, u64), u64>,
     watches: BTreeMap<WatcherId, Watch>,
 }
@@ -40,9 +41,9 @@ struct Watch {
     start: i64,
     wants_progress: bool,
     asked_at: Nanos,
-    /// Those that it has got without a request.
+    /// The number of notifications that the watch has received without a request.
     notifications: u64,
-    /// The revision of its last event.
+    /// The revision of the watch's last event.
     last_event: Option<i64>,
 }
 
@@ -91,7 +92,7 @@ impl WatchProgress {
         }
     }
 
-    /// The error says what was expected.
+    /// Checks one progress notification. The error says what was expected.
     fn check(&mut self, now: Nanos, watcher: WatcherId, revision: i64, is_answer: bool) -> Result<(), String> {
         let watch = self.watches.get_mut(&watcher).expect("the caller has found it");
         if revision + 1 < watch.start {

@@ -8,7 +8,7 @@ use crate::{
     model::Refusal,
 };
 
-/// Longer values are cut off.
+/// The number of characters of a value that are shown. Longer values are cut off.
 const VALUE_SHOWN: usize = 40;
 const PADDING_MIN: usize = 8;
 
@@ -107,13 +107,13 @@ fn auth(request: &Auth) -> String {
     }
 }
 
-/// `readwrite k1..k5`.
+/// Formats a permission, such as `readwrite k1..k5`.
 fn permission(permission: &Permission) -> String {
     let (read, write) = (if permission.reads { "read" } else { "" }, if permission.writes { "write" } else { "" });
     format!("{read}{write} {}", keys(&permission.keys))
 }
 
-/// ` as u1 (token of c4#6)`, or nothing.
+/// Formats a token, such as ` as u1 (token of c4#6)`. The text is empty if there is no token.
 pub fn token(token: &Option<Token>) -> String {
     match token {
         None => String::new(),
@@ -144,7 +144,7 @@ fn range(range: &Range) -> String {
     format!("get {}{numbers}{flags}{sort}", self::keys(keys))
 }
 
-/// `txn [k1 version = 0] then {put k1 "a"} else {get k1}`.
+/// Formats a transaction, such as `txn [k1 version = 0] then {put k1 "a"} else {get k1}`.
 fn txn(txn: &Txn) -> String {
     let compare = |Compare { keys, relation, field }: &Compare| {
         let relation = match relation {
@@ -167,7 +167,7 @@ fn txn(txn: &Txn) -> String {
     format!("txn [{compares}] then {{{}}} else {{{}}}", branch(&txn.success), branch(&txn.failure))
 }
 
-/// In quotes. The end of a long value is left out, and so is the padding of the simulated clients.
+/// Formats a value in quotes. The end of a long value is left out, and so is the padding of the simulated clients.
 pub fn value(value: &Text) -> String {
     let padding = Some(value.trim_end_matches('x').len()).filter(|end| *end > 0 && value.len() - end >= PADDING_MIN);
     match padding.into_iter().chain(value.char_indices().nth(VALUE_SHOWN).map(|(end, _)| end)).min() {
@@ -176,7 +176,7 @@ pub fn value(value: &Text) -> String {
     }
 }
 
-/// As it is, but with escapes for what cannot be printed.
+/// Formats a key, and escapes its control characters.
 pub fn key(key: &str) -> String {
     key.chars().map(|it| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() }).collect()
 }
@@ -185,7 +185,7 @@ fn flag(is_set: bool, name: &str) -> String {
     if is_set { format!(" {name}") } else { String::new() }
 }
 
-/// `k1`, `k1..k5` for a range without its end, or `k1 and later`.
+/// Formats keys as `k1`, as `k1..k5` for a range that excludes its end, or as `k1 and later`.
 pub fn keys(keys: &Keys) -> String {
     match keys.end.as_deref() {
         None => key(&keys.start),
@@ -202,7 +202,7 @@ pub fn answer(answer: &Answer) -> String {
     }
 }
 
-/// What the model answers.
+/// Formats the model's answer.
 pub fn result(result: &Result<Body, Refusal>) -> String {
     result.as_ref().map_or_else(Refusal::to_string, body)
 }
@@ -291,7 +291,7 @@ pub fn watched(event: &WatchedEvent) -> String {
     what + &previous.as_ref().map_or(String::new(), |previous| format!(", before it {}", key_value(previous)))
 }
 
-/// Two different answers to one request. What both ranges have in common is left out.
+/// Formats two different answers to one request. Keys that both ranges have in common are left out.
 pub fn difference(expected: &Body, got: &Body) -> (String, String) {
     let (Body::Range { kvs: a, count, more }, Body::Range { kvs: b, .. }) = (expected, got) else {
         return (body(expected), body(got));

@@ -1,7 +1,7 @@
-//! Events in words: who does something, and what it is. Members are named by their ids, which
+//! Describes events in words, as a subject and what it does. Members appear as their ids, which
 //! [`Names`](super::names::Names) replaces.
 //!
-//! Equal words mean that the same happened, perhaps with other numbers.
+//! Two events with the same words are the same kind of event, although their numbers may differ.
 use std::fmt;
 
 use detcd_core::{
@@ -15,10 +15,10 @@ use crate::history::{
     ProgramEvent, Queue, Text, Watched, WatcherId,
 };
 
-/// So much is shown of what a program prints or sends.
+/// The most characters that are shown of what a program prints or sends.
 const PRINTED_CHARS_MAX: usize = 1_000;
 
-/// Who does what an event tells.
+/// The actor of an event.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// The run as a whole.
@@ -46,7 +46,7 @@ impl fmt::Display for Subject {
     }
 }
 
-/// `n3`, `applies entry 7, revision 5`.
+/// Describes an event as a subject and a text, such as `n3` and `applies entry 7, revision 5`.
 pub fn event(event: &Event) -> (Subject, String) {
     match event {
         Event::Node { node, event } => (Subject::Node(*node), node_event(event)),
@@ -169,7 +169,7 @@ fn program_event(event: &ProgramEvent) -> String {
     }
 }
 
-/// The beginning of a text that may be a whole page.
+/// The first line of a text that may be as long as a whole page.
 fn first_line(text: &str) -> String {
     printable(text.split('\n').next().unwrap_or_default(), 200)
 }
@@ -183,7 +183,7 @@ fn printable(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(replace).collect()
 }
 
-/// What a member does: `applies entry 7, revision 5`.
+/// Describes what a member does, such as `applies entry 7, revision 5`.
 fn node_event(event: &NodeEvent) -> String {
     match event {
         NodeEvent::Recovered { term, vote, commit, before, last, entries, applied, revision, members, .. } => format!(
@@ -242,7 +242,7 @@ fn node_event(event: &NodeEvent) -> String {
     }
 }
 
-/// Everything else: snapshots, files, connections, and answers to clients.
+/// Describes the remaining node events: snapshots, files, connections, and answers to clients.
 fn rare_node_event(event: &NodeEvent) -> String {
     match event {
         NodeEvent::SnapshotInstalled { index, revision, .. } => {
@@ -317,7 +317,7 @@ pub fn nodes_of_fault(fault: &str) -> impl Iterator<Item = NodeNumber> {
     targets_of_fault(fault).map_while(|word| word.strip_prefix('n')?.parse().ok().map(NodeNumber))
 }
 
-/// What a message says. Numbers that it does not have are 0.
+/// Describes the fields of a Raft message. Numbers that the message does not have are 0.
 fn message(term: u64, index: u64, commit: u64, rejects: bool) -> String {
     let numbers = [("term", term), ("index", index), ("commit", commit)].into_iter().filter(|(_, number)| *number > 0);
     let numbers = numbers.map(|(name, number)| format!("{name} {number}"));
@@ -325,7 +325,7 @@ fn message(term: u64, index: u64, commit: u64, rejects: bool) -> String {
     if parts.is_empty() { String::new() } else { format!(": {}", parts.join(", ")) }
 }
 
-/// The entries of a log after `before` up to `last`, which is of this term.
+/// Describes the log entries after `before` up to `last`, whose term is `term`.
 pub fn entries(before: u64, last: u64, term: u64) -> String {
     if before == last {
         format!("no entries after {last}")

@@ -1,6 +1,6 @@
 //! What happens in a run, in words: requests and answers in `calls.rs`, events in `events.rs`.
 //!
-//! May use `history` and `model`.
+//! This module may use `history` and `model`.
 mod calls;
 mod events;
 pub mod names;

@@ -32,7 +32,8 @@ impl Names {
         names
     }
 
-    /// The first member on machine 3 is `n3`. Members that replace it there are `n3.2`, `n3.3` and so on.
+    /// Assigns names to the ids in this event. The first member on machine 3 is `n3`. Members that replace it there are
+    /// `n3.2`, `n3.3` and so on.
     pub fn observe(&mut self, event: &Event) {
         match event {
             Event::Started { node, member } if !self.names.contains_key(&format!("{member:x}")) => {

@@ -1,8 +1,9 @@
 //! The disk of a core that runs without a node: it takes the batches of the log as they are, and has no files.
 //!
-//! Batches become durable in order. A crash keeps some of the first ones that were not durable, and some entries of the next one.
+//! Batches become durable in order. A crash keeps a prefix of the batches that were not durable, and some entries of
+//! the next one.
 //!
-//! It uses only the core, because `node/core/tests/scripts` includes this file.
+//! This file uses only the core, because `node/core/tests/scripts` includes this file.
 use std::collections::VecDeque;
 
 use detcd_core::{
@@ -14,9 +15,9 @@ use detcd_core::{
 
 #[derive(Clone, Default)]
 pub struct BatchDisk {
-    /// What a member starts from.
+    /// The durable state from which a member starts.
     pub durable: Recovered,
-    /// Each batch with the snapshot that it installs.
+    /// The batches that are not durable yet, each with the snapshot that it installs.
     pending: VecDeque<(Persist, Option<Snapshot>)>,
 }
 
@@ -26,7 +27,7 @@ image!(BatchDisk { durable, pending });
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Survivors {
     pub batches: u16,
-    /// Of the next batch.
+    /// How many entries of the next batch survive.
     pub entries: u16,
 }
 
@@ -57,7 +58,7 @@ impl BatchDisk {
         }
     }
 
-    /// All that a crash may keep now, from the least to the most.
+    /// Every outcome that a crash may have now, ordered from keeping the least to keeping the most.
     pub fn outcomes(&self) -> Vec<Survivors> {
         let mut outcomes = Vec::new();
         for (batches, (batch, snapshot)) in (0..).zip(&self.pending) {
@@ -79,7 +80,8 @@ impl BatchDisk {
         }
     }
 
-    /// Stores the snapshot, if the disk knows its entries to be committed. Returns whether it does. The last `kept` of them stay in the log.
+    /// Stores the snapshot, if the disk knows its entries to be committed. Returns whether it was stored. The last
+    /// `kept` of its entries stay in the log.
     pub fn checkpoint(&mut self, snapshot: &Snapshot, kept: u64) -> bool {
         let (index, durable) = (snapshot.0.applied(), &mut self.durable);
         let is_possible =
@@ -100,7 +102,7 @@ impl BatchDisk {
     }
 
     fn append(&mut self, entries: Vec<Entry>) {
-        // After a gap, no member could read its log any further.
+        // No member could read its log past a gap.
         let Some(first) = entries.first().filter(|first| first.index <= self.durable.last().0 + 1) else { return };
         self.durable.entries.truncate((first.index - self.durable.before.0.0 - 1) as usize);
         self.durable.entries.extend(entries);

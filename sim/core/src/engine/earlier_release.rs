@@ -1,7 +1,7 @@
 //! An earlier release of the node in the same cluster. `tests/two-versions` builds a simulator that contains one.
 //!
-//! There, the seed decides with which version each machine begins, and each further start of its process takes the other one. So every
-//! fault that restarts a member is also an upgrade, or the way back.
+//! There, the seed decides with which version each machine begins, and each further start of its process takes the
+//! other one. So every fault that restarts a member is also an upgrade, or a downgrade.
 use std::sync::OnceLock;
 
 use detcd_node::{Stop, config::Config, runtime::host::Host};
@@ -13,5 +13,5 @@ use crate::world::observer::ExitKind;
 /// Runs a node of the release. Returns how it has ended, and why.
 pub type Run = fn(Config, Host, Stop, Witness) -> LocalBoxFuture<'static, (ExitKind, String)>;
 
-/// To be set before the first run.
+/// The entry point of the earlier release. It must be set before the first run.
 pub static LINKED: OnceLock<Run> = OnceLock::new();

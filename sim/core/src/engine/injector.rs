@@ -1,8 +1,8 @@
 //! The injector: injects every fault of a schedule at its time, and counts its effects.
 //!
-//! The nodes that a target stands for are chosen when the fault is injected. A fault is tried again until its time is
-//! over if there is no target, if no quorum would remain although the scenario wants one, or if another fault moves the
-//! members of the target.
+//! The nodes that a target stands for are chosen when the fault is injected. A fault is retried until its time is over
+//! if there is no target, if it would leave no quorum although the scenario requires one, or if another fault is
+//! adding, removing or replacing the target's member.
 //!
 //! Invariants:
 //! - Every fault that was injected ends, at the latest when all faults do.
@@ -32,29 +32,30 @@ use crate::{
 
 /// How long a fault that cannot be injected waits before it is tried again.
 pub const RETRY: Duration = Duration::from_millis(50);
-/// How long a fault that was added during the run is tried.
+/// How long the injector keeps retrying a fault that was added during the run.
 pub const PATIENCE: Duration = Duration::from_secs(5);
 
-/// What became of one entry of a scenario's faults.
+/// The statistics for one entry in a scenario's list of faults.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FaultStats {
     pub name: String,
     pub kind: String,
     pub planned: u64,
     pub injected: u64,
-    /// Injected faults of which an effect was seen.
+    /// The number of injected faults that had a visible effect.
     pub effective: u64,
-    /// All effects together: kills, bytes held back, connections reset, and so on, as the kind counts them.
+    /// The total number of effects. Each kind of fault counts its own: kills, bytes held back, connections reset, and
+    /// so on.
     pub effects: u64,
-    /// Why the others were not injected, and how many for each reason.
+    /// The reasons why planned faults were not injected, each with the number of such faults.
     #[serde(default)]
     pub obstacles: BTreeMap<String, u64>,
 }
 
-/// By the name of the entry. It grows during the run.
+/// The statistics of all fault entries, by the name of the entry. The map grows during the run.
 pub type FaultStatsMap = Arc<Mutex<BTreeMap<String, FaultStats>>>;
 
-/// The statistics so far, also of a run that was aborted.
+/// The statistics so far. They are available even if the run was aborted.
 pub fn fault_stats(fault_stats: &FaultStatsMap) -> Vec<FaultStats> {
     fault_stats.lock().values().cloned().collect()
 }
@@ -66,7 +67,7 @@ pub struct Injector {
     expected_outcome: ExpectedOutcome,
     /// See [`Schedule::lasting`].
     lasting: Vec<PlannedFault>,
-    /// Set if a fault may change the membership: the order in which members are asked to restore it.
+    /// The order in which members are asked to restore the membership. Set only if a fault may change the membership.
     membership_order: Option<Order>,
 }
 
@@ -78,7 +79,7 @@ pub struct InjectorOptions {
     pub operator: Operator,
     /// Addresses of clients.
     pub clients: Vec<IpAddr>,
-    /// The machines that faults may name.
+    /// The machines of programs, which faults may name as targets.
     pub guests: Vec<Guest>,
     /// The cluster's election timeout.
     pub election: Duration,
@@ -123,7 +124,7 @@ impl Injector {
         injector
     }
 
-    /// Lets faults be added and told to end during the run, and clients change the membership.
+    /// Allows faults to be added and ended during the run, and clients to change the membership.
     pub fn open(mut self) -> Injector {
         self.context.state.lock().early_ends = Some(EarlyEnds::default());
         self.membership_order = self.membership_order.or(Some(Order(0)));
@@ -140,19 +141,20 @@ impl Injector {
         self.context.state.lock().injected.clone()
     }
 
-    /// Tells a fault to end. It ends as soon as it has repaired what it did. If it still waits, it is not injected.
+    /// Tells a fault to end. It ends as soon as it has repaired what it did. A fault that has not begun is not
+    /// injected.
     pub fn end(&self, id: &str) {
         let mut state = self.context.state.lock();
         state.early_ends.as_mut().expect("the injector is open").ids.insert(id.to_owned());
     }
 
-    /// Tells all faults to end. No other one begins.
+    /// Tells all faults to end. No further fault begins.
     pub fn end_all(&self) {
         self.context.state.lock().early_ends.as_mut().expect("the injector is open").all = true;
     }
 
-    /// Starts a task for each fault when its time has come, and one for all faults of an entry that wait for a trigger. So a
-    /// fault changes nothing that is before its time, not even the order in which other tasks run.
+    /// Starts a task for each fault when its time has come, and one for all faults of an entry that wait for a trigger.
+    /// That way a fault changes nothing before its time, not even the order in which other tasks run.
     async fn inject_all(self, faults: Vec<PlannedFault>) {
         let mut triggered: BTreeMap<String, Vec<PlannedFault>> = BTreeMap::new();
         for planned in faults.iter().filter(|planned| matches!(planned.start, Start::When { .. })) {
@@ -177,8 +179,8 @@ impl Injector {
         }
     }
 
-    /// Injects the faults of another schedule, one after another. One that cannot be injected at its time is tried again until
-    /// [`PATIENCE`] has passed. The future ends when the last one is over.
+    /// Injects the faults of another schedule, one after another. A fault that cannot be injected at its time is tried
+    /// again until [`PATIENCE`] has passed. The future ends when the last one is over.
     pub fn inject_also(&self, schedule: Schedule) -> impl Future<Output = ()> + use<> {
         let (injector, mut faults) = (self.clone(), schedule.faults);
         for planned in &mut faults {
@@ -197,7 +199,8 @@ impl Injector {
         }
     }
 
-    /// Cuts links, each (from, to), until [`Injector::reconnect`]. Faults that cut them, too, do not end this, nor are they ended.
+    /// Cuts these links, each given as (from, to), until [`Injector::reconnect`] is called. This is independent of
+    /// faults that cut the same links: neither ends the other.
     pub fn cut(&self, links: &[(IpAddr, IpAddr)]) {
         self.context.cut(links);
     }
@@ -206,7 +209,7 @@ impl Injector {
         self.context.reconnect(links);
     }
 
-    /// Counts one more fault as planned. Returns its number among those with its name.
+    /// Counts one more fault as planned. Returns its number among the faults with the same name.
     fn plan(&self, planned: &PlannedFault) -> u64 {
         let (name, kind) = (planned.id.name.clone(), planned.fault.kind().to_owned());
         let mut all = self.fault_stats.lock();
@@ -217,8 +220,8 @@ impl Injector {
 
     /// Waits until every fault has ended, and repairs what is left of them. From then on no process may end by itself.
     ///
-    /// Returns the machines that should run a member and do not, or should not and do. If the scenario expects that
-    /// members refuse to start for good, the membership cannot be restored, and the result is empty.
+    /// Returns the machines that should run a member but do not, or that run one but should not. If the scenario
+    /// expects that members refuse to start for good, the membership cannot be restored, and the result is empty.
     pub async fn heal(&self) -> Vec<NodeNumber> {
         let context = &*self.context;
         let Context { cluster, state, .. } = context;
@@ -249,7 +252,7 @@ impl Injector {
         incomplete
     }
 
-    /// Injects the faults that last until this time, when the run is over.
+    /// Injects the faults that last until `end`, when the run is over.
     pub fn inject_lasting(&self, end: Duration) {
         let now = self.context.time.now();
         for planned in self.lasting.iter().filter(|planned| now < planned.dropped_at) {
@@ -275,7 +278,7 @@ impl Injector {
         }
     }
 
-    /// Injects the fault as soon as it can be. It lasts as long as planned from then on.
+    /// Injects the fault as soon as possible. It lasts as long as planned from then on.
     async fn inject_soon(&self, planned: &PlannedFault) {
         let time = &self.context.time;
         if let Some(targets) = self.wait_for_target(planned, time.now() + PATIENCE).await {
@@ -283,7 +286,8 @@ impl Injector {
         }
     }
 
-    /// Tries again until the fault can be injected. Returns none if it cannot be until then.
+    /// Retries until the fault can be injected, and returns its targets. Returns `None` if that is not possible by
+    /// `until`.
     async fn wait_for_target(&self, planned: &PlannedFault, until: Duration) -> Option<Chosen> {
         let time = &self.context.time;
         loop {
@@ -351,7 +355,7 @@ impl Injector {
         self.finish(planned, targets, name, effects);
     }
 
-    /// Nothing if there is no target now.
+    /// Chooses the fault's targets. The result is empty if there is no target now.
     fn choose(&self, planned: &PlannedFault) -> Chosen {
         let Some(program) = &planned.program else {
             return Chosen { nodes: planned.target.choose(&self.candidates(planned), planned.order), guest: None };
@@ -394,7 +398,7 @@ impl Injector {
         costs_quorum.then(|| "no quorum would have remained".into())
     }
 
-    /// The time of the fault is over.
+    /// Records why a fault could not be injected before its time was over.
     fn give_up(&self, planned: &PlannedFault, obstacle: String) {
         self.count(planned, |stats| *stats.obstacles.entry(obstacle).or_default() += 1);
     }
@@ -427,7 +431,7 @@ impl Injector {
         name
     }
 
-    /// The fault begins (1) or ceases (-1) to affect its targets.
+    /// Records that the fault begins (`change` is 1) or ceases (-1) to affect its targets.
     fn affect(&self, planned: &PlannedFault, targets: &[NodeNumber], state: &mut State, change: i32) {
         let properties = planned.fault.properties();
         if properties.is_harmless {
@@ -466,7 +470,7 @@ impl Injector {
             stats.effective += u64::from(effects > 0);
             stats.effects += effects;
         });
-        // Data that is lost for good stays lost, so that this fault never ends.
+        // Data that is lost for good stays lost, so this fault never ends.
         if self.expected_outcome != ExpectedOutcome::Refuses || !properties.may_destroy_data {
             self.context.recorder.record(Event::Fault {
                 fault: name.clone(),
@@ -492,7 +496,8 @@ pub fn count_planned(schedule: &Schedule) -> BTreeMap<String, FaultStats> {
     all
 }
 
-/// `power_loss/3 on n2 (torn = true)`, or `f2/3 power_loss on n2 (torn = true)` if its entry has another name than its kind.
+/// The fault's name in the history, such as `power_loss/3 on n2 (torn = true)`. If the entry's name differs from its
+/// kind, both appear: `f2/3 power_loss on n2 (torn = true)`.
 pub fn name(planned: &PlannedFault, targets: &[impl ToString]) -> String {
     let targets: Vec<_> = targets.iter().map(ToString::to_string).collect();
     let details = planned.fault.details();

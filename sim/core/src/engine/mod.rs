@@ -1,6 +1,7 @@
-//! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` does so with whole nodes, `fast` with their cores.
+//! Executes a plan: starts the cluster and its clients, and injects the faults. `runner` does so with whole nodes,
+//! `fast` with their cores.
 //!
-//! May use every part but `report`.
+//! This module may use every other module except `report`.
 pub mod batch_disk;
 pub mod earlier_release;
 mod fast;

@@ -6,13 +6,13 @@ use crate::{
     model::is_refusal,
 };
 
-/// The clients' calls by outcome. Of the calls of programs only those count that a member has answered.
+/// The number of client calls with each outcome. A program's call counts only if a member has answered it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Ops {
     pub acknowledged: u64,
-    /// Those of `acknowledged` that returned while a fault was active.
+    /// The acknowledged calls that returned while a fault was active.
     pub under_fault: u64,
-    /// Those that returned while no fault was active, but the cluster recovered from one.
+    /// The acknowledged calls that returned while no fault was active, but the cluster was still recovering from one.
     #[serde(default)]
     pub recovering: u64,
     /// Requests that every store refuses, such as reads of a future revision.
@@ -53,12 +53,13 @@ impl Ops {
     }
 }
 
-/// The time after the last fault in which the cluster recovers: until an election timeout after a new write has succeeded.
+/// Tracks the time after the last fault in which the cluster recovers. It lasts until one election timeout after a new
+/// write has succeeded.
 #[derive(Default)]
 enum Recovery {
     #[default]
     Over,
-    /// The writes that were called since the fault has ended.
+    /// No new write has succeeded yet. Holds the writes that were called since the fault ended.
     Waits(BTreeSet<OpId>),
     Until(Nanos),
 }

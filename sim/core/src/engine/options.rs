@@ -1,4 +1,4 @@
-//! What a scenario means for the cluster, its network and the checkers.
+//! Turns a scenario into the settings of the cluster, its network and the checkers.
 use std::time::Duration;
 
 use detcd_core::limits::Limits;

@@ -1,25 +1,26 @@
-//! Runs a plan with guests a second time, because a real process can learn things that no seed decides.
+//! Runs a plan with guests a second time, because a real process may depend on things that the seed does not control.
 use std::time::Duration;
 
 use super::runner::{self, Plan, Run};
 use crate::{checkers::Verdict, monitor::recorder::GuestCall, world::seed::Seed};
 
-/// The row of a report that has the result.
+/// The name of the report row that shows whether the second run matched the first.
 pub const REPETITION: &str = "repetition";
-/// Of the runs that do not fail, one in so many is repeated.
+/// One in this many passing runs is repeated.
 const SHARE: u64 = 10;
 
 const CAUSES: &str =
     "The usual causes are files outside of /machine that change, the instruction rdrand, and numbers of inodes";
 
-/// As [`runner::run`]. A run with guests is made again if it fails, and now and then if not, and gets a row for that.
+/// Like [`runner::run`], but repeats a run with guests if it fails, and now and then if it passes. The result of the
+/// comparison becomes a row of the report.
 pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     let mut run = runner::run(plan, progress);
     confirm(&mut run, plan, |plan| runner::run(plan, progress));
     run
 }
 
-/// `execute` has made this run from this plan.
+/// Repeats `run` if that is due, and compares the two runs. `execute` must be what made `run` from `plan`.
 pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
     let has_failed = run.abort.is_some() || run.checkers.iter().any(|(_, it)| matches!(it, Verdict::Violated(_)));
     let is_drawn = Seed(plan.seed).child("repetition", 0).draws().below(SHARE) == 0;

@@ -46,12 +46,12 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 /// The operator's client number, which gives it an address.
 const OPERATOR_NUMBER: u64 = PROGRAMS_MAX;
 
-/// What to run.
+/// Everything that defines a run.
 #[derive(Clone)]
 pub struct Plan {
     pub scenario: Arc<Scenario>,
     pub seed: u64,
-    /// Decides nothing but the order in which tasks run that are ready at the same time.
+    /// A seed that decides only the order of tasks that are ready at the same time.
     pub interleaving: u64,
     /// A bug to inject into the nodes.
     pub bug: Option<InjectedBug>,
@@ -59,14 +59,14 @@ pub struct Plan {
     pub trace: Option<PathBuf>,
     pub fork: Option<Fork>,
     pub recording: Recording,
-    /// Runs in place of the scenario's clients. The run is over when it ends.
+    /// A program that runs in place of the scenario's clients. The run is over when it ends.
     pub program: Option<Program>,
 }
 
-/// Makes the program of a run.
+/// Creates the future that runs in place of the scenario's clients.
 pub type Program = Arc<dyn Fn(Inside) -> LocalBoxFuture<'static, ()> + Send + Sync>;
 
-/// What a program can reach of its run.
+/// The parts of a run that a program can access.
 #[derive(Clone)]
 pub struct Inside {
     pub cluster: Cluster,
@@ -88,18 +88,19 @@ pub enum Recording {
     None,
 }
 
-/// From a moment on, a run differs from the one with the same plan and without the fork.
+/// A point from which a run diverges from the run with the same plan and no fork.
 #[derive(Debug, Clone)]
 pub struct Fork {
     pub at: Duration,
-    /// The ids of faults that end then, or are not injected any more.
+    /// The ids of faults that end at the fork, or are no longer injected after it.
     pub without: Vec<String>,
-    /// Decides how long messages take from then on. With 0 they take the same times until a fault is missing.
+    /// The seed for message latencies after the fork. With 0 they stay as in the original run, until a missing fault
+    /// changes them.
     pub latencies: u64,
 }
 
 impl Plan {
-    /// With the interleaving and the injected bug of the scenario's file.
+    /// Creates a plan with the interleaving and the injected bug that the scenario file sets.
     pub fn new(scenario: Scenario, seed: u64) -> Plan {
         let (interleaving, bug) = (scenario.interleaving(), scenario.bug());
         let scenario = Arc::new(scenario.of_seed(seed));
@@ -120,7 +121,7 @@ impl Plan {
         self.program.is_some() || !self.scenario.programs.is_empty()
     }
 
-    /// What is around each node's replica: the flight recorder, the check of previews, and the bug.
+    /// Returns what wraps each node's replica: the flight recorder, the check of previews, and the injected bug.
     pub fn wrap(&self) -> Wrap {
         let (bug, seed, recorded_bytes) = (self.bug, Seed(self.seed), self.scenario.cluster.recorded_bytes);
         Arc::new(move |node, replica| match recorded_bytes {
@@ -147,7 +148,7 @@ impl Plan {
 
 /// The results of a run.
 pub struct Run {
-    /// Equal hashes mean that two runs did the same.
+    /// The hash of the run. Two runs with equal hashes did the same.
     pub hash: u64,
     /// How many events are in the hash.
     pub events: u64,
@@ -157,13 +158,13 @@ pub struct Run {
     pub checkers: Vec<(&'static str, Verdict)>,
     pub ops: Ops,
     pub coverage: Coverage,
-    /// Why the run failed apart from the checkers.
+    /// Why the run failed, if it failed for a reason other than a checker's violation.
     pub abort: Option<Abort>,
     pub guest_calls: Vec<GuestCall>,
 }
 
 impl Run {
-    /// Why this checker could not decide, if so.
+    /// Why this checker could not decide, if it was undecided.
     pub fn undecided(&self, checker: &str) -> Option<String> {
         self.checkers.iter().find_map(|(name, verdict)| match verdict {
             Verdict::Undecided { why } if *name == checker => Some(why.clone()),
@@ -177,7 +178,7 @@ impl Run {
     }
 }
 
-/// What the simulation's thread shares, so that it is available even if the thread does not end.
+/// The state that the simulation's thread shares, so that it is available even if the thread does not end.
 #[derive(Default)]
 pub struct Shared {
     pub recorder: Option<Recorder>,
@@ -187,7 +188,7 @@ pub struct Shared {
     pub incomplete: Vec<NodeNumber>,
     /// How a replica of the fast world has broken its contract.
     pub breach: Option<String>,
-    /// How a program has failed the run, and what the checks of programs have found.
+    /// How a program has failed the run, if one has. `checks` has what the programs' checks found.
     pub failure: Option<Abort>,
     pub checks: Vec<(&'static str, Verdict)>,
 }
@@ -200,7 +201,7 @@ pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     }
 }
 
-/// As [`run`], with a simulation that does something else with the plan.
+/// Like [`run`], but with a custom simulation of the plan.
 pub fn execute<F: Future<Output = ()>>(
     plan: &Plan,
     progress: &dyn Fn(Duration),
@@ -248,7 +249,7 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: 
     }
 }
 
-/// The whole run, in simulated time.
+/// Executes the whole run, in simulated time.
 async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>) {
     let time = SimTime::current();
     let (scenario, seed) = (plan.scenario.clone(), Seed(plan.seed));
@@ -324,7 +325,7 @@ pub fn programs(scenario: &Scenario, net: &SimNet, recorder: &Recorder, seed: Se
     Programs::new(net.clone(), recorder.clone(), seed, settings)
 }
 
-/// Waits until the phases are over, or until a program ends the run before.
+/// Waits until the phases are over, or until a program ends the run early.
 pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()>, shared: &Mutex<Shared>) {
     select(pin!(programs.log().stopped()), pin!(phases)).await;
     programs.finish();
@@ -335,7 +336,7 @@ pub async fn judge_programs(programs: &Programs, phases: impl Future<Output = ()
     }
 }
 
-/// The time with faults, and the time to recover.
+/// Runs the phase with faults, and then the recovery phase.
 async fn pass_phases(
     plan: &Plan,
     cluster: &Cluster,
@@ -414,12 +415,12 @@ fn recorder(plan: &Plan, time: &SimTime) -> Recorder {
     }
 }
 
-/// Ends the record and all processes.
+/// Closes the record of the run, and kills all processes.
 pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shared>, seed: Seed) {
     recorder.record(Event::Phase(Phase::Over));
     shared.lock().exits = cluster.exits();
     recorder.flush();
-    // What the end of the processes causes is no part of the run.
+    // Whatever killing the processes causes is not part of the run.
     recorder.close();
     for number in cluster.numbers() {
         cluster.kill(number, seed.child("end", number.0 as u64));
@@ -427,7 +428,7 @@ pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shar
     cluster.time.sleep_until(cluster.time.now() + Duration::from_millis(1)).await;
 }
 
-/// Sleeps until this time. If the fork comes before it, messages take other times from then on.
+/// Sleeps until this time. If the fork comes before it, message latencies change from then on.
 async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
     let time = &cluster.time;
     if let Some(fork) = fork.filter(|fork| fork.at < until) {
@@ -437,7 +438,7 @@ async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
     time.sleep_until(until).await;
 }
 
-/// Without `calls` the clients make random ones.
+/// Starts the watchers and the clients. Without `calls`, the clients make random calls.
 pub fn start_clients(cluster: &Cluster, common: &Common, calls: Option<&[PlannedCall]>, end: &End) {
     for number in 0..common.options.watchers {
         let net = cluster.net.host(client_ip(WATCH_CLIENTS_FROM + number));

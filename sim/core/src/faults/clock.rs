@@ -50,7 +50,7 @@ impl Fault for ClockDrift {
         Some(Effect::Drift { ppm: self.ppm.min })
     }
 
-    /// Returns how many of the clocks were read meanwhile.
+    /// Returns how many of the clocks were read during the fault.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let ppm = self.ppm.number() as i32;
         injection.distort_clocks(|clock| clock.add_drift(ppm), |clock| clock.add_drift(-ppm), SimClock::reads).await
@@ -81,7 +81,7 @@ impl Fault for ClockJump {
         Properties::OF_ANY_MACHINE
     }
 
-    /// Returns how many of the clocks were asked for wall time meanwhile.
+    /// Returns how many of the clocks were asked for wall time during the fault.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let ms = self.ms.number();
         injection.distort_clocks(|clock| clock.jump_wall(ms), |clock| clock.jump_wall(-ms), SimClock::wall_reads).await
@@ -89,7 +89,8 @@ impl Fault for ClockJump {
 }
 
 impl Injection<'_> {
-    /// Returns how many of the clocks were read meanwhile, as `reads` counts.
+    /// Distorts the targets' clocks until the fault ends. Returns how many of them were read in that time, according to
+    /// `reads`.
     async fn distort_clocks(
         &self,
         distort: impl Fn(&SimClock),

@@ -1,4 +1,4 @@
-//! What a fault may use while it is injected, and what the faults that are on share.
+//! The context that a fault may use while it is injected, and the state that active faults share.
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -15,7 +15,7 @@ use crate::{
     world::{cluster::Cluster, disk::SimDisk, executor::SimTime, seed::Seed},
 };
 
-/// How often a fault looks whether it was told to end.
+/// How often a fault checks whether it was told to end.
 const LOOK: Duration = Duration::from_millis(5);
 
 pub struct Context {
@@ -39,18 +39,18 @@ pub struct Context {
 
 #[derive(Default)]
 pub struct State {
-    /// Names of the faults that are on.
+    /// The names of the active faults.
     pub active: BTreeSet<Text>,
-    /// Nodes that do nothing for the cluster, each with the number of faults that are the reason.
+    /// The nodes that contribute nothing to the cluster, each with the number of faults that disable it.
     pub disabled: BTreeMap<NodeNumber, u32>,
-    /// Nodes that a fault affects in any way, each with the number of such faults. Those that are only divided by a
-    /// partition are not among them.
+    /// Nodes that a fault affects in any way, each with the number of such faults. Nodes that are only separated by a
+    /// partition are not included.
     pub affected: BTreeMap<NodeNumber, u32>,
     /// Links between nodes that a partition cuts, each with the number of partitions that do.
     pub divided: BTreeMap<(NodeNumber, NodeNumber), u32>,
     /// The number of faults in which an operator changes the cluster.
     pub reconfigurations: u32,
-    /// Links that are cut, each (from, to) with the number of faults that cut it.
+    /// The links that are cut, as (from, to), each with the number of faults that cut it.
     pub cuts: BTreeMap<(IpAddr, IpAddr), u32>,
     /// Machines whose members a fault adds, removes or replaces. No other fault does so meanwhile.
     pub moving: BTreeSet<NodeNumber>,
@@ -60,11 +60,12 @@ pub struct State {
     pub undetected: BTreeSet<NodeNumber>,
     /// The machine for which the operator has last asked to add a member.
     pub last_added: Option<NodeNumber>,
-    /// A fault `downgrade` is on, or has not come to its end.
+    /// Whether a `downgrade` fault is active, or has stopped before it finished.
     pub may_be_downgrading: bool,
     /// Every fault that was injected, by its id.
     pub injected: BTreeMap<String, Injected>,
-    /// Faults that were told to end before their time. `None` if nothing tells them, so that they need not look.
+    /// Faults that were told to end before their time. `None` if faults cannot be ended early in this run, so that they
+    /// need not check.
     pub early_ends: Option<EarlyEnds>,
 }
 
@@ -74,15 +75,15 @@ pub struct Injected {
     pub name: Text,
     pub targets: Vec<NodeNumber>,
     pub began_at: Duration,
-    /// When it ended, and how many effects it had.
+    /// When the fault ended, and how many effects it had.
     pub ended: Option<(Duration, u64)>,
 }
 
 #[derive(Debug, Default)]
 pub struct EarlyEnds {
-    /// All faults end, and no other one begins.
+    /// Whether all faults must end. No further fault begins then.
     pub all: bool,
-    /// The ids of others. One that has not begun is not injected.
+    /// The ids of individual faults that must end. Such a fault is not injected if it has not begun.
     pub ids: BTreeSet<String>,
 }
 
@@ -92,21 +93,22 @@ impl State {
     }
 }
 
-/// One fault while it is on.
+/// One fault while it is active.
 pub struct Injection<'a> {
     pub context: &'a Context,
     /// See [`PlannedId`](crate::scenario::schedule::PlannedId).
     pub id: &'a str,
-    /// Empty if the target is a guest.
+    /// The target nodes. Empty if the target is a guest.
     pub targets: &'a [NodeNumber],
     pub guest: Option<&'a Guest>,
     /// When the fault ends.
     pub end: Duration,
-    /// If this is earlier, the fault stops then, as far as it can. What happens before does not depend on it.
+    /// If this time is before `end`, the fault stops then, as far as it can. Nothing that happens earlier depends on
+    /// it.
     pub dropped_at: Duration,
     /// Decides the sides of a partition, and which members are asked first.
     pub order: Order,
-    /// For everything else that is random while the fault is on, such as the sectors that a power loss keeps.
+    /// The seed for all other random choices of the fault, such as the sectors that a power loss keeps.
     pub seed: Seed,
 }
 
@@ -129,8 +131,8 @@ impl Context {
         self.time.sleep_until(self.time.now() + duration).await;
     }
 
-    /// Stops these processes. No other fault starts them before [`Context::start`], nor injects a fault that would cost the
-    /// quorum without them.
+    /// Stops these processes. No other fault starts them before [`Context::start`], and no fault is injected that would
+    /// leave no quorum while they are down.
     pub fn stop(&self, numbers: &[NodeNumber]) {
         for number in numbers {
             self.cluster.block_start(*number);
@@ -157,8 +159,8 @@ impl Context {
         self.cluster.exit(number).is_some()
     }
 
-    /// Waits until a process has ended because of an error, or has run for an election timeout after it. The process may
-    /// be paused, or busy with the turn before.
+    /// Waits until a process has ended because of an error, or has kept running for an election timeout after the
+    /// error. The wait is needed because the process may be paused, or still busy with its previous turn.
     pub async fn wait_for_reaction(&self, number: NodeNumber) {
         while !self.wait_for_exit(number, self.time.now() + self.election).await && self.cluster.is_paused(number) {}
     }
@@ -196,7 +198,7 @@ impl Injection<'_> {
     }
 }
 
-/// Counts one more (1) or one fewer (-1) for this key. A key without a count is removed.
+/// Adds `change`, which is 1 or -1, to this key's count. A key whose count reaches 0 is removed.
 pub fn change_count<K: Ord + Copy>(counts: &mut BTreeMap<K, u32>, key: K, change: i32) {
     let count = counts.entry(key).or_default();
     *count = count.saturating_add_signed(change);

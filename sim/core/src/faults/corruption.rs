@@ -35,7 +35,7 @@ pub const DESTRUCTIVE: Properties = Properties {
     ..Properties::NONE
 };
 
-/// How a member may end after its disk was damaged.
+/// The ways in which a member may exit after its disk was damaged.
 const NOTICED: &[ExitKind] = &[
     ExitKind::Damage,
     ExitKind::Halted,
@@ -111,7 +111,7 @@ impl Fault for LatentSectorErrors {
         DESTRUCTIVE
     }
 
-    /// Returns how many sectors could not be read any more.
+    /// Returns how many sectors became unreadable.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let mut rng = injection.seed.child("latent_sector_errors", 0).rng();
         let (disk, mut broken) = (injection.context.disk(injection.target()), 0);
@@ -173,9 +173,10 @@ impl Fault for DiskRollback {
         DESTRUCTIVE
     }
 
-    /// Without a restart the member cannot tell the old disk from its own. So that is restored only when the other members hold everything
-    /// that was acknowledged, and when a vote that is forgotten cannot decide an election any more. After a restart it is restored once all
-    /// others have met the new run, even if data is lost with it. Returns 1 if the restored disk differs from the one it replaces.
+    /// Without a restart, the member cannot tell the old disk from its current one. The old disk is then restored only
+    /// when the other members hold everything that was acknowledged, and a forgotten vote can no longer decide an
+    /// election. After a restart, it is restored once all other members have met the new process, even if that loses
+    /// data. Returns 1 if the restored disk differs from the one that it replaces.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
@@ -235,7 +236,7 @@ impl Injection<'_> {
         cluster.restart(target);
         let until = (time.now() + DETECTION * self.context.election).min(self.end);
         if !self.context.wait_for_exit(target, until).await {
-            // Other faults may keep it from the other members, from which it would learn of the damage.
+            // Other faults may cut the member off from the other members, from which it would learn of the damage.
             state.lock().undetected.insert(target);
             return;
         }
@@ -246,7 +247,7 @@ impl Injection<'_> {
 }
 
 impl Context {
-    /// Whether this machine runs a member, and all others have met its process.
+    /// Whether this machine runs a member, and all other members have met its current process.
     fn is_known_to_all(&self, number: NodeNumber) -> bool {
         let Members { voters, learners } = self.recorder.members();
         let own = self.cluster.member(number);
@@ -254,20 +255,20 @@ impl Context {
         self.is_member(number) && voters.iter().chain(&learners).all(|id| *id == own || have_met.contains(id))
     }
 
-    /// To be called right before the machine gets a directory that lacks its present run.
+    /// Must be called right before the machine gets a data directory that lacks its current run.
     pub fn record_wrong_directory(&self, node: NodeNumber) {
         self.recorder.record(Event::WrongDirectory { node, known_to: self.recorder.have_met(node).into() });
     }
 
-    /// Earlier damage of this machine's disk does not count any more, because the disk is another one now or is about
-    /// to be damaged again.
+    /// Forgets earlier damage to this machine's disk, because the disk has been replaced or is about to be damaged
+    /// again.
     pub fn forget_damage(&self, number: NodeNumber) {
         if self.state.lock().undetected.remove(&number) {
             self.cluster.forbid_exit(number, NOTICED);
         }
     }
 
-    /// With all faults over, gives every member that has not noticed the damage of its disk a last chance to do so.
+    /// Once all faults are over, gives every member that has not noticed the damage of its disk a last chance to do so.
     /// From then on it may not stop because of that.
     pub async fn wait_for_detection(&self) {
         let undetected = mem::take(&mut self.state.lock().undetected);

@@ -1,4 +1,4 @@
-//! Faults of disks that lose nothing that was acknowledged: slow and failing operations, and missing space.
+//! Disk faults that lose no acknowledged data: slow operations, failing operations, and a full disk.
 use tonic::async_trait;
 
 use super::{Effect, Fault, FaultFields, Injection, Properties, effect::millis};
@@ -26,7 +26,7 @@ pub fn lasting() -> Vec<Box<dyn Fault>> {
 pub type Files = &'static str;
 
 pub const LOG: Files = "/data/member/wal";
-/// Checkpoints, and snapshots that a leader has sent.
+/// The directory of checkpoints and of snapshots that a leader has sent.
 const SNAPSHOTS: Files = "/data/member/snap";
 pub const ALL_FILES: Files = "/";
 
@@ -37,7 +37,7 @@ const IO: [(&str, IoKind); 4] =
 
 const IO_DOC: &str = "which operations fail; entry is to open, list, rename and remove";
 
-/// How a process may end because of an error of its disk. The last one is an error of the log.
+/// The ways in which a process may exit because of a disk error. The last one is an error in the WAL.
 const DISK_EXITS: [ExitKind; 3] = [ExitKind::DiskAtStart, ExitKind::SnapshotDisk, ExitKind::Disk];
 
 const DISABLING: Properties = Properties { disables_target: true, ..Properties::NONE };
@@ -97,7 +97,7 @@ impl Fault for SlowFsync {
             let armed: Vec<_> = disks.iter().map(|disk| disk.slow_sync(1, extra)).collect();
             injection.wait_for_end().await;
             let slowed = disks.iter().zip(armed).map(|(disk, fault)| disk.remove_fault(fault)).sum();
-            // The fault lasts as long as an fsync that it has slowed down.
+            // The fault lasts until the last fsync that it has slowed down is complete.
             let last = disks.iter().map(|disk| disk.idle_at()).max().unwrap_or_default();
             let latest = (injection.context.time.now() + extra).min(injection.context.end);
             injection.sleep_until(last.min(latest)).await;
@@ -229,7 +229,7 @@ impl Fault for DiskFull {
         Some(Effect::FailedWrites)
     }
 
-    /// If only some files are affected, it is as if they had a quota of their own.
+    /// If only some files are affected, they behave as if they had their own disk quota.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let fill = |disk: &SimDisk| match self.files {
             ALL_FILES => disk.limit_capacity(disk.used()),
@@ -240,9 +240,9 @@ impl Fault for DiskFull {
 }
 
 impl Injection<'_> {
-    /// Makes disks fail until the end, and then starts the processes again that ended because of it. Returns how many
-    /// operations failed. A running member must survive errors of its checkpoints, because the log has the same
-    /// data.
+    /// Makes disks fail until the fault ends, and then restarts the processes that exited because of it. Returns how
+    /// many operations failed. A running member must survive errors in writing its checkpoints, because the WAL has the
+    /// same data.
     async fn fail_until_end(&self, files: Files, arm: impl Fn(&SimDisk) -> u64) -> u64 {
         let cluster = &self.context.cluster;
         let allowed = if files == SNAPSHOTS { &DISK_EXITS[..2] } else { &DISK_EXITS[..] };

@@ -5,7 +5,7 @@ use crate::fields::Span;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
-    /// The process ends, and starts again at the end.
+    /// The process is killed, and restarts when the fault ends.
     Crash {
         power_loss: bool,
         is_torn: bool,
@@ -19,19 +19,19 @@ pub enum Effect {
         ppm: u32,
     },
     SlowSync(Duration),
-    /// No fsync begins.
+    /// The disk stalls, so that no fsync begins.
     Stall,
     Drift {
         ppm: i64,
     },
     /// Each write to a file fails.
     FailedWrites,
-    /// These two last until the operator is done.
+    /// A leader transfer. Like `Replace`, it lasts until the operator is done.
     Transfer,
     Replace {
         is_learner: bool,
     },
-    /// Only the fast world has it.
+    /// Operators make random requests. Only the fast world supports this effect.
     RandomRequests {
         period: Duration,
     },
@@ -51,7 +51,7 @@ impl Effect {
     }
 }
 
-/// A number of milliseconds that was drawn.
+/// Converts a span of milliseconds whose random value has already been chosen.
 pub(super) fn millis(drawn: Span) -> Duration {
     Duration::from_millis(drawn.min as u64)
 }

@@ -1,4 +1,5 @@
-//! The fields of a fault: one description of each reads it, documents it, draws its number and prints it.
+//! The fields of a fault. One description of each field serves to read it, document it, choose its random value and
+//! print it.
 use std::ops::RangeInclusive;
 
 use toml::Value;
@@ -10,21 +11,21 @@ use crate::{
 
 pub const HOUR_MS: i64 = 3_600_000;
 
-/// In a template: the field has no default, so that every scenario must set it.
+/// Marks a field of a template that has no default, so that every scenario must set it.
 pub const REQUIRED: Span = Span { min: 1, max: 0 };
 
 /// What is done with each field that [`Fault::fields`](super::Fault::fields) visits.
 pub enum FaultFields<'a, 'f> {
-    /// Reads it from a scenario, or describes it for the JSON Schema. The value so far is the default.
+    /// Reads the field from a scenario, or describes it for the JSON Schema. Its current value is the default.
     Read(&'a mut Fields<'f>),
-    /// Replaces a range by a number drawn from it. Each number has its own seed, counted by `drawn`.
+    /// Replaces a range with a random number from it. Each number has its own seed, and `drawn` counts them.
     Draw { seed: Seed, drawn: u64 },
-    /// Lists it as a scenario file has it.
+    /// Lists the field as it appears in a scenario file.
     List(Vec<(&'static str, Value)>),
 }
 
 impl FaultFields<'_, '_> {
-    /// A whole number, or the range that it is drawn from.
+    /// Visits a field that is an integer, or a range from which a random integer is chosen.
     pub fn span(&mut self, name: &'static str, doc: &str, range: RangeInclusive<i64>, value: &mut Span) {
         match self {
             FaultFields::Read(fields) => {
@@ -36,7 +37,7 @@ impl FaultFields<'_, '_> {
         }
     }
 
-    /// As [`FaultFields::span`], in percent. The value is in parts per million, and has no default.
+    /// Like [`FaultFields::span`], for a percentage. The value is in parts per million, and has no default.
     pub fn percent(&mut self, name: &'static str, doc: &str, max: i64, ppm: &mut Span) {
         match self {
             FaultFields::Read(fields) => *ppm = fields.percent_span(name, doc, max),
@@ -73,7 +74,8 @@ impl FaultFields<'_, '_> {
         }
     }
 
-    /// A field that was visited has no meaning beside the others. A scenario may not set it, and it is not listed.
+    /// Excludes a visited field that is meaningless together with the other fields. A scenario may not set it, and it
+    /// is not listed.
     pub fn exclude(&mut self, name: &str, expected: &str) {
         match self {
             FaultFields::Read(fields) if fields.is_set(name) => fields.wrong(name, expected),
@@ -98,7 +100,7 @@ mod tests {
     use super::*;
     use crate::{faults::kinds, scenario::Scenario};
 
-    /// Fields that have no default, with values.
+    /// The fields that have no default, each with a valid value.
     const REQUIRED_FIELDS: [(&str, &str); 7] = [
         ("down_ms", "[5, 500]"),
         ("up_ms", "70"),

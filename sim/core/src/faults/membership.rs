@@ -1,4 +1,4 @@
-//! Changes of the membership and of the leader, as an operator makes them while other faults are on.
+//! Changes of the membership and of the leader, as an operator makes them while other faults are active.
 use std::{path::Path, time::Duration};
 
 use futures::future::join_all;
@@ -79,7 +79,7 @@ impl Fault for ReplaceMember {
         (!self.keep_data && !matches!(self.arrival, Arrival::Learner)).then_some(Effect::Replace { is_learner })
     }
 
-    /// Returns 1 if the member was replaced, and 1 more if the removed one refused to run with the data it had.
+    /// Returns 1 if the member was replaced, and 1 more if the removed one refused to run with its old data.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -189,7 +189,7 @@ impl Fault for AddWithoutStart {
     }
 }
 
-/// How often a new process is looked at.
+/// How often a new process is polled.
 const POLL: Duration = Duration::from_millis(20);
 
 /// The operator forgets `--initial-cluster-state existing`. The new member must notice that there is a cluster, and do
@@ -212,8 +212,8 @@ impl Fault for AddWithFlagsOfNewCluster {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the member refused to create a new cluster. If it creates one although the member that added it
-    /// could have told it of the old one, the run ends with a violation.
+    /// Returns 1 if the member refused to create a new cluster. If it creates one although it could have learned of the
+    /// existing cluster from the member that added it, the run ends with a violation.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -241,8 +241,8 @@ impl Fault for AddWithFlagsOfNewCluster {
 }
 
 impl Context {
-    /// Waits until a process with the flags of a new cluster has ended, at the latest until this time. Returns whether it
-    /// has. `adder` is a running member of the old cluster.
+    /// Waits until a process with the flags of a new cluster has ended, at the latest until this time. Returns whether
+    /// it has. `adder` is a running member of the old cluster.
     async fn wait_for_refusal(&self, target: NodeNumber, adder: NodeNumber, until: Duration) -> bool {
         let incarnation = self.cluster.incarnation(adder);
         let mut could_ask = true;
@@ -357,8 +357,9 @@ fn second_peer_url(number: NodeNumber) -> String {
 }
 
 impl Injection<'_> {
-    /// Waits until the target's member has created its data, at the latest until the fault ends. Returns whether it has. Before
-    /// that an operator cannot move it, because it knows itself only by the URL that `--initial-cluster` gives it.
+    /// Waits until the target's member has created its data, at the latest until the fault ends. Returns whether it
+    /// has. An operator cannot move the member before that, because it knows itself only by the URL that
+    /// `--initial-cluster` gives it.
     async fn wait_for_data(&self) -> bool {
         let (context, path) = (self.context, Path::new("/data/member/directory.json"));
         while context.disk(self.target()).contents(path).is_err() {
@@ -381,7 +382,8 @@ impl Injection<'_> {
     }
 }
 
-/// Operators who know nothing of each other. The cluster must make their changes one after another.
+/// Several operators make changes at once, unaware of each other. The cluster must apply their changes one after
+/// another.
 #[derive(Debug, Clone)]
 struct RivalOperators;
 
@@ -492,9 +494,9 @@ impl Fault for TransferLeadership {
 #[derive(Debug, Clone)]
 struct RefusedRemoval;
 
-/// With these errors a cluster rejects a change that would cost the quorum.
+/// The errors with which a cluster rejects a change that would leave no quorum.
 const QUORUM_ERRORS: [&str; 2] = ["unhealthy cluster", "not enough started members"];
-/// Election timeouts after which the peers of a stopped member have noticed.
+/// The number of election timeouts after which a member's peers have noticed that it stopped.
 const PEERS_NOTICE: u32 = 8;
 
 #[async_trait]
@@ -517,7 +519,7 @@ impl Fault for RefusedRemoval {
         }
     }
 
-    /// Returns how often the removal was rejected because it would cost the quorum. If the member is removed, the run
+    /// Returns how often the removal was rejected because it would leave no quorum. If the member is removed, the run
     /// ends with a violation.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
@@ -538,7 +540,7 @@ impl Fault for RefusedRemoval {
                     Ok(peers) if context.needs(target) => {
                         panic!("{target} was removed, although no quorum is left then: {peers:?}")
                     }
-                    // The others have returned meanwhile.
+                    // The stopped members have come back in the meantime.
                     Ok(_) => {
                         may_be_removed = true;
                         break;

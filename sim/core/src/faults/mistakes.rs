@@ -1,5 +1,5 @@
 //! Mistakes that operators make with data directories. The member must notice and stop, before it votes or acknowledges
-//! entries that it has no right to. A new member on an empty disk then replaces it.
+//! entries that it must not. A new member on an empty disk then replaces it.
 use tonic::async_trait;
 
 use super::{Fault, Injection, Properties, corruption::DESTRUCTIVE};
@@ -26,7 +26,8 @@ impl Fault for Reprovision {
         DESTRUCTIVE
     }
 
-    /// Returns 1 if the disk was erased. A member that was added later has other flags: it would ask to join.
+    /// Returns 1 if the disk was erased. A member that was added later is skipped, because its flags would make it ask
+    /// to join.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (cluster, target) = (&injection.context.cluster, injection.target());
         if !cluster.has_initial_flags(target) {

@@ -1,12 +1,12 @@
 //! Faults: what can go wrong in a cluster, and how it is injected.
 //!
 //! Each kind of fault is one struct with one [`Fault`] impl, which has the name, the fields, the properties and the
-//! injection. To add a kind, write both in the file of its family and add a template to the `kinds` of that file. The
-//! scenario reader, the JSON Schema, the schedule and the reports follow.
+//! injection. To add a kind, write the struct and the impl in the file of its family, and add a template to the `kinds`
+//! of that file. The scenario reader, the JSON Schema, the schedule and the reports then pick it up automatically.
 //!
-//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs` and
-//!   `trials/` are the families,
-//! - `fields.rs` reads, draws and lists the fields of a fault from one description,
+//! - `process.rs`, `clock.rs`, `network.rs`, `disk.rs`, `corruption.rs`, `mistakes.rs`, `membership.rs`, `repair.rs`
+//!   and `trials/` are the families,
+//! - `fields.rs` reads, randomizes and lists the fields of a fault from one description,
 //! - `effect.rs` is what a fault does in the fast world and to real processes,
 //! - `context.rs` is what a fault may use while it is injected,
 //! - `quorum.rs` says whether the cluster can do without the targets of a fault,
@@ -15,7 +15,7 @@
 //!
 //! [`crate::scenario::schedule`] decides when each fault is injected, and [`crate::engine::injector`] injects it then.
 //!
-//! May use `describe`, `fields`, `history`, `monitor`, `programs`, `workload` and `world`.
+//! This module may use `describe`, `fields`, `history`, `monitor`, `programs`, `workload` and `world`.
 mod clock;
 pub mod context;
 mod corruption;
@@ -56,7 +56,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
     families.into_iter().flatten().collect()
 }
 
-/// Faults that a member may have for good, while a quorum of the others recovers.
+/// The faults that a member may have permanently, while a quorum of the others recovers.
 pub fn lasting() -> Vec<Box<dyn Fault>> {
     let families = [process::lasting(), network::lasting(), disk::lasting()];
     families.into_iter().flatten().collect()
@@ -68,7 +68,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
     /// The name of the kind in scenario files and reports.
     fn kind(&self) -> &'static str;
 
-    /// What happens to the target. Editors show it beside the kind.
+    /// Describes what happens to the target. Editors show this text beside the kind.
     fn description(&self) -> &'static str;
 
     /// Visits every field, always in the same order.
@@ -78,7 +78,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         Properties::NONE
     }
 
-    /// The links that it cuts, if it cuts any.
+    /// The links that the fault cuts, if it cuts any.
     fn cut(&self) -> Option<Cut> {
         None
     }
@@ -88,38 +88,39 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         true
     }
 
-    /// `None` if only the full world has it.
+    /// What the fault does in the fast world and to real processes. `None` if only the full world supports it.
     fn effect(&self) -> Option<Effect> {
         None
     }
 
-    /// Injects the fault, and ends it when `injection.end` has come. Returns the number of effects seen, as the kind
-    /// counts them. A fault without an effect shows nothing.
+    /// Injects the fault, and ends it when `injection.end` has come. Returns the number of effects that were seen,
+    /// which each kind defines for itself. A fault without an effect proves nothing.
     async fn inject(&self, injection: &Injection<'_>) -> u64;
 }
 
-/// What must be known of a fault before it is injected.
+/// What the injector must know about a fault before it injects it.
 #[derive(Debug, Clone, Copy)]
 pub struct Properties {
     pub targets: Targets,
-    /// The target does nothing for the cluster while the fault lasts.
+    /// Whether the target contributes nothing to the cluster while the fault lasts.
     pub disables_target: bool,
-    /// The target may lose data that it has acknowledged. If it notices, a new member replaces it.
+    /// Whether the target may lose data that it has acknowledged. If it notices, a new member replaces it.
     pub may_destroy_data: bool,
-    /// Another member may run on the target's machine afterwards, or none. A machine has one such fault at a time.
+    /// Whether the target's machine may run a different member afterwards, or none. A machine has at most one such
+    /// fault at a time.
     pub moves_members: bool,
-    /// The members or their URLs may differ afterwards. The members are restored at the end of the run; an additional URL
-    /// may stay.
+    /// Whether the members or their URLs may differ afterwards. The members are restored at the end of the run; an
+    /// additional URL may stay.
     pub changes_membership: bool,
-    /// An operator changes the members or their leader, so that there may be elections.
+    /// Whether an operator changes the members or their leader, so that there may be elections.
     pub reconfigures: bool,
-    /// The target must work as well as without the fault, so it counts as healthy.
+    /// Whether the target must work as well as it does without the fault, so that it counts as healthy.
     pub is_harmless: bool,
-    /// The target may be the machine of a program.
+    /// Whether the target may be the machine of a program.
     pub hits_programs: bool,
 }
 
-/// What a fault can be injected into at a time.
+/// The targets that one injection of a fault may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Targets {
     OneNodeOrAll,
@@ -143,14 +144,14 @@ impl Properties {
 }
 
 impl dyn Fault {
-    /// The fault of one injection: each range is replaced by a number drawn from it.
+    /// Returns the fault for one injection, in which each range is replaced with a random number from it.
     pub fn draw(&self, seed: Seed) -> Box<dyn Fault> {
         let mut fault = self.clone_fault();
         fault.fields(&mut FaultFields::Draw { seed, drawn: 0 });
         fault
     }
 
-    /// Every field with its value, as a scenario file has it.
+    /// Every field with its value, as it appears in a scenario file.
     pub fn to_toml(&self) -> Vec<(&'static str, toml::Value)> {
         let mut fields = FaultFields::List(Vec::new());
         self.clone_fault().fields(&mut fields);
@@ -158,7 +159,7 @@ impl dyn Fault {
         list
     }
 
-    /// The fields for reports: `extra_ms = 40, links = all`. Empty if there are none.
+    /// Formats the fields for reports, such as `extra_ms = 40, links = all`. Empty if there are none.
     pub fn details(&self) -> String {
         let text = |(name, value): &(&str, toml::Value)| match value.as_str() {
             Some(text) => format!("{name} = {text}"),
@@ -168,7 +169,7 @@ impl dyn Fault {
     }
 }
 
-/// `Clone` for `Box<dyn Fault>`. Every fault that is `Clone` has it.
+/// Provides `Clone` for `Box<dyn Fault>`. Every fault that is `Clone` implements it.
 pub trait CloneFault {
     fn clone_fault(&self) -> Box<dyn Fault>;
 }

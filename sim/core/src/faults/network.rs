@@ -67,7 +67,7 @@ impl Fault for Partition {
         (!self.cut.links.clients()).then_some(Effect::Cut)
     }
 
-    /// Returns how much was held back: bytes, acknowledgements and connects.
+    /// Returns how many bytes, acknowledgements and connection attempts were held back.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let links = injection.links_of(self.cut);
         let before = injection.sum(&links, |stats| stats.held_back);
@@ -115,7 +115,7 @@ impl Fault for Flapping {
         false
     }
 
-    /// Returns how much was held back: bytes, acknowledgements and connects.
+    /// Returns how many bytes, acknowledgements and connection attempts were held back.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (links, time) = (injection.links_of(self.cut), &injection.context.time);
         let before = injection.sum(&links, |stats| stats.held_back);
@@ -303,7 +303,7 @@ impl Fault for SnapshotCorruption {
 }
 
 impl Context {
-    /// A link stays cut until every fault that cuts it has reconnected it.
+    /// Cuts these links. A link stays cut until every fault that cuts it has reconnected it.
     pub fn cut(&self, links: &[Link]) {
         let mut state = self.state.lock();
         for link in links {
@@ -348,7 +348,7 @@ impl Injection<'_> {
         nodes.chain(clients).filter(|other| *other != own).collect()
     }
 
-    /// Applies `inject` to each pair of machines at once and then every `period`. Returns the effects.
+    /// Applies `inject` to each pair of machines at once and then every `period`. Returns the number of effects.
     async fn repeat(&self, links: Links, period: Duration, inject: impl Fn(IpAddr, IpAddr) -> u64) -> u64 {
         let (mut effects, time) = (0, &self.context.time);
         while !self.time_left().is_zero() {
@@ -358,7 +358,7 @@ impl Injection<'_> {
         effects
     }
 
-    /// Each target with each machine at the other end of its links.
+    /// Pairs each target with each machine at the other end of its links.
     fn pairs(&self, links: Links) -> Vec<(IpAddr, IpAddr)> {
         let targets = self.targets.iter().map(|target| node_ip(target.0)).chain(self.guest.map(Guest::address));
         targets.flat_map(|own| self.others_than(own, links).into_iter().map(move |other| (own, other))).collect()
@@ -369,7 +369,7 @@ impl Injection<'_> {
     }
 }
 
-/// Each pair in both directions, without repetitions.
+/// Returns both directions of each pair, without duplicates.
 fn in_both_directions(pairs: Vec<(IpAddr, IpAddr)>) -> Vec<Link> {
     let mut links: Vec<_> = pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect();
     links.sort();

@@ -19,7 +19,7 @@ pub enum Shape {
     Isolate,
     /// The target and a minority of the others are cut off from the rest.
     Halves,
-    /// The same, but of an even number of nodes each side has half, so that neither has a quorum.
+    /// Like `Halves`, but an even number of nodes is split exactly in half, so that neither side has a quorum.
     Even,
     /// The target receives nothing. What it sends arrives.
     OneWayIn,
@@ -27,7 +27,7 @@ pub enum Shape {
     OneWayOut,
     /// The others are divided into two halves, and only the target is connected to both.
     Bridge,
-    /// Each node is connected to a majority, but to another one each: its neighbours in a ring.
+    /// Each node is connected to a different majority, which consists of its neighbours in a ring.
     Majorities,
 }
 
@@ -44,9 +44,9 @@ const SHAPES: [(&str, Shape); 7] = [
 /// Which of the target's links a network fault affects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Links {
-    /// Those to the other nodes.
+    /// The links to the other nodes.
     Nodes,
-    /// Those to the clients.
+    /// The links to the clients.
     Clients,
     All,
 }
@@ -61,7 +61,8 @@ impl Cut {
         self.links.fields(fields);
     }
 
-    /// The links between nodes that are cut, each (from, to). The order decides which side each of the others is on.
+    /// The links between nodes that are cut, each as (from, to). `order` decides which side each of the other nodes is
+    /// on.
     pub fn between_nodes(self, targets: &[NodeNumber], nodes: usize, order: Order) -> Vec<(NodeNumber, NodeNumber)> {
         if !self.links.nodes() {
             return Vec::new();
@@ -96,12 +97,12 @@ impl Shape {
         }
     }
 
-    /// Whether it treats all others alike, so that it can cut links to clients, too.
+    /// Whether the shape treats all other machines alike, so that it can also cut links to clients.
     pub fn is_symmetric(self) -> bool {
         matches!(self, Shape::Isolate | Shape::OneWayIn | Shape::OneWayOut)
     }
 
-    /// The links that it cuts, each (from, to). The others take sides in the order given.
+    /// The links that the shape cuts, each as (from, to). The other nodes are assigned to sides in the order given.
     pub fn cuts<T: Copy>(self, target: T, others: &[T]) -> Vec<(T, T)> {
         let nodes = others.len() + 1;
         match self {
@@ -153,7 +154,7 @@ mod tests {
         check(Shape::Isolate, 3, "12 13 21 31");
         check(Shape::OneWayIn, 3, "21 31");
         check(Shape::OneWayOut, 3, "12 13");
-        check(Shape::Halves, 2, "12 21"); // neither side has a majority
+        check(Shape::Halves, 2, "12 21"); // Neither side has a majority.
         check(Shape::Halves, 4, "12 13 14 21 31 41");
         check(Shape::Halves, 5, "13 14 15 23 24 25 31 32 41 42 51 52");
         check(Shape::Even, 4, "13 14 23 24 31 32 41 42");
@@ -177,7 +178,7 @@ mod tests {
         check(Shape::Bridge, Links::Nodes, &[(1, 3), (3, 1)]);
     }
 
-    /// From three nodes on: of two nodes neither has a majority.
+    /// This holds from three nodes on. With two nodes, neither side has a majority.
     #[test]
     fn every_uneven_shape_leaves_a_quorum_and_majorities_leave_one_to_each_node() {
         for (name, shape) in SHAPES.into_iter().filter(|(_, shape)| *shape != Shape::Even) {

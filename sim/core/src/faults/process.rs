@@ -1,4 +1,4 @@
-//! Faults of processes and of the power of their machines.
+//! Process faults and power losses.
 use std::convert::Infallible;
 
 use tonic::async_trait;
@@ -61,7 +61,7 @@ impl Fault for PowerLoss {
     }
 }
 
-/// Draws nothing but zeros, with which a power loss keeps nothing that was not synced.
+/// A random number generator that returns only zeros. With it, a power loss keeps nothing that was not synced.
 struct Zeros;
 
 impl TryRng for Zeros {
@@ -182,7 +182,7 @@ impl Fault for Pause {
         Some(Effect::Pause)
     }
 
-    /// Returns the number of processes that stood still until the end.
+    /// Returns the number of processes that stayed paused until the fault ended.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         if let Some(guest) = injection.guest {
             let pause = guest.pause();
@@ -198,8 +198,8 @@ impl Fault for Pause {
 }
 
 impl Injection<'_> {
-    /// Stops the processes and starts them again at the end; no other fault starts them before. `stop` returns whether
-    /// there was a process. Returns how many were stopped.
+    /// Stops the processes, and restarts them when the fault ends. No other fault starts them before that. `stop`
+    /// returns whether there was a process. Returns how many were stopped.
     async fn stop_until_end(&self, stop: impl Fn(NodeNumber) -> bool) -> u64 {
         let cluster = &self.context.cluster;
         let stopped = self.targets.iter().filter(|target| {

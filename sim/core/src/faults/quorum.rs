@@ -1,14 +1,14 @@
 //! Which nodes a fault may target without destroying the last good copy of the data.
 //!
-//! A member that has lost data does not go on with the rest. It stops, and a new member replaces it with a copy from
-//! the others. A good copy is therefore a whole member, and the cluster needs a quorum of them, because every
-//! acknowledged write is on at least one member of any quorum.
+//! A member that has lost data does not continue with the data that it has left. It stops, and a new member replaces it
+//! with a copy from the others. A good copy is therefore a whole member, and the cluster needs a quorum of them,
+//! because every acknowledged write is on at least one member of any quorum.
 //!
-//! A fault may be injected if a quorum of the voters remains, counting all other faults that are on: voters that run,
-//! are connected and have lost nothing. A member that was given an old disk does not notice its loss, so that the rule
-//! for it is stricter: see
-//! [`ClusterView::is_dispensable`](crate::monitor::recorder::cluster_view::ClusterView::is_dispensable). Only a scenario that
-//! expects the cluster to refuse to start may destroy more.
+//! A fault may be injected if a quorum of the voters remains, counting all other faults that are active. A voter counts
+//! if it runs, is connected and has lost nothing. A member that was given an old disk does not notice its loss, so the
+//! rule for it is stricter: see
+//! [`ClusterView::is_dispensable`](crate::monitor::recorder::cluster_view::ClusterView::is_dispensable). Only a
+//! scenario that expects the cluster to refuse to start may destroy more.
 use super::{Fault, context::Context};
 use crate::{
     history::{Event, NodeNumber},
@@ -20,7 +20,7 @@ pub fn majority(nodes: usize) -> usize {
     nodes / 2 + 1
 }
 
-/// Whether one working voter is connected, both ways, to so many other working voters that they are a majority.
+/// Whether one working voter is connected, both ways, to enough other working voters to form a majority.
 pub fn quorum_remains(
     voters: &[NodeNumber],
     works: impl Fn(NodeNumber) -> bool,
@@ -30,7 +30,7 @@ pub fn quorum_remains(
     voters.iter().any(|&a| voters.iter().filter(|&&b| connected(a, b)).count() >= majority(voters.len()))
 }
 
-/// The most nodes of which none is divided from another. Empty if they include no majority of the voters.
+/// The largest set of nodes in which no node is divided from another. Empty if it includes no majority of the voters.
 pub fn healthy(
     voters: &[NodeNumber],
     unaffected: &[NodeNumber],
@@ -84,7 +84,7 @@ impl Context {
         self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
     }
 
-    /// Working voters without which there is still a quorum, as long as this one is part of it.
+    /// The working voters that can be stopped while a quorum that includes `except` remains.
     pub fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
         let voters = self.voters();
         let works = |voter: &NodeNumber| {
@@ -99,7 +99,8 @@ impl Context {
         number != NO_MACHINE && self.works(number)
     }
 
-    /// The machines of the voters. Before any member has applied a configuration: those of the initial members.
+    /// The machines of the voters. Until a member has applied a configuration, these are the machines of the initial
+    /// members.
     pub fn voters(&self) -> Vec<NodeNumber> {
         let ids = self.recorder.members().voters;
         if ids.is_empty() {
@@ -139,7 +140,8 @@ mod tests {
         assert!(quorum_remains(&numbers(3), |node| node.0 != 2, |_, _| false));
         assert!(!quorum_remains(&numbers(3), |node| node.0 == 2, |_, _| false));
         assert!(!quorum_remains(&numbers(4), |node| node.0 > 2, |_, _| false));
-        assert!(!quorum_remains(&numbers(3), all, |from, _| from.0 != 1)); // connected one way only
+        // The nodes are connected in one direction only.
+        assert!(!quorum_remains(&numbers(3), all, |from, _| from.0 != 1));
         assert!(quorum_remains(&numbers(1), all, |_, _| true));
         assert!(!quorum_remains(&numbers(1), |_| false, |_, _| false));
     }

@@ -13,35 +13,35 @@ use crate::{
 
 // All times are in election timeouts.
 
-/// Attempts in one election timeout.
+/// The number of attempts in one election timeout.
 const ATTEMPTS: u32 = 5;
 /// How long a removed member has to learn of its removal and to shut down, before its machine is switched off.
 const SHUTDOWN: u32 = 5;
-/// The least time for the second half of a change, such as the return of a replaced member. Otherwise the cluster would
-/// be left without one of its voters, and no other fault could be injected.
+/// The minimum time for the second half of a change, such as the return of a replaced member. Otherwise the cluster
+/// would be left without one of its voters, and no other fault could be injected.
 const REPAIR: u32 = 10;
 /// How long the membership may take to be restored once all faults are over.
 const RESTORATION: u32 = 60;
-/// How much of that one machine gets at a time.
+/// How much of the restoration time one machine gets in each turn.
 const RESTORATION_SLICE: u32 = 5;
 
-/// How a removed member may end: it learns of its removal, or finds no member that knows it.
+/// The ways in which a removed member may exit: it learns of its removal, or finds no member that knows it.
 pub const REMOVED: &[ExitKind] = &[ExitKind::Removed, ExitKind::Stranded];
 
 /// How a member is added to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Arrival {
-    /// As a learner, which it stays.
+    /// The member joins as a learner, and stays one.
     Learner,
-    /// As a learner, which is promoted to a voter once it has caught up.
+    /// The member joins as a learner, and is promoted to a voter once it has caught up.
     Promoted,
-    /// As a voter at once.
+    /// The member joins as a voter.
     Voter,
 }
 
 impl Context {
-    /// Returns whether the member was removed in time. If an answer was lost, the removal may still be committed, so
-    /// that this waits for it a little longer.
+    /// Removes a member, and returns whether that succeeded in time. If an answer was lost, the removal may still be
+    /// committed, so this waits a little longer for it.
     pub async fn remove(&self, member: u64, order: Order, until: Duration) -> bool {
         let (mut attempt, mut may_follow) = (0usize, false);
         while self.time.now() < until {
@@ -66,7 +66,7 @@ impl Context {
         may_follow && self.is_removed(member)
     }
 
-    /// Whether the newest configuration that any member has applied is without this member.
+    /// Whether the newest configuration that any member has applied lacks this member.
     fn is_removed(&self, member: u64) -> bool {
         let members = self.recorder.members();
         !members.voters.is_empty() && !members.voters.contains(&member) && !members.learners.contains(&member)
@@ -93,12 +93,12 @@ impl Context {
         None
     }
 
-    /// When a change that has begun must be complete.
+    /// The deadline for completing a change that has begun.
     pub fn end_of_repair(&self, end: Duration) -> Duration {
         end.max((self.time.now() + REPAIR * self.election).min(self.end))
     }
 
-    /// When a member that is removed now should have ended.
+    /// The time by which a member that is removed now should have exited.
     pub fn end_of_shutdown(&self) -> Duration {
         self.time.now() + SHUTDOWN * self.election
     }
@@ -107,7 +107,7 @@ impl Context {
         self.sleep(self.election / ATTEMPTS).await;
     }
 
-    /// The member to ask at this attempt: each running member except one in turn.
+    /// The member to ask in this attempt. The running members take turns, apart from `except`.
     pub fn next_member(&self, order: Order, attempt: usize, except: Option<u64>) -> Option<NodeNumber> {
         let mut others = self.running_members();
         others.retain(|number| Some(self.cluster.member(*number)) != except);
@@ -125,8 +125,8 @@ impl Context {
         members.voters.contains(&id) || members.learners.contains(&id)
     }
 
-    /// Does what is needed until this machine runs a member of this kind. Returns whether it does in time. A process
-    /// that is not a member any more is killed, and its disk is wiped.
+    /// Takes the steps needed to make this machine run a member of this kind. Returns whether that succeeded in time. A
+    /// process that is not a member any more is killed, and its disk is wiped.
     pub async fn ensure_member(&self, machine: NodeNumber, arrival: Arrival, order: Order, until: Duration) -> bool {
         let url: Text = Arc::from(peer_url(machine));
         let mut attempt = 0usize;
@@ -153,7 +153,7 @@ impl Context {
                         self.wait_before_retry().await;
                     }
                 }
-                // A member publishes its name once it has caught up with its own addition.
+                // A member publishes its name once it has applied the conf change that added it.
                 Some(peer) if peer.name.is_empty() => self.wait_before_retry().await,
                 Some(_) => return true,
             }
@@ -161,7 +161,7 @@ impl Context {
         false
     }
 
-    /// Asks the member `asked` to add one on this machine, and starts it.
+    /// Asks the member `asked` to add a new member on this machine, and starts the new member.
     async fn add_member(&self, asked: NodeNumber, machine: NodeNumber, arrival: Arrival) {
         self.wipe(machine);
         let url: Text = Arc::from(peer_url(machine));
@@ -179,7 +179,7 @@ impl Context {
     }
 
     /// The members as the member `asked` lists them. If there is no quorum and the machine is empty, that member's own
-    /// configuration is enough: the machine may be that of an added voter, without which there is no quorum.
+    /// configuration is used, because the machine may belong to an added voter without which there is no quorum.
     async fn list_members(&self, asked: NodeNumber, machine: NodeNumber) -> Option<Vec<Peer>> {
         match self.operator.list(asked, true).await {
             None if self.cluster.member(machine) == 0 => self.own_members(asked, machine).await,
@@ -187,8 +187,9 @@ impl Context {
         }
     }
 
-    /// The members as the member `asked` knows them. With authentication it tells them only after a log-in, which needs a quorum.
-    /// If it has just become one of two voters, its log shows that, and the operator knows the URL that was asked for.
+    /// The members as the member `asked` knows them. With authentication it lists them only after a login, which needs
+    /// a quorum. If it has just become one of two voters, its log shows that, and the operator knows the URL that was
+    /// requested.
     async fn own_members(&self, asked: NodeNumber, machine: NodeNumber) -> Option<Vec<Peer>> {
         if let Some(peers) = self.operator.list(asked, false).await {
             return Some(peers);
@@ -254,8 +255,8 @@ impl Context {
         false
     }
 
-    /// A member that was alone may have added the one on this machine, and lost power before it could say so. Then that one was never
-    /// started, and without it there is no quorum that could remove it. So this starts it.
+    /// Starts the member on this machine if it was added but never started. A sole member may add it and lose power
+    /// before it answers. Without the new member there is then no quorum that could remove it.
     async fn start_missing_half(&self, asked: NodeNumber, machine: NodeNumber) {
         let url: Text = Arc::from(peer_url(machine));
         if self.cluster.member(machine) == 0
@@ -267,7 +268,7 @@ impl Context {
         }
     }
 
-    /// Removes members that run on none of the machines. Only clients outside of the simulation add such ones.
+    /// Removes members that run on none of the machines. Only clients outside of the simulation add such members.
     pub async fn remove_strangers(&self, order: Order) {
         let (until, mut attempt) = (self.time.now() + RESTORATION * self.election, 0usize);
         let is_ours = |url: &Text| self.cluster.numbers().any(|number| **url == *peer_url(number));
@@ -277,14 +278,15 @@ impl Context {
                 && let Some(peers) = self.operator.list(asked, true).await
             {
                 let Some(stranger) = peers.iter().find(|peer| !peer.urls.iter().any(is_ours)) else { return };
-                let _ = self.operator.ask(asked, OperatorRequest::Remove { member: stranger.member }).await; // or again
+                // If the request fails, the loop tries again.
+                let _ = self.operator.ask(asked, OperatorRequest::Remove { member: stranger.member }).await;
             }
             self.wait_before_retry().await;
         }
     }
 
-    /// Once all faults are over: every initial machine runs a member again, and no spare one does. Returns the machines
-    /// for which that failed.
+    /// Restores the membership once all faults are over, so that every initial machine runs a member and no spare
+    /// machine does. Returns the machines for which that failed.
     ///
     /// One machine may have to wait for another, because a cluster takes one learner at a time and rejects changes
     /// while too many members are down. Each machine therefore gets a little time, and more of it after the others.

@@ -1,11 +1,12 @@
-//! An operator orders the repair of a member whose data is right. The repair must change nothing that a client or a peer can see.
+//! An operator orders the repair of a member whose data is intact. The repair must change nothing that a client or a
+//! peer can see.
 use std::time::Duration;
 
 use tonic::async_trait;
 
 use super::{Fault, FaultFields, Injection, Properties, Targets};
 
-/// A repair that lasts longer after the end of all faults is left to the checkers.
+/// The longest that this fault waits for a repair after all faults have ended. A slower repair is left to the checkers.
 const OVERTIME_MAX: Duration = Duration::from_secs(120);
 
 pub fn kinds() -> Vec<Box<dyn Fault>> {
@@ -58,15 +59,15 @@ impl Fault for Repair {
     }
 }
 
-/// A member is not healthy while it waits for a quorum to confirm the data. Other faults may delay that beyond their own end. It removes the
-/// order also if it gives up.
+/// Waits until the repair is over, because a member is not healthy while it waits for a quorum to confirm its data.
+/// Other faults may delay that beyond their own end. The member removes the repair order even if it gives up.
 async fn wait_for_repair(injection: &Injection<'_>) {
     let context = injection.context;
     let target = injection.target();
     let until = context.end.saturating_add(OVERTIME_MAX).min(injection.dropped_at);
     let dir = context.cluster.config(target).data_dir.join("member");
     let has_order = || context.disk(target).names(&dir).is_ok_and(|names| names.iter().any(|name| name == "repair"));
-    // Another fault may start the member at its own end.
+    // Another fault may start the member when that fault ends.
     let may_go_on = || context.time.now() <= context.end || context.cluster.is_running(target);
     while context.time.now() < until && !injection.is_told_to_end() && has_order() && may_go_on() {
         injection.sleep_until((context.time.now() + context.election).min(until)).await;

@@ -1,8 +1,8 @@
 //! Reads the fields of a TOML table one by one, and collects every mistake with its line.
 //!
 //! A field is described where it is read: its name, its meaning, its values. The same description reads the value,
-//! words the error message and makes the entry of the JSON Schema, so that the three cannot differ. After a mistake,
-//! reading goes on with another value within the bounds, so that all mistakes of a file are reported together.
+//! produces the error message and makes the entry of the JSON Schema, so that the three cannot differ. After a mistake,
+//! reading continues with a substitute value within the bounds, so that all mistakes of a file are reported together.
 pub mod spelling;
 
 use std::{
@@ -23,13 +23,13 @@ use toml::{
 use crate::world::seed::{Rng, Seed};
 
 pub const PPM_PER_PERCENT: i64 = 10_000;
-/// Further mistakes in a file are not reported.
+/// The most mistakes that are reported for one file.
 const MISTAKES_MAX: usize = 100;
 /// The longest piece of the file that an error message shows, in characters.
 const FOUND_CHARS_MAX: usize = 60;
 const UNKNOWN: &str = "unknown field";
 
-/// A number, or the range from which it is drawn. Both bounds are included.
+/// A number, or a range from which a random number is chosen. Both bounds are inclusive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Span {
     pub min: i64,
@@ -48,7 +48,7 @@ impl Span {
         self.min + offset as i64
     }
 
-    /// The number, if it was drawn before or needs no draw.
+    /// The span's only number. Panics if the span is still a range.
     pub fn number(self) -> i64 {
         assert!(self.min == self.max, "{self:?} was not drawn");
         self.min
@@ -100,7 +100,7 @@ impl<'a> Source<'a> {
 
     pub fn note(&self, at: Range<usize>, field: String, found: Option<String>, expected: String) {
         let mut mistakes = self.mistakes.borrow_mut();
-        // To find the lines of all mistakes in a large file would take very long.
+        // The number is limited, because finding the lines of all mistakes in a large file would take very long.
         if mistakes.len() < MISTAKES_MAX {
             let line = self.text[..at.start].matches('\n').count() + 1;
             mistakes.push(Mistake { at: at.start, line, field, found, expected });
@@ -112,7 +112,8 @@ impl<'a> Source<'a> {
         self.mistakes.borrow_mut().retain(|mistake| !(is_it(mistake) && mistake.expected.starts_with("missing")));
     }
 
-    /// In TOML, a field at the end of a file belongs to the last table. `top` are the fields that belong to none.
+    /// Explains top-level fields that have ended up inside a table, because in TOML a field at the end of a file
+    /// belongs to the last table. `top` are the names of the top-level fields.
     fn explain_misplaced(&self, top: &[&str]) {
         for mistake in self.mistakes.borrow_mut().iter_mut().filter(|mistake| mistake.expected.starts_with(UNKNOWN)) {
             if mistake.field.rsplit_once('.').is_some_and(|(_, name)| top.contains(&name)) {
@@ -143,8 +144,8 @@ impl<'a> Source<'a> {
 
 /// The values that a field may have.
 enum Form {
-    /// With `percent`, the file has percent, with or without a fraction, and the result is in parts per million.
-    /// With `span`, the file may have `[least, most]` instead of a number, from which the number is drawn.
+    /// A number. With `percent`, the file gives a percentage, with or without a fraction, and the result is in parts
+    /// per million. With `span`, the file may give a range `[least, most]`, from which a random number is chosen.
     Number {
         min: i64,
         max: i64,
@@ -154,7 +155,7 @@ enum Form {
     Flag,
     Text,
     Choice(Vec<&'static str>),
-    /// One of these, or a name that the file defines.
+    /// One of these choices, or a name that the file defines.
     ChoiceOrName(Vec<String>),
     Numbers,
     Texts,
@@ -225,7 +226,7 @@ impl Form {
                 let number = i64::from_str_radix(number.as_str(), number.radix()).ok()?;
                 number.checked_mul(if percent { PPM_PER_PERCENT } else { 1 })?
             }
-            // A cast would make a number of NaN and of infinity, so that they are rejected before it.
+            // NaN and infinity are rejected first, because the cast would turn them into numbers.
             DeValue::Float(number) if percent => {
                 let number = number.as_str().parse::<f64>().ok().filter(|number| number.is_finite())?;
                 (number * PPM_PER_PERCENT as f64).round() as i64
@@ -250,7 +251,7 @@ impl Form {
     }
 }
 
-/// A field that was described so far.
+/// A field that has already been described.
 struct Known {
     name: &'static str,
     default: Option<Json>,
@@ -266,9 +267,10 @@ pub struct Fields<'a> {
     at: Range<usize>,
     table: &'a DeTable<'a>,
     known: Vec<Known>,
-    /// If set, there is no file: the schema is made, and of tables with variants that of the variant with this number.
+    /// If set, no file is read and the schema is generated instead. For a table with variants, the number selects the
+    /// variant.
     describing: Option<usize>,
-    /// Its variant is unknown, so that unknown fields are no mistakes.
+    /// Whether the table's variant is unknown. Unknown fields are then not reported as mistakes.
     open: bool,
 }
 
@@ -292,7 +294,7 @@ impl<'a> Fields<'a> {
         self.optional_number(name, doc, range, Some(default)).unwrap_or(default)
     }
 
-    /// `None` if there is no default and the file has no number there.
+    /// Reads a number. Returns `None` if there is no default and the file has no number there.
     pub fn optional_number<T>(
         &mut self,
         name: &'static str,
@@ -312,7 +314,7 @@ impl<'a> Fields<'a> {
         read.map(|span| T::try_from(span.min).ok().expect("it is within bounds")).or(default)
     }
 
-    /// The file has percent. The default and the result are in parts per million.
+    /// Reads a percentage. The default and the result are in parts per million.
     pub fn percent(&mut self, name: &'static str, doc: &str, max: i64, default_ppm: u32) -> u32 {
         let form = Form::Number { min: 0, max: max * PPM_PER_PERCENT, percent: true, span: false };
         let default = f64::from(default_ppm) / PPM_PER_PERCENT as f64;
@@ -320,7 +322,7 @@ impl<'a> Fields<'a> {
         read.map_or(default_ppm, |ppm| ppm.min as u32)
     }
 
-    /// A number, or the range from which it is drawn. Without a default the field is required.
+    /// Reads a number, or a range from which a random number is chosen. Without a default the field is required.
     pub fn span(&mut self, name: &'static str, doc: &str, range: RangeInclusive<i64>, default: Option<i64>) -> Span {
         let form = Form::Number { min: *range.start(), max: *range.end(), percent: false, span: true };
         let json = default.map(Json::from);
@@ -328,7 +330,7 @@ impl<'a> Fields<'a> {
         read.unwrap_or(Span::just(default.unwrap_or(*range.start())))
     }
 
-    /// As [`Fields::span`]. The file has percent, and the result is in parts per million.
+    /// Like [`Fields::span`], but the file gives percentages, and the result is in parts per million.
     pub fn percent_span(&mut self, name: &'static str, doc: &str, max: i64) -> Span {
         let form = Form::Number { min: 0, max: max * PPM_PER_PERCENT, percent: true, span: true };
         let read = self.read(name, doc, &form, None, true, |value| form.span(value));
@@ -360,7 +362,7 @@ impl<'a> Fields<'a> {
         self.read(name, doc, &form, default_name, false, chosen).unwrap_or(default)
     }
 
-    /// As [`Fields::choice`]. The error is one of `names`, which the file may have in place of a choice.
+    /// Like [`Fields::choice`], but the file may also give one of `names`, which is then returned as the error.
     pub fn choice_or_name<T: Copy + PartialEq>(
         &mut self,
         name: &'static str,
@@ -379,8 +381,8 @@ impl<'a> Fields<'a> {
         self.read(name, doc, &Form::ChoiceOrName(all.collect()), default_name, false, chosen).unwrap_or(Ok(default))
     }
 
-    /// The variant of this table, as its place among `variants`. Each of these has a name and a description. If the
-    /// variant is unknown, the other fields of the table are not checked.
+    /// Reads the variant of this table, and returns its position in `variants`. Each variant has a name and a
+    /// description. If the variant is unknown, the other fields of the table are not checked.
     pub fn variant(&mut self, name: &'static str, doc: &str, variants: &[(&'static str, &str)]) -> Option<usize> {
         if let Some(variant) = self.describing {
             let (variant_name, description) = variants[variant];
@@ -411,7 +413,7 @@ impl<'a> Fields<'a> {
         })
     }
 
-    /// A table with any names.
+    /// Reads a table of texts with arbitrary keys.
     pub fn named_texts(&mut self, name: &'static str, doc: &str) -> BTreeMap<String, String> {
         let texts = self.read(name, doc, &Form::NamedTexts, None, false, |value| {
             let pairs = value.as_table()?.iter();
@@ -420,7 +422,7 @@ impl<'a> Fields<'a> {
         texts.unwrap_or_default()
     }
 
-    /// A table. One that is missing is read as an empty one.
+    /// Reads a table. A missing table is read as an empty one.
     pub fn table<T>(&mut self, name: &'static str, doc: &str, read: impl FnOnce(&mut Fields) -> T) -> T {
         let (source, empty) = (self.source, DeTable::new());
         let found = self.read(name, doc, &Form::Table, None, false, |_| Some(()));
@@ -442,7 +444,7 @@ impl<'a> Fields<'a> {
         result
     }
 
-    /// A list of tables, each of one of `variants` variants.
+    /// Reads a list of tables. `variants` is the number of variants that each table may have.
     pub fn tables<T>(
         &mut self,
         name: &'static str,
@@ -480,7 +482,7 @@ impl<'a> Fields<'a> {
         results
     }
 
-    /// A list of values that serde reads. The schema does not describe them.
+    /// Reads a list of values with serde. The schema does not describe them.
     pub fn list<T: DeserializeOwned>(&mut self, name: &'static str, doc: &str) -> Vec<T> {
         let found = self.read(name, doc, &Form::Tables, None, false, |value| value.as_array().map(|_| ()));
         let Some(value) = found.and_then(|()| self.table.get(name)) else { return Vec::new() };
@@ -495,7 +497,8 @@ impl<'a> Fields<'a> {
         self.table.contains_key(name)
     }
 
-    /// Adds a mistake: the value is valid, but not together with other fields. A field has one mistake at most.
+    /// Adds a mistake for a value that is valid by itself, but conflicts with other fields. A field has one mistake at
+    /// most.
     pub fn wrong(&self, name: &str, expected: impl Into<String>) {
         let field = format!("{}{name}", self.path);
         let (at, found) = match self.table.get(name) {
@@ -555,7 +558,7 @@ impl<'a> Fields<'a> {
     pub fn finish(self) -> Json {
         let names: Vec<_> = self.known.iter().map(|known| known.name).collect();
         for key in self.table.keys().filter(|key| !self.open && !names.contains(&key.get_ref().as_ref())) {
-            // A field with a mistyped name is not also missing.
+            // A field whose name is mistyped is not also reported as missing.
             if let Some(meant) = spelling::nearest(key.get_ref(), names.iter().copied()) {
                 self.source.forget_missing(&format!("{}{meant}", self.path), self.at.start);
             }

@@ -1,6 +1,6 @@
-//! Finds the name that was meant by one with a mistake.
+//! Finds the name that a misspelled name was meant to be.
 
-/// Words that other tools, or other parts of this one, have for a name.
+/// Words that other tools, or other parts of this one, use for one of our names.
 const SYNONYMS: [(&str, &str); 6] = [
     ("crash", "kill"),
     ("restart", "kill"),
@@ -9,7 +9,7 @@ const SYNONYMS: [(&str, &str); 6] = [
     ("target", "on"),
     ("interval_ms", "every_ms"),
 ];
-/// A shorter beginning fits too many names.
+/// The shortest prefix that counts as a match. A shorter one fits too many names.
 const PREFIX_CHARS_MIN: usize = 4;
 
 /// The most similar of these names. Letter case and the kind of dash do not count. `None` if none is similar.
@@ -19,7 +19,7 @@ pub fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Opt
     let is_synonym = |name| SYNONYMS.contains(&(&wrong, name));
     let rate = |name: &'a str| {
         let right = plain(name);
-        // The length of a text that is far too long tells as much, and takes no time.
+        // For a text that is far too long, its length serves as the distance, because that is as good and much faster.
         let distance = if wrong.len() > 2 * right.len() { wrong.len() } else { distance(&wrong, &right) };
         let is_prefix = wrong.len() >= PREFIX_CHARS_MIN && right.starts_with(&wrong);
         let is_near = 3 * distance <= right.len().max(wrong.len()) || is_prefix;
@@ -28,7 +28,7 @@ pub fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Opt
     names.into_iter().filter_map(rate).min_by_key(|(distance, _)| *distance).map(|(_, name)| name)
 }
 
-/// `did you mean kill?`, or else `one of kill, pause`.
+/// Returns advice such as `did you mean kill?`, or `one of kill, pause` if no name is similar.
 pub fn advice(wrong: &str, names: &[impl AsRef<str>]) -> String {
     let names = names.iter().map(AsRef::as_ref);
     match nearest(wrong, names.clone()) {
@@ -37,7 +37,7 @@ pub fn advice(wrong: &str, names: &[impl AsRef<str>]) -> String {
     }
 }
 
-/// How many characters must be added, removed or changed to make one text of the other (Levenshtein).
+/// The Levenshtein distance: how many characters must be added, removed or changed to turn one text into the other.
 pub fn distance(a: &str, b: &str) -> usize {
     let mut row: Vec<usize> = (0..=b.chars().count()).collect();
     for (i, from) in a.chars().enumerate() {

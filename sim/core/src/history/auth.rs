@@ -1,4 +1,4 @@
-//! Requests about users and roles, and the tokens that calls have.
+//! Requests about users and roles, and the tokens that calls carry.
 use serde::{Deserialize, Serialize};
 
 use super::{Keys, Text};
@@ -13,16 +13,16 @@ pub enum Auth {
     Enable,
     Disable,
     Status,
-    /// The user and the password.
+    /// Logs in with this user name and password.
     LogIn(Text, Text),
-    /// The user and the password. With an empty password the user has none.
+    /// Adds a user with this name and password. An empty password means that the user has none.
     AddUser(Text, Text),
     DeleteUser(Text),
-    /// The user and the password.
+    /// Changes a password. The fields are the user and the new password.
     ChangePassword(Text, Text),
-    /// The user and the role.
+    /// Gives a role to a user. The fields are the user and the role.
     GrantRole(Text, Text),
-    /// The user and the role.
+    /// Takes a role away from a user. The fields are the user and the role.
     RevokeRole(Text, Text),
     GetUser(Text),
     Users,
@@ -38,21 +38,21 @@ pub enum Auth {
 #[serde(deny_unknown_fields)]
 pub struct Permission {
     pub keys: Keys,
-    /// At least one of the two is set.
+    /// Whether the permission allows reads. At least one of `reads` and `writes` is set.
     pub reads: bool,
     pub writes: bool,
 }
 
-/// The token of a call. It is named after the call that has returned it, because its text differs from run to run.
+/// The token of a call. It is identified by the login that returned it, because its text differs from run to run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Token {
     pub user: Text,
-    /// The [`OpId`](super::OpId) of the log-in. If no such call has returned a token, the token is forged.
+    /// The [`OpId`](super::OpId) of the login. If no such call has returned a token, the token is forged.
     pub login: u64,
 }
 
-/// A user as a member has recognised it, and the revision of the users and roles for which that holds.
+/// An authenticated user, and the auth revision for which the authentication holds.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub user: Text,
@@ -60,7 +60,7 @@ pub struct Identity {
 }
 
 impl Auth {
-    /// Whether it may change users or roles, or whether they count.
+    /// Whether the request may change users or roles, or turn authentication on or off.
     pub fn changes(&self) -> bool {
         use Auth::{GetRole, GetUser, LogIn, Roles, Status, Users};
         !matches!(self, Status | LogIn(..) | GetUser(_) | Users | GetRole(_) | Roles)

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Text;
 
-/// `wait_ms` is how long the client waits for its turn, or observes.
+/// A request to the Lock or Election service. `wait_ms` is how long the client waits for its turn, or observes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Contest {
@@ -20,7 +20,7 @@ pub enum Contest {
         value: Text,
         wait_ms: u64,
     },
-    /// `created` is the revision at which the contender's key was created.
+    /// Changes the leader's value. `created` is the revision at which the contender's key was created.
     Proclaim {
         contender: Contender,
         created: i64,
@@ -42,7 +42,7 @@ pub enum Contest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contender {
-    /// Of the contest.
+    /// The name of the lock or election.
     pub name: Text,
     pub lease: i64,
 }

@@ -1,12 +1,12 @@
-//! What failed in a run, without what differs from seed to seed. Equal failures have the same cause, as far as a report can
-//! tell.
+//! What failed in a run, without what differs from seed to seed. Equal failures have the same cause, as far as a report
+//! can tell.
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// In place of a checker: kinds of aborts. Their cause tells what happened.
+/// The kinds of aborts, which may appear in place of a checker's name. The cause then says what happened.
 const ABORTS: [&str; 8] = ["panic", "check", "program", "hang", "memory", "exit", "incomplete", "contract"];
-/// In place of a checker: the cause tells what was not checked or not tried.
+/// Appears in place of a checker's name if a run is undecided. The cause then says what was not checked or not tried.
 pub const UNDECIDED: &str = "undecided";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Failure {
 pub struct Failed {
     #[serde(flatten)]
     pub failure: Failure,
-    /// Simulated milliseconds. `None` if only the whole run shows it.
+    /// When the failure was seen, in simulated milliseconds. `None` if only the whole run shows it.
     pub at_ms: Option<u64>,
 }
 

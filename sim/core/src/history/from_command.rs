@@ -1,4 +1,4 @@
-//! Reads a member's command as a request, so that the model can execute it, or a client can make it again.
+//! Converts a member's command to a request, so that the model can execute it or a client can repeat it.
 use detcd_core::{
     mvcc::{KeyRange, RangeEnd},
     state_machine::command::{self, Command, Op, Target},
@@ -9,8 +9,8 @@ use crate::history::{
     Text, Txn,
 };
 
-/// Only the kinds of commands that members have a reason to propose by themselves. If another one changes the store, the checkers
-/// report an entry that no client wrote.
+/// Converts only the kinds of commands that members have a reason to propose by themselves. If any other command
+/// changes the store, the checkers report an entry that no client wrote.
 pub fn read(command: &Command) -> Option<Request> {
     let is_own_compare = |compare: &command::Compare| {
         let command::Compare { range, relation, target } = compare;
@@ -32,7 +32,7 @@ pub fn read(command: &Command) -> Option<Request> {
     is_own.then(|| any(command)).flatten()
 }
 
-/// Any write to keys and leases. Ranges lose their options, and bytes that are not UTF-8 are replaced.
+/// Converts any write to keys and leases. Ranges lose their options, and bytes that are not UTF-8 are replaced.
 pub fn any(command: &Command) -> Option<Request> {
     Some(match command {
         Command::Put(command) => put(command),

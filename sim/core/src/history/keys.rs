@@ -3,10 +3,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Text;
 
-/// The keys from `start` up to, but without, `end`. Without an `end`, only the key `start`. The end [`NO_END`] stands for
-/// all keys from `start` on.
+/// The keys from `start` up to, but not including, `end`. Without an `end`, this is the single key `start`. The end
+/// [`NO_END`] stands for all keys from `start` on.
 ///
-/// In files it is `"start"` or `["start", "end"]`.
+/// In files, this is written as `"start"` or `["start", "end"]`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "KeysText", into = "KeysText")]
 pub struct Keys {
@@ -39,7 +39,7 @@ impl From<Keys> for KeysText {
     }
 }
 
-/// etcd's way to say that a range has no end.
+/// The range end with which etcd says that a range has no end.
 pub const NO_END: &str = "\0";
 
 impl Keys {

@@ -1,4 +1,4 @@
-//! What operators and their monitoring ask a member, and what they are told.
+//! The maintenance requests of operators and their monitoring, and the answers to them.
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,11 +14,11 @@ pub enum Maintenance {
     },
     Raise(Alarm),
     Disarm(Alarm),
-    /// The hash of the history up to a revision; 0 for the current one.
+    /// Asks for the hash of the history up to a revision. Revision 0 means the current one.
     HashKv {
         revision: i64,
     },
-    /// The hash of the whole backend.
+    /// Asks for the hash of the whole backend.
     Hash,
     Defragment,
     /// Downloads a backup.
@@ -32,7 +32,7 @@ pub enum Maintenance {
 #[serde(deny_unknown_fields)]
 pub struct Alarm {
     pub kind: AlarmKind,
-    /// The bits of the member's id. TOML has no unsigned numbers.
+    /// The member's id, cast to a signed number because TOML has no unsigned ones.
     pub member: i64,
 }
 
@@ -48,18 +48,18 @@ pub enum AlarmKind {
 #[serde(rename_all = "snake_case")]
 pub enum Page {
     Health,
-    /// As kubeadm's probe asks: without the leader, and regardless of the space.
+    /// The health check of kubeadm's probe, which needs no leader and ignores the NOSPACE alarm.
     OwnHealth,
     Alive,
     Ready,
     NonLearner,
-    /// Only the line of [`REVISION_METRIC`] is kept.
+    /// The metrics page, of which only the line of [`REVISION_METRIC`] is kept.
     Metrics,
 }
 
 pub const REVISION_METRIC: &str = "etcd_debugging_mvcc_current_revision";
 
-/// Where a member stands in Raft.
+/// A member's Raft status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RaftStatus {
     pub term: u64,
@@ -82,7 +82,7 @@ impl Maintenance {
 }
 
 impl Alarm {
-    /// From the numbers on the wire. `None` if the kind is unknown.
+    /// Builds an alarm from the numbers on the wire. Returns `None` if the kind is unknown.
     pub fn new(kind: i32, member: u64) -> Option<Alarm> {
         let kind = [AlarmKind::NoSpace, AlarmKind::Corrupt].into_iter().find(|known| *known as i32 == kind)?;
         Some(Alarm { kind, member: member as i64 })

@@ -5,7 +5,7 @@
 //! responses have types of their own here, and not the node's, so that a checker does not depend on the code that it
 //! checks.
 //!
-//! May use `world`.
+//! This module may use `world`.
 mod auth;
 mod contest;
 pub mod failure;
@@ -50,7 +50,7 @@ impl fmt::Display for Nanos {
     }
 }
 
-/// Clients that watch have numbers from here on.
+/// The number of the first client that watches.
 pub const WATCH_CLIENTS_FROM: u64 = 100;
 
 /// One call of one client. It travels with the request as the request's trace id.
@@ -58,7 +58,7 @@ pub const WATCH_CLIENTS_FROM: u64 = 100;
 pub struct OpId(pub u64);
 
 impl OpId {
-    /// `call` counts the client's calls, from 1.
+    /// Creates the id of a client's call. `call` counts the client's calls, from 1.
     pub fn new(client: u64, call: u64) -> OpId {
         OpId(client << 32 | call)
     }
@@ -72,7 +72,7 @@ impl OpId {
     }
 }
 
-/// `c4#6` is the sixth call of client 4.
+/// Formats the id, such as `c4#6` for the sixth call of client 4.
 impl fmt::Display for OpId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{}#{}", self.client(), self.call())
@@ -98,7 +98,7 @@ pub struct KeyValue {
     pub created: i64,
     pub modified: i64,
     pub version: i64,
-    /// 0 for none.
+    /// The id of the key's lease, or 0 for none.
     pub lease: i64,
 }
 
@@ -113,7 +113,8 @@ impl KeyValue {
 pub struct Content(pub u64);
 
 impl Content {
-    /// `alive` is the value, the create revision, the version and the lease, and none for a deletion.
+    /// Adds one version of a key. `alive` holds its value, create revision, version and lease, and is `None` for a
+    /// deletion.
     pub fn add(&mut self, key: &[u8], modified: i64, alive: Option<(&[u8], i64, i64, i64)>) {
         let (value, created, version, lease) = alive.unwrap_or_default();
         let numbers = [modified, created, version, lease, i64::from(alive.is_some()), key.len() as i64];
@@ -124,8 +125,8 @@ impl Content {
     }
 }
 
-/// A successful response: the id of the member that responded, its store's revision, its term, and the result. What the
-/// response does not tell is 0.
+/// A successful response: the id of the member that responded, its store's revision, its term, and the result. Fields
+/// that the response lacks are 0.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Answer {
     pub member: u64,
@@ -134,7 +135,7 @@ pub struct Answer {
     pub body: Body,
 }
 
-/// Lists that etcd returns in no particular order are sorted.
+/// The result in a successful response. Lists that etcd returns in no particular order are sorted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Body {
     Put {
@@ -149,7 +150,7 @@ pub enum Body {
         deleted: i64,
         previous: Vec<KeyValue>,
     },
-    /// `responses` are those of the operations that were executed.
+    /// `responses` has the answers to the operations that were executed.
     Txn {
         succeeded: bool,
         responses: Vec<OperationAnswer>,
@@ -160,11 +161,11 @@ pub enum Body {
     },
     Revoke,
     Compact,
-    /// 0 if there is no such lease.
+    /// `ttl` is 0 if there is no such lease.
     Renew {
         ttl: i64,
     },
-    /// In seconds. If there is no such lease, `granted` is 0 and `left` is -1.
+    /// The times are in seconds. If there is no such lease, `granted` is 0 and `left` is -1.
     TimeToLive {
         granted: i64,
         left: i64,
@@ -175,14 +176,14 @@ pub enum Body {
     Lock {
         key: Text,
     },
-    /// The client leads.
+    /// The client has won the election.
     Campaign {
         contender: Contender,
         key: Text,
         created: i64,
     },
     Leader(KeyValue),
-    /// Leaders, each with the revision of its header.
+    /// The observed leaders, each with the revision in its response's header.
     Observed(Vec<(i64, KeyValue)>),
     Status {
         raft: RaftStatus,
@@ -199,7 +200,7 @@ pub enum Body {
         compacted: i64,
         revision: i64,
     },
-    /// What is in a backup. Each lease has its time to live.
+    /// The content of a backup. Each lease comes with its TTL.
     Snapshot {
         revision: i64,
         content: Content,
@@ -214,9 +215,9 @@ pub enum Body {
         is_enabled: bool,
         revision: u64,
     },
-    /// The answer to a log-in.
+    /// The answer to a login.
     Token(Text),
-    /// Of users or roles.
+    /// The names of users or roles.
     Names(Vec<Text>),
     Permissions(Vec<Permission>),
     /// The answer has nothing else that can be checked.
@@ -242,9 +243,9 @@ pub struct OperationAnswer {
 
 /// The client's reason for giving up a call.
 pub const NO_ANSWER: &str = "no answer in time";
-/// How the error of a call begins that has waited for its turn as long as its client wanted.
+/// The prefix of the error of a call that has waited for a lock or an election as long as its client wanted.
 pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
-/// How the error of a call begins that was not sent, because the client could not connect.
+/// The prefix of the error of a call that was not sent, because the client could not connect.
 pub const NO_CONNECTION: &str = "no connection";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -256,13 +257,13 @@ pub enum Outcome {
     Unknown(String),
 }
 
-/// Whether a client gives this error to calls over a broken connection.
+/// Whether this is an error that a client reports for calls over a broken connection.
 pub fn is_broken_connection(error: &str) -> bool {
     ["connection error", "channel closed", "operation was canceled"].iter().any(|text| error.contains(text))
 }
 
 impl Outcome {
-    /// The reason of a failure.
+    /// Why the call failed, if it did.
     pub fn trouble(&self) -> Option<&str> {
         match self {
             Outcome::Ok(_) => None,
@@ -282,7 +283,7 @@ pub enum LeaseTold {
 pub enum Queue {
     Writes,
     Reads,
-    /// Of one stream.
+    /// The bytes of events that are waiting in one watch stream.
     WatchBytes,
 }
 
@@ -299,7 +300,7 @@ pub enum OperatorRequest {
 /// Why an operator's request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct OperatorError {
-    /// The request certainly never takes effect.
+    /// Whether it is certain that the request never takes effect.
     pub definite: bool,
     pub why: Text,
 }
@@ -319,8 +320,8 @@ pub enum Phase {
 pub enum Damage {
     /// Some bits are wrong, or cannot be read. The member stops, or still has everything that was durable.
     Rot,
-    /// The disk has lost writes, or has the content of another time or member. The member need not keep what it promised
-    /// before.
+    /// The disk has lost writes, or has the content from another time or another member. The member need not keep what
+    /// it promised before.
     Replaced,
 }
 
@@ -351,14 +352,14 @@ pub enum Event {
         node: NodeNumber,
         event: NodeEvent,
     },
-    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm. `request`
-    /// is its id in the log.
+    /// A member proposes a write that no client has sent: a step of a lock or an election, a compaction, an alarm.
+    /// `request` is its id in the log.
     OwnWrite {
         node: NodeNumber,
         request: u64,
         write: Request,
     },
-    /// The entry of this request names a user. Recorded when the first member writes it to its disk.
+    /// The entry of this request names a user. This is recorded when the first member writes it to its disk.
     OnBehalf {
         node: NodeNumber,
         request: u64,
@@ -371,13 +372,13 @@ pub enum Event {
         asked_at: Nanos,
         told: LeaseTold,
     },
-    /// A member has checked a conf change, and goes on with it. It takes these members for connected.
+    /// A member has checked a conf change, and accepts it. It believes the members in `connected` to be connected.
     Accepted {
         node: NodeNumber,
         change: OperatorRequest,
         connected: Box<[u64]>,
     },
-    /// A member adds to a queue in which so much waits already, and more than ever since its start.
+    /// A member adds to a queue that is already longer than ever since its start. `waiting` is that length.
     Queued {
         node: NodeNumber,
         queue: Queue,
@@ -388,17 +389,17 @@ pub enum Event {
         node: NodeNumber,
         member: u64,
     },
-    /// A node's process was killed, alone or with its machine's power.
+    /// A node's process was killed, possibly by a power loss.
     Killed {
         node: NodeNumber,
         power_loss: bool,
     },
-    /// A node's process ended by itself. Its own events tell the reason.
+    /// A node's process ended by itself. Its own events give the reason.
     Exited {
         node: NodeNumber,
         kind: ExitKind,
     },
-    /// A node's process has created a cluster of its own, or opened it again. It reports no events of that cluster.
+    /// A node's process has created a separate cluster, or reopened it. It reports no events of that cluster.
     OwnCluster {
         node: NodeNumber,
     },
@@ -407,25 +408,26 @@ pub enum Event {
         node: NodeNumber,
         damage: Damage,
     },
-    /// This node's data directory is not that of its last run any more. These members have met it in that run.
+    /// This node's data directory is no longer the one from its last run. The members in `known_to` met the node in
+    /// that run.
     WrongDirectory {
         node: NodeNumber,
         known_to: Box<[u64]>,
     },
-    /// From now on this machine's clock gains so many microseconds a second.
+    /// From now on this machine's clock gains `ppm` microseconds each second.
     Drift {
         node: NodeNumber,
         ppm: i64,
     },
-    /// This node reports a batch as persisted, although a power loss could still take a part of its log.
+    /// This node reports a batch as persisted, although a power loss could still destroy a part of its log.
     Unsynced {
         node: NodeNumber,
         persist: u64,
         what: Text,
     },
-    /// All that can be read from a node's store, at every revision from `compacted` on. Recorded when a process starts and
-    /// when it installs a snapshot. `content` covers the keys that existed at `compacted`, and each later version up to
-    /// `revision`.
+    /// A digest of everything that can be read from a node's store, at every revision from `compacted` on. It is
+    /// recorded when a process starts and when it installs a snapshot. `content` covers the keys that existed at
+    /// `compacted`, and each later version up to `revision`.
     Store {
         node: NodeNumber,
         revision: i64,
@@ -447,16 +449,16 @@ pub enum Event {
     Fault {
         fault: Text,
         on: bool,
-        /// It is a trial, which excuses nothing.
+        /// Whether the fault is a trial, which excuses no failure.
         is_harmless: bool,
     },
-    /// These nodes are affected by no fault, can all talk to each other, and include a quorum. Empty if there are no such
-    /// nodes. Recorded when a fault begins or ends.
+    /// These nodes are affected by no fault, can all talk to each other, and include a quorum. The list is empty if
+    /// there are no such nodes. It is recorded when a fault begins or ends.
     Healthy {
         nodes: Arc<[NodeNumber]>,
         /// The nodes that are affected by no fault, but may be divided from others by a partition.
         unaffected: Arc<[NodeNumber]>,
-        /// An operator is changing the cluster, so that there may be elections.
+        /// Whether an operator is changing the cluster, so that there may be elections.
         is_changing: bool,
     },
     /// The network has lost a segment. It is sent again and arrives at `until`, as do the segments behind it.
@@ -471,14 +473,16 @@ pub enum Event {
         until: Nanos,
     },
     Phase(Phase),
-    /// Something was tried beside the clients' calls. It is right if `got` fits one of the patterns in `expected`.
+    /// The result of a trial, an experiment beside the clients' calls. It is correct if `got` matches one of the
+    /// patterns in `expected`.
     Trial {
         subject: Text,
         expected: Box<[Text]>,
         got: Text,
     },
-    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed up to
-    /// `commit`, and ended at `last`. `term` is that of this entry; none if a snapshot has replaced it.
+    /// A copy of this node's disk was started as a new cluster, and gave this backup. Its log was known to be committed
+    /// up to `commit`, and ended at `last`. `term` is the term of that last entry, or `None` if a snapshot has replaced
+    /// it.
     Copied {
         node: NodeNumber,
         commit: u64,
@@ -486,7 +490,7 @@ pub enum Event {
         term: Option<u64>,
         backup: Body,
     },
-    /// What a program beside the members tells of itself.
+    /// A note that a program beside the members records about itself.
     Note {
         program: Text,
         text: Text,
@@ -506,7 +510,7 @@ pub struct Stamped {
 }
 
 impl Event {
-    /// The event's name. For an event of a node it is the node's own.
+    /// The event's name. For a node event, it is the name that the node gives it.
     pub fn name(&self) -> &'static str {
         match self {
             Event::Call { .. } => "call",

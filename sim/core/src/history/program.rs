@@ -1,18 +1,19 @@
-//! What the programs beside the members do: guests, and the services of `detcd-test`.
+//! The events of programs that run beside the members: guests, and the services of `detcd-test`.
 use super::Text;
 use crate::world::addresses::NodeNumber;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ProgramEvent {
     Started,
-    /// `how` continues the sentence "it ...": `is killed`.
+    /// The program has ended. `how` continues the sentence "it ...", for example with `is killed`.
     Ended {
         how: Text,
     },
     Printed {
         line: Text,
     },
-    /// It sends a request to a member. A program counts its calls from 1. A stream has one number for all its messages.
+    /// The program sends a request to a member. A program counts its calls from 1. A stream has one number for all its
+    /// messages.
     Call {
         number: u64,
         node: NodeNumber,
@@ -22,7 +23,7 @@ pub enum ProgramEvent {
         number: u64,
         answer: Text,
     },
-    /// `why` continues the sentence "the call ...".
+    /// A call has failed. `why` continues the sentence "the call ...".
     CallFailed {
         number: u64,
         why: Text,
@@ -31,12 +32,13 @@ pub enum ProgramEvent {
         peer: Text,
         why: Text,
     },
-    /// A connection has ended, and not by the program's will.
+    /// A connection has ended, although the program did not close it.
     Disconnected {
         peer: Text,
         why: Text,
     },
-    /// These are for the checks `exclusive`, `fenced` and `applied`. Of many writes with one token only the first is recorded.
+    /// `Entered`, `Left`, `Wrote` and `Applied` feed the checks `exclusive`, `fenced` and `applied`. If many writes
+    /// carry the same token, only the first is recorded.
     Entered {
         check: Text,
     },
@@ -51,7 +53,7 @@ pub enum ProgramEvent {
         check: Text,
         what: Text,
     },
-    /// It has failed the run.
+    /// The program has failed the run.
     Failed {
         why: Text,
     },

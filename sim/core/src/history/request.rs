@@ -1,4 +1,4 @@
-//! Requests to the store, as clients make them and repro files have them.
+//! Requests to the store, as clients make them and repro files store them.
 use serde::{Deserialize, Serialize};
 
 use super::{Auth, Contender, Contest, Keys, Maintenance, Text};
@@ -18,7 +18,7 @@ pub enum Request {
     Grant(Grant),
     /// Revokes the lease and deletes its keys.
     Revoke(Lease),
-    /// Lets the lease live for its whole time again.
+    /// Resets the lease to its full TTL.
     Renew(Lease),
     /// Makes reads of earlier revisions fail.
     Compact(Compact),
@@ -66,13 +66,13 @@ pub struct Lease {
 #[serde(deny_unknown_fields)]
 pub struct Put {
     pub key: Text,
-    /// `None` keeps the value that the key has. The key must exist then.
+    /// The new value. `None` keeps the key's current value, and the key must then exist.
     #[serde(default, skip_serializing_if = "is_default")]
     pub value: Option<Text>,
     /// The lease that the key is attached to; 0 for none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub lease: i64,
-    /// Whether the key keeps the lease that it has. It must exist then.
+    /// Whether the key keeps its current lease. The key must then exist.
     #[serde(default, skip_serializing_if = "is_default")]
     pub keeps_lease: bool,
     /// Whether the answer has the previous version.
@@ -84,10 +84,10 @@ pub struct Put {
 #[serde(deny_unknown_fields)]
 pub struct Range {
     pub keys: Keys,
-    /// 0 for the current revision.
+    /// The revision to read, or 0 for the current one.
     #[serde(default, skip_serializing_if = "is_default")]
     pub revision: i64,
-    /// 0 for no limit.
+    /// The most keys to return, or 0 for no limit.
     #[serde(default, skip_serializing_if = "is_default")]
     pub limit: i64,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -98,8 +98,8 @@ pub struct Range {
     pub count_only: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub sort: Sort,
-    /// Bounds on the revision of the last change and on that of the creation: least and greatest, both included. 0 for
-    /// no bound.
+    /// The inclusive lower and upper bound on the mod revision, with 0 for no bound. `created` does the same for the
+    /// create revision.
     #[serde(default, skip_serializing_if = "is_default")]
     pub modified: [i64; 2],
     #[serde(default, skip_serializing_if = "is_default")]
@@ -124,7 +124,7 @@ pub enum SortBy {
     Value,
 }
 
-/// By default a range is in ascending order of its keys.
+/// The order of a range's keys. The default is ascending.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SortOrder {
@@ -155,7 +155,7 @@ pub struct Txn {
     pub failure: Vec<Request>,
 }
 
-/// Holds if the field of each key in the range has this relation to the value in `field`.
+/// A condition that holds if the field of each key in the range has this relation to the value in `field`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
@@ -185,7 +185,7 @@ pub enum Field {
 }
 
 impl Put {
-    /// Whether it keeps something that the key has.
+    /// Whether the put keeps the key's value or lease, so that the key must exist.
     pub fn needs_key(&self) -> bool {
         self.value.is_none() || self.keeps_lease
     }
@@ -251,7 +251,8 @@ impl Txn {
 }
 
 impl Request {
-    /// Whether the request becomes one entry of the log. A log-in does not count, because a member may write several for it.
+    /// Whether the request becomes one entry of the log. A login does not count, because a member may write several for
+    /// it.
     pub fn writes(&self) -> bool {
         match self {
             Request::Put(_) | Request::Delete(_) | Request::Compact(_) => true,
@@ -266,7 +267,7 @@ impl Request {
         }
     }
 
-    /// Whether it may need more space, in either branch of a transaction.
+    /// Whether the request may need more space, in either branch of a transaction.
     pub fn adds_data(&self) -> bool {
         match self {
             Request::Put(_) | Request::Grant(_) | Request::Contest(Contest::Proclaim { .. }) => true,
@@ -275,7 +276,8 @@ impl Request {
         }
     }
 
-    /// The contender that enters a contest with this request. Its member writes for it.
+    /// The contender that enters a lock or an election with this request. The member writes the contender's key on its
+    /// behalf.
     pub fn entrant(&self) -> Option<&Contender> {
         match self {
             Request::Contest(Contest::Lock { contender, .. } | Contest::Campaign { contender, .. }) => Some(contender),
@@ -288,12 +290,12 @@ impl Request {
         self.entrant().is_some() || matches!(self, Request::Contest(Contest::Observe { .. }))
     }
 
-    /// Whether the answer tells the revision of its member's store.
+    /// Whether the answer includes the revision of its member's store.
     pub fn has_revision(&self) -> bool {
         self.has_header() && !matches!(self, Request::Maintenance(Maintenance::Members { .. }))
     }
 
-    /// Whether the answer tells its member and term.
+    /// Whether the answer includes the member's id and term.
     pub fn has_header(&self) -> bool {
         use Maintenance::{Defragment, Page, Serving, Snapshot};
         !matches!(
@@ -302,12 +304,12 @@ impl Request {
         )
     }
 
-    /// Whether only the leader knows the answer, because it has the clock of the leases.
+    /// Whether only the leader knows the answer, because it keeps the leases' timers.
     pub fn is_about_lease_time(&self) -> bool {
         matches!(self, Request::Renew(_) | Request::TimeToLive(_))
     }
 
-    /// Whether a learner answers the request. It rejects every transaction, as in etcd.
+    /// Whether a learner answers the request. A learner rejects every transaction, as in etcd.
     pub fn is_for_learners(&self) -> bool {
         match self {
             Request::Range(range) => range.serializable,
@@ -322,7 +324,7 @@ impl Request {
     pub fn is_serializable(&self) -> bool {
         match self {
             Request::Range(range) => range.serializable,
-            // One without operations is serializable, too.
+            // A transaction without operations is serializable, too.
             Request::Txn(txn) => txn.only_reads() && txn.operations().all(Request::is_serializable),
             Request::Leases => true,
             Request::Maintenance(request) => request.is_serializable(),
@@ -330,7 +332,7 @@ impl Request {
         }
     }
 
-    /// Whether it is a range, or a transaction that only has ranges.
+    /// Whether the request is a range, or a transaction that only has ranges.
     pub fn reads_keys(&self) -> bool {
         matches!(self, Request::Range(_) | Request::Txn(_)) && !self.writes()
     }

@@ -1,4 +1,4 @@
-//! A digest of all that can be read from a node's store. The checkers compare it with that of the model.
+//! A digest of everything that can be read from a node's store. The checkers compare it with the model's digest.
 use bytes::Bytes;
 use detcd_core::{
     mvcc::{Fields, KeyRange, RangeEnd, RangeOptions, Store},

@@ -1,21 +1,21 @@
-//! What watchers ask for, and what they are told.
+//! The requests of watchers, and the responses to them.
 use super::{KeyValue, Keys, NodeNumber, Token, WATCH_CLIENTS_FROM};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct WatchedEvent {
-    /// A deletion has an empty value, and 0 for `created` and `version`.
+    /// The key after the event. For a deletion the value is empty, and `created` and `version` are 0.
     pub kv: KeyValue,
     pub deleted: bool,
     pub previous: Option<KeyValue>,
 }
 
-/// A watcher outlives its watches: when one ends, the watcher creates the next where the last one stopped, at any
+/// Identifies a watcher. A watcher outlives its watches: when one ends, the watcher resumes with a new watch, at any
 /// member. Several watchers share one stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WatcherId(pub u64);
 
 impl WatcherId {
-    /// The most watchers of one stream.
+    /// The most watchers that share one stream.
     pub const PER_STREAM: u64 = 4;
 
     /// The number of the client that has the stream.
@@ -28,17 +28,17 @@ impl WatcherId {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watch {
     pub keys: Keys,
-    /// The first revision; 0 for the next one. It may lie in the future.
+    /// The revision at which the watch starts, or 0 for the next revision. It may lie in the future.
     pub start: i64,
     /// Whether events have the previous version.
     pub previous: bool,
     pub no_puts: bool,
     pub no_deletes: bool,
-    /// Whether it wants progress notifications while it has no events.
+    /// Whether the watcher wants progress notifications while it has no events.
     pub progress: bool,
-    /// The watcher reads so slowly that its events may be late.
+    /// Whether the watcher reads so slowly that its events may be late.
     pub is_slow: bool,
-    /// That of its stream.
+    /// The token of the watch's stream.
     pub token: Option<Token>,
 }
 
@@ -50,9 +50,11 @@ pub enum Watched {
     Created { revision: i64 },
     /// One response: all events of one or more revisions. `revision` is the one in the response's header.
     Events { revision: i64, events: Vec<WatchedEvent> },
-    /// The server has sent all events up to this revision. `is_answer`: it says so of the whole stream, as it does on request.
+    /// The server has sent all events up to this revision. `is_answer` is set if the response covers the whole stream,
+    /// as the answer to a progress request does.
     Progress { revision: i64, is_answer: bool },
-    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied. `compacted` is the
-    /// compact revision if the server says that the watch's next revision was compacted, and otherwise 0.
+    /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied.
+    /// `compacted` is the compact revision if the server says that the watch's next revision was compacted, and
+    /// otherwise 0.
     Ended { reason: String, wanted: bool, compacted: i64 },
 }

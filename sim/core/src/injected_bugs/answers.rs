@@ -1,4 +1,4 @@
-//! Bugs in answers, as the services would have them.
+//! Injected bugs that change answers, as a bug in a service would.
 use super::InjectedBug as Bug;
 use crate::history::{Answer, Body, Request, SortOrder};
 

@@ -22,7 +22,8 @@ use prost::Message as _;
 
 use super::{InjectedBug as Bug, replica::Broken};
 
-/// With this context a vote request asks members to ignore that they hear from a leader. Only a leader transfer may.
+/// The context that makes members consider a vote request even while they hear from a leader. Only a leader transfer
+/// may use it.
 const CAMPAIGN_TRANSFER: &[u8] = b"CampaignTransfer";
 
 impl<R: Step> Broken<R> {
@@ -62,7 +63,7 @@ impl<R: Step> Broken<R> {
         }
     }
 
-    /// A learner's acknowledgement, in the name of a voter.
+    /// If this message is a learner's acknowledgement, returns a copy in the name of a voter.
     fn as_of_voter(&self, message: &Message) -> Option<Message> {
         let membership = &self.replica.state_machine().membership;
         let voter = membership.voters().find(|voter| voter.id != message.to())?;
@@ -70,7 +71,7 @@ impl<R: Step> Broken<R> {
         is_counted.then(|| altered(message, |message| message.from = Some(voter.id.0)))
     }
 
-    /// That of all committed entries.
+    /// Forges an acknowledgement of all committed entries by this member.
     fn acknowledgement_of(&self, member: MemberId) -> Message {
         let status = self.replica.status();
         altered(&Message::keep_alive(), |message| {
@@ -97,7 +98,7 @@ impl<R: Step> Broken<R> {
             (Bug::IgnoredRenewal, Input::Lease(request)) => {
                 Some(Input::Lease(LeaseRequest { renews: false, ..request }))
             }
-            // Leases go by the time of ticks.
+            // Leases expire according to the time in ticks, so this stops their clock.
             (Bug::EternalLease, Input::Tick { .. }) => Some(Input::Tick { now: Millis(0) }),
             (Bug::AbruptStop, Input::Stop) => {
                 out.push(Output::Stopped);
@@ -227,7 +228,7 @@ pub fn with_other_value(data: &Bytes) -> Option<Bytes> {
     Some(request.encode_to_vec().into())
 }
 
-/// Replaces each addition of a learner by that of a voter.
+/// Replaces each addition of a learner with the addition of a voter.
 fn learners_to_voters(message: &mut raftpb::Message) {
     for entry in message.entries.iter_mut().filter(|entry| entry.r#type() == EntryType::EntryConfChange) {
         let Some(data) = &entry.data else { continue };
@@ -241,7 +242,7 @@ fn learners_to_voters(message: &mut raftpb::Message) {
     }
 }
 
-/// If the command changes keys, the preview of one that changes another key.
+/// If the command changes keys, returns the preview of a command that changes a different key.
 fn with_other_keys(right: Preview, before: &StateMachine) -> Preview {
     let after = right.view(Action::Inspect).filter(|after| after.store.revision() > before.store.revision());
     let Some(after) = after else { return right };

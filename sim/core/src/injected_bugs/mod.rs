@@ -3,12 +3,13 @@
 //! None of this is part of a node. `cargo sim run FILE --inject-bug NAME` shows what a checker reports, and `cargo sim
 //! power` measures how soon the swarm finds each bug.
 //!
-//! - `replica.rs` is a wrapper around a replica that breaks its contract: `inputs.rs` and `outputs.rs` change what passes.
+//! - `replica.rs` is a wrapper around a replica that breaks its contract: `inputs.rs` and `outputs.rs` change what
+//!   passes.
 //! - `answers.rs` changes answers on their way to the client, as a bug in the service would.
 //! - `tokens.rs` changes the tokens of calls on their way to the member, as if it left out a check.
-//! - Here are disks that ignore fsyncs, and links that fail without notice.
+//! - This file has the disks that ignore fsyncs, and the links that fail silently.
 //!
-//! May use `history` and `world`.
+//! This module may use `history` and `world`.
 mod answers;
 mod inputs;
 mod outputs;
@@ -29,7 +30,7 @@ use crate::{
 
 /// The term of a new cluster's first leader.
 const FIRST_TERM: u64 = 2;
-/// When a deaf member ceases to hear.
+/// The time at which the bug `DeafMember` cuts one member off from what its clients send.
 const DEAF_AFTER: Duration = Duration::from_secs(1);
 
 /// The help of the command line shows these comments.
@@ -248,7 +249,7 @@ impl fmt::Display for BugChoice {
 pub struct Detection {
     pub bug: InjectedBug,
     pub found_by: FoundBy,
-    /// Scenario files. One of them is enough, within some seeds.
+    /// The scenario files that find the bug. It is enough if one of them does so within a few seeds.
     pub scenarios: &'static [&'static str],
 }
 
@@ -349,7 +350,7 @@ const fn abort(bug: InjectedBug, reason: &'static str, scenarios: &'static [&'st
     Detection { bug, found_by: FoundBy::Abort(reason), scenarios }
 }
 
-/// For the command line: every bug, what it breaks, and the runs that find it.
+/// Lists every bug for the command line, with what it breaks and the runs that find it.
 pub fn list() -> String {
     let mut out = String::new();
     for bug in InjectedBug::value_variants() {
@@ -385,8 +386,8 @@ impl fmt::Display for InjectedBug {
 }
 
 impl InjectedBug {
-    /// Whether the bug strikes from the start. All others strike only once a member has seen a second election, as bugs
-    /// do that sit in rarely used code.
+    /// Whether the bug strikes from the start. All others strike only once a member has seen a second election, like
+    /// bugs in rarely used code.
     fn is_crude(self) -> bool {
         use InjectedBug::*;
         let crude = [
@@ -415,7 +416,7 @@ impl InjectedBug {
         self.is_crude() || term > FIRST_TERM
     }
 
-    /// The scenario of the fast world that finds the bug, if the swarm of the full world need not.
+    /// The scenario of the fast world that finds the bug, if the swarm of the full world is not required to find it.
     pub fn storm(self) -> Option<&'static str> {
         use InjectedBug::*;
         match self {
@@ -442,7 +443,7 @@ impl InjectedBug {
         }
     }
 
-    /// Injects those bugs that are in the machines.
+    /// Injects the bug if it belongs in the machines, that is, in their disks or links.
     pub fn inject(self, cluster: &Cluster, clients: &[IpAddr]) {
         let ignore_syncs = |paths: Paths, one_in| {
             cluster.nodes.iter().for_each(|node| node.machine.disk.ignore_syncs_of(paths.clone(), one_in));

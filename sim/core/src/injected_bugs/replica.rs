@@ -15,21 +15,21 @@ use detcd_node::driver::Step;
 use super::InjectedBug;
 use crate::{history::NodeNumber, world::seed::Seed};
 
-/// Shared by all runs of the process, so a run with the bug `GlobalCounter` does not repeat.
+/// A counter that all runs of the process share, so that a run with the bug `GlobalCounter` is not reproducible.
 static GLOBAL: AtomicU64 = AtomicU64::new(0);
 
 pub struct Broken<R> {
     pub replica: R,
     pub(super) bug: InjectedBug,
     pub(super) node: NodeNumber,
-    /// The state machine of some time ago.
+    /// An outdated copy of the state machine.
     old: Option<StateMachine>,
     leak: Vec<Vec<u8>>,
     /// Outputs held back until the next tick.
     pub(super) held: Vec<Output>,
     /// Inputs that the replica gets before the next one.
     pub(super) later: Vec<Input>,
-    /// Inputs that wait for the end of a long command. `None` if there is none.
+    /// Inputs that wait for the end of a long command. `None` if no long command is running.
     blocked: Option<Vec<Input>>,
     /// A watch update that the next one overtakes.
     pub(super) overtaken: Option<WatchUpdate>,
@@ -37,10 +37,10 @@ pub struct Broken<R> {
     pub(super) marked: Vec<Ticket>,
     outputs: Vec<Output>,
     pub(super) ticks: u64,
-    /// Counts the things of which the bug affects one in some.
+    /// Counts the occasions, for bugs that strike only on one in several.
     count: u64,
     next_ticket: u64,
-    /// Whether it strikes also before the second election.
+    /// Whether the bug strikes even before the second election.
     is_at_once: bool,
 }
 
@@ -69,7 +69,7 @@ impl<R: Step> Broken<R> {
         Broken { is_at_once: true, ..self }
     }
 
-    /// True for one in `n` calls.
+    /// Returns true for one in `n` calls.
     pub(super) fn is_one_in(&mut self, n: u64) -> bool {
         self.count += 1;
         self.count.is_multiple_of(n)
@@ -81,7 +81,7 @@ impl<R: Step> Broken<R> {
         Ticket(self.next_ticket)
     }
 
-    /// The bugs that abort the run.
+    /// Triggers the bugs that abort the run.
     fn abort_run(&mut self) {
         if self.node.0 != 1 || self.ticks <= 30 {
             return;
@@ -91,7 +91,8 @@ impl<R: Step> Broken<R> {
             InjectedBug::Hang => loop {
                 std::hint::spin_loop();
             },
-            // The pages are written, so that they are resident. The bound is reached within some simulated seconds.
+            // The pages are written, so that they are resident. The memory limit is reached within a few simulated
+            // seconds.
             InjectedBug::MemoryLeak => self.leak.push(vec![1; 64 << 20]),
             _ => {}
         }
@@ -99,7 +100,7 @@ impl<R: Step> Broken<R> {
 }
 
 impl<R: Step> Broken<R> {
-    /// Whether the input has to wait. The end of the command brings back all that waited.
+    /// Whether the input has to wait. When the long command ends, all waiting inputs are delivered.
     fn is_blocked(&mut self, input: &Input, out: &mut Vec<Output>) -> bool {
         let Some(blocked) = &mut self.blocked else { return false };
         if !matches!(input, Input::Applied(_)) {
@@ -184,7 +185,7 @@ fn by_address(outputs: &mut [Output]) {
         if let Output::Send(message) = output {
             places.push(place);
             let boxed = Box::new(message.clone());
-            // Leaked on purpose, because an address that is used again would give the same order.
+            // The box is leaked on purpose, because an address that is used again would give the same order.
             let address = std::ptr::from_ref(Box::leak(boxed)) as usize;
             sends.insert(address.rotate_left(40), message.clone());
         }
@@ -194,13 +195,14 @@ fn by_address(outputs: &mut [Output]) {
     }
 }
 
-/// A batch with entries and without an fsync ends before a second conf change, with the commit index for the first one. Its entries
-/// move to the next batch, and so that commit index comes after both.
+/// Undoes the split of a batch before a second conf change. The first part has entries, no fsync, and the commit index
+/// for the first conf change. Its entries move to the next batch, so that this commit index is written after both conf
+/// changes.
 fn join_split_batches(outputs: &mut Vec<Output>) {
     let is_split =
         |output: &Output| matches!(output, Output::Persist(batch) if !batch.sync && !batch.entries.is_empty());
     while let Some(at) = outputs.iter().position(is_split) {
-        // The event of a batch comes right before it.
+        // The event that announces a batch comes right before the batch.
         let Some(Output::Persist(first)) = outputs.drain(at - 1..=at).next_back() else { unreachable!("it was found") };
         if let Some(Output::Persist(next)) = outputs.get_mut(at) {
             next.entries.splice(..0, first.entries);

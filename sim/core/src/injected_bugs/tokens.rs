@@ -1,10 +1,10 @@
-//! Holes in access control. The member gets another token than the one that the history has, so it decides as if it had left
-//! out a check.
+//! Injected holes in access control. The member gets a different token than the history records, so it decides as if it
+//! had skipped a check.
 use super::InjectedBug as Bug;
 use crate::history::{ROOT, Request, Text};
 
 impl Bug {
-    /// The user whose latest token the member gets, if not the call's own token.
+    /// The user whose latest token the member gets. `None` if it gets the call's own token.
     pub fn user_of_call(self, request: &Request, own: &Text) -> Option<Text> {
         let is_unchecked = match (self, request) {
             (Bug::UncheckedNestedTxn, Request::Txn(txn)) => {
@@ -18,7 +18,7 @@ impl Bug {
         is_unchecked.then(|| ROOT.into())
     }
 
-    /// As [`Bug::user_of_call`], for a stream of watches.
+    /// Like [`Bug::user_of_call`], for a watch stream.
     pub fn user_of_watches(self) -> Option<Text> {
         (self == Bug::UncheckedWatch).then(|| ROOT.into())
     }

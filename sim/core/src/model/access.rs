@@ -2,20 +2,22 @@
 //!
 //! A member decides in three steps, each in the state that it has then:
 //! 1. [`Users::identify`] turns the caller's credentials into an identity, or into none.
-//! 2. [`Model::admits`] checks what is checked only when the request arrives.
-//! 3. [`Model::permits`] checks what is checked when the request takes effect. For a write that is at its place in the log.
+//! 2. [`Model::admits`] makes the checks that happen only when the request arrives.
+//! 3. [`Model::permits`] makes the checks that happen when the request takes effect. For a write, that is when its log
+//!    entry is applied.
 use super::{Model, Refusal, State, Users, contest, users::require};
 use crate::history::{Auth, Contest, Identity, Keys, Lease, Maintenance, Permission, ROOT, Request, Text, TimeToLive};
 
-/// What a call says about its caller. A token has the user and the revision of its log-in.
+/// What a call says about its caller. A token has the user and the auth revision of its login.
 #[derive(Debug, Clone)]
 pub enum Credentials {
     None,
     /// A token that the member does not know.
     Unknown,
-    /// It ends when its user is deleted or gets a password, and when access control is disabled.
+    /// A simple token. It becomes invalid when its user is deleted or gets a new password, and when access control is
+    /// disabled.
     Simple(Identity),
-    /// A JWT. It never ends, but each change makes its revision old.
+    /// A JWT. In the model it never expires, but each change of users or roles makes its revision outdated.
     Signed(Identity),
 }
 
@@ -48,7 +50,7 @@ impl Users {
         }
     }
 
-    /// An old revision does not matter here.
+    /// Requires the root role. An outdated auth revision does not matter here.
     fn require_root(&self, caller: Option<&Identity>) -> Result<(), Refusal> {
         let user = self.users.get(&caller.ok_or(Refusal::NoUser)?.user).ok_or(Refusal::UserNotFound)?;
         require(user.roles.contains(ROOT), Refusal::PermissionDenied)
@@ -67,7 +69,7 @@ impl Users {
         require(user.roles.contains(ROOT) || cover(&granted, keys), Refusal::PermissionDenied)
     }
 
-    /// Users may see themselves and their own roles.
+    /// Checks the permission for an Auth request. Users may see themselves and their own roles.
     fn permits(&self, request: &Auth, caller: Option<&Identity>) -> Result<(), Refusal> {
         let name = caller.map_or("", |caller| &caller.user);
         match request {
@@ -79,8 +81,8 @@ impl Users {
     }
 }
 
-/// Whether the `granted` ranges together have each possible key of `wanted`. A gap can begin only at the first key, or right
-/// after a granted range. An empty range counts as its first key.
+/// Whether the `granted` ranges together contain every possible key of `wanted`. A gap can begin only at the first key,
+/// or right after a granted range. An empty range counts as its first key.
 fn cover(granted: &[&Keys], wanted: &Keys) -> bool {
     let is_granted = |key: &str| granted.iter().any(|keys| keys.contains(key));
     let after = |keys: &&Keys| keys.end.clone().unwrap_or_else(|| format!("{}\0", keys.start).into());
@@ -88,7 +90,7 @@ fn cover(granted: &[&Keys], wanted: &Keys) -> bool {
 }
 
 impl Model {
-    /// Both steps after [`Users::identify`], in one state.
+    /// Runs both steps that follow [`Users::identify`], in one state.
     pub fn decide(&self, request: &Request, caller: Option<&Identity>, state: &State) -> Result<(), Refusal> {
         self.admits(request, caller, state)?;
         self.permits(request, caller, state)

@@ -1,4 +1,5 @@
-//! Locks and elections, as transactions on the keys of their contenders.
+//! Locks and elections, as transactions on the keys of their contenders. They follow `mutex.go` and `election.go` in
+//! `client/v3/concurrency` of etcd.
 //!
 //! `Lock` and `Campaign` take several steps: the contender [enters](enter), waits until its key is the [first], and
 //! [leaves](leave) if its client gives up. Each other request is one step.
@@ -12,7 +13,7 @@ pub fn keys(name: &str) -> Keys {
     Keys { start: format!("{name}/").into(), end: Some(format!("{name}0").into()) }
 }
 
-/// The oldest key of the contest at `revision`. Its contender holds the lock, or leads.
+/// The oldest key of the lock or election at `revision`. Its contender holds the lock, or leads.
 pub fn first(store: &Store, name: &str, revision: i64) -> Option<KeyValue> {
     store.live(&keys(name), revision).min_by_key(|kv| kv.created).cloned()
 }
@@ -23,17 +24,17 @@ pub fn enter(contender: &Contender, value: &Text) -> Request {
     Request::Txn(Txn { failure: vec![get], ..if_created(contender, 0, put(contender, value)) })
 }
 
-/// Gives the contender's key another value, if it is still the key that was created then.
+/// Gives the contender's key a new value, if it is still the key that was created at revision `created`.
 pub fn proclaim(contender: &Contender, created: i64, value: &Text) -> Request {
     Request::Txn(if_created(contender, created, put(contender, value)))
 }
 
-/// Deletes the contender's key, if it is still the key that was created then.
+/// Deletes the contender's key, if it is still the key that was created at revision `created`.
 pub fn leave(contender: &Contender, created: i64) -> Request {
     Request::Txn(if_created(contender, created, delete(contender)))
 }
 
-/// What a request of one step writes.
+/// The write that a single-step request makes.
 pub(super) fn write(request: &Contest) -> Request {
     match request {
         Contest::Unlock { contender } => delete(contender),

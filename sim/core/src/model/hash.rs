@@ -1,10 +1,11 @@
-//! HashKV: a CRC-32C over the versions as etcd's backend stores them.
+//! HashKV: a CRC-32C over the versions as etcd's backend stores them. See `unsafeHashByRev` in
+//! `server/storage/mvcc/hash.go`.
 use std::ptr;
 
 use super::{Refusal, State, Store};
 use crate::history::{Body, KeyValue, Keys};
 
-/// The hash up to `revision`; 0 is the current one.
+/// The hash of the history up to `revision`, where 0 means the current revision.
 pub fn of_history(store: &Store, revision: i64, state: &State) -> Result<Body, Refusal> {
     let revision = if revision == 0 { state.revision } else { revision };
     if revision > state.revision {
@@ -13,19 +14,21 @@ pub fn of_history(store: &Store, revision: i64, state: &State) -> Result<Body, R
     if revision > 0 && revision < state.compacted {
         return Err(Refusal::Compacted);
     }
-    // When etcd lists the versions that a compaction would keep, it misses a key that this revision deleted and created again.
+    // When etcd lists the versions that a compaction would keep, it misses a key that this revision deleted and created
+    // again.
     let was_deleted = |kv: &KeyValue| store.changes(revision).iter().any(|it| it.is_deletion() && it.key == kv.key);
     let keeps_any = store.live(&Keys::all(), revision).any(|kv| !was_deleted(kv));
     Ok(hash(store, state.compacted, revision, keeps_any))
 }
 
-/// The hash of what the compaction at `revision` found, if there was one. A compaction keeps the changes of its revision.
+/// The hash that the compaction at `revision` computed, if there was such a compaction. A compaction keeps the changes
+/// of its own revision.
 pub fn of_compaction(store: &Store, revision: i64) -> Option<Body> {
     Some(hash(store, *store.compactions.get(&revision)?, revision, true))
 }
 
-/// As in etcd, a version from before the last compaction counts only if it is still live at `revision`. If etcd's list of versions
-/// to keep is empty, so that `keeps_any` is false, all of them count.
+/// As in etcd, a version from before the last compaction counts only if it is still live at `revision`. If etcd's list
+/// of versions to keep is empty, so that `keeps_any` is false, all of them count.
 fn hash(store: &Store, compacted: i64, revision: i64, keeps_any: bool) -> Body {
     let is_kept = |kv: &&KeyValue| !keeps_any || store.get(&kv.key, revision) == Some(kv);
     let left = store.live(&Keys::all(), compacted.min(revision)).filter(is_kept);
@@ -36,7 +39,8 @@ fn hash(store: &Store, compacted: i64, revision: i64, keeps_any: bool) -> Body {
     Body::HashKv { hash, compacted, revision }
 }
 
-/// The revision, the place among its changes, a mark for deletions, and the version as a protobuf message.
+/// Encodes a version as a row of etcd's backend: the revision, the position among that revision's changes, a tombstone
+/// mark for deletions, and the version as a protobuf message.
 fn row(store: &Store, kv: &KeyValue) -> Vec<u8> {
     let place = store.changes(kv.modified).iter().position(|other| ptr::eq(other, kv));
     let place = place.expect("a version is a change of its revision") as u64;

@@ -1,4 +1,4 @@
-//! Puts, ranges, deletes and transactions.
+//! Puts, ranges, deletes and transactions, as in etcd's `server/etcdserver/txn/txn.go`.
 use std::cmp::Ordering;
 
 use super::{Refusal, State, Store};
@@ -6,7 +6,7 @@ use crate::history::{
     Body, Compare, Field, KeyValue, OperationAnswer, Put, Range, Relation, Request, SortBy, SortOrder, Txn,
 };
 
-/// `state` is the present one.
+/// Checks and executes a write. `state` must be the current state.
 pub fn write(store: &mut Store, request: &Request, state: &State) -> Result<Body, Refusal> {
     check(store, request, state)?;
     Ok(execute(store, request))
@@ -17,19 +17,19 @@ pub fn read(store: &Store, request: &Request, state: &State) -> Result<Body, Ref
     Ok(look_up(store, request, state.revision))
 }
 
-/// As in etcd, every operation is checked against the store as it was before the request.
+/// As in etcd's `checkTxn`, every operation is checked against the store as it was before the request.
 fn check(store: &Store, request: &Request, state: &State) -> Result<(), Refusal> {
     let is_txn = matches!(request, Request::Txn(_));
     let lacks_lease = |put: &Put| put.lease != 0 && !state.leases.contains_key(&put.lease);
     let lacks_key = |put: &Put| put.needs_key() && store.get(&put.key, state.revision).is_none();
-    // Outside of a transaction a negative revision is the current one.
+    // Outside of a transaction a negative revision means the current one.
     let is_past = |revision: i64| revision > 0 || revision < 0 && is_txn;
     let operations = operations(store, request, state.revision);
     for operation in &operations {
         return Err(match operation {
             Request::Range(range) if range.revision > state.revision => Refusal::FutureRevision,
             Request::Range(range) if is_past(range.revision) && range.revision < state.compacted => Refusal::Compacted,
-            // A put by itself is checked in the other order.
+            // A put outside of a transaction has its lease checked before its key.
             Request::Put(put) if !is_txn && lacks_lease(put) => Refusal::LeaseNotFound,
             Request::Put(put) if lacks_key(put) => Refusal::KeyNotFound,
             Request::Put(put) if lacks_lease(put) => Refusal::LeaseNotFound,
@@ -80,7 +80,7 @@ fn execute(store: &mut Store, request: &Request) -> Body {
             Body::Delete { deleted: deleted.len() as i64, previous: if delete.previous { deleted } else { Vec::new() } }
         }
         Request::Txn(txn) => {
-            // Also the compares of nested transactions see the store as it was before.
+            // The compares of nested transactions also see the store as it was before the request.
             let (succeeded, operations) = branch(store, txn, store.revision());
             let responses = operations.iter().map(|operation| {
                 let body = execute(store, operation);
@@ -115,7 +115,7 @@ fn range(store: &Store, range: &Range, now: i64) -> Body {
     let is_within = |[least, most]: [i64; 2], revision| revision >= least && (most == 0 || revision <= most);
     kvs.retain(|kv| is_within(range.modified, kv.modified) && is_within(range.created, kv.created));
     let limit = if range.limit > 0 { range.limit as usize } else { usize::MAX };
-    // If a request names a field but no order, etcd sorts only what it has read: one key more than the limit.
+    // If a request names a sort field but no order, etcd sorts only what it has read: one key more than the limit.
     if range.sort.order == SortOrder::Unspecified && !range.has_bounds() {
         kvs.truncate(limit.saturating_add(1));
     }
@@ -131,7 +131,7 @@ fn range(store: &Store, range: &Range, now: i64) -> Body {
     Body::Range { kvs, count, more }
 }
 
-/// The answer of an operation in a transaction. As in etcd, an inner transaction does not tell its revision.
+/// The answer of an operation in a transaction. As in etcd, an inner transaction does not report its revision.
 fn operation_answer(revision: i64, body: Body) -> OperationAnswer {
     OperationAnswer { revision: if matches!(body, Body::Txn { .. }) { 0 } else { revision }, body }
 }

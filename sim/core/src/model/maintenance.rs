@@ -1,4 +1,4 @@
-//! What a member tells operators and their monitoring.
+//! The answers that a member gives to operators and their monitoring.
 use std::sync::Arc;
 
 use super::{Refusal, State, Store, hash};
@@ -7,12 +7,12 @@ use crate::history::{Alarm, AlarmKind, Body, Maintenance, Page, REVISION_METRIC,
 const OK: u16 = 200;
 const UNAVAILABLE: u16 = 503;
 
-/// What a member knows beside the [`State`].
+/// What a member knows in addition to the [`State`].
 #[derive(Debug, Clone, Default)]
 pub struct Member {
     pub id: u64,
     pub raft: RaftStatus,
-    /// Both in ascending order.
+    /// The ids of the voters. This list and `learners` are in ascending order.
     pub voters: Arc<[u64]>,
     pub learners: Arc<[u64]>,
 }
@@ -56,7 +56,7 @@ fn status(state: &State, member: &Member) -> Body {
     Body::Status { raft: member.raft, is_learner: member.is_learner(), errors }
 }
 
-/// The page of a member that reaches a quorum, if the page needs one.
+/// The content of an HTTP page. If the page needs a quorum, the member is assumed to reach one.
 fn page(page: Page, state: &State, member: &Member) -> Body {
     const READS: &str = "[+]linearizable_read ok\n[+]serializable_read ok";
     match page {

@@ -1,9 +1,9 @@
 //! The model of the API: what one correct etcd answers to requests that come one after another.
 //!
-//! It is the specification against which the checkers hold a cluster, so it uses no code of the node, and is simple
+//! It is the specification against which the checkers compare a cluster, so it uses no code of the node, and is simple
 //! rather than fast. `tests/etcd/random` compares it with a real etcd.
 //!
-//! [`Model::apply`] executes a write. [`Model::read`] answers any other request, in the present [`State`] or in an
+//! [`Model::apply`] executes a write. [`Model::read`] answers any other request, in the current [`State`] or in an
 //! earlier one, because members lag behind each other. The model has no clock: a lease ends when it is revoked.
 //!
 //! | file | what it specifies |
@@ -43,7 +43,7 @@ use crate::history::{
     Alarm, AlarmKind, Auth, Body, Contest, Grant, Identity, Keys, Lease, Maintenance, Request, Text, TimeToLive,
 };
 
-/// The longest time to live of a lease, in seconds.
+/// The longest TTL of a lease, in seconds.
 pub const TTL_MAX: i64 = 9_000_000_000;
 /// The compacted revision of a store that was never compacted.
 const NEVER_COMPACTED: i64 = -1;
@@ -52,7 +52,7 @@ const NEVER_COMPACTED: i64 = -1;
 pub struct Model {
     pub store: Store,
     state: State,
-    /// The shortest time to live of a lease, in seconds.
+    /// The shortest TTL of a lease, in seconds.
     ttl_min: i64,
 }
 
@@ -60,16 +60,16 @@ pub struct Model {
 #[derive(Debug, Clone)]
 pub struct State {
     pub revision: i64,
-    /// Earlier revisions cannot be read.
+    /// The compacted revision. Earlier revisions cannot be read.
     pub compacted: i64,
-    /// The time to live of each lease, in seconds.
+    /// The TTL of each lease, in seconds.
     pub leases: OrdMap<i64, i64>,
     pub alarms: OrdSet<Alarm>,
     pub users: Arc<Users>,
 }
 
 impl State {
-    /// With the keys of this revision, all their history, and nothing else.
+    /// A state with the keys of this revision and all their history, and nothing else.
     pub fn at(revision: i64) -> State {
         State {
             revision,
@@ -86,14 +86,15 @@ impl State {
 }
 
 impl Default for Model {
-    /// With etcd's default timeouts.
+    /// Creates a model with etcd's default timeouts.
     fn default() -> Model {
         Model::new(100, 1_000)
     }
 }
 
 impl Model {
-    /// A lease lives for at least one and a half election timeouts, which etcd counts in whole heartbeats.
+    /// Creates an empty model. A lease lives for at least one and a half election timeouts, which etcd counts in whole
+    /// heartbeats (`minTTL` in `server/etcdserver/server.go`).
     pub fn new(heartbeat_ms: u64, election_ms: u64) -> Model {
         let heartbeats = election_ms / heartbeat_ms * 3 / 2;
         let store = Store::default();
@@ -104,7 +105,7 @@ impl Model {
         &self.state
     }
 
-    /// As [`Model::apply`], if the caller may make the request.
+    /// Like [`Model::apply`], but first checks that the caller may make the request.
     pub fn apply_as(&mut self, request: &Request, caller: Option<&Identity>) -> Result<Body, Refusal> {
         if self.state.users.is_enabled {
             validity::check(request)?;
@@ -114,7 +115,7 @@ impl Model {
         self.apply(request)
     }
 
-    /// Executes a request that [writes](Request::writes). All its changes of keys are one new revision.
+    /// Executes a request that [writes](Request::writes). All of its changes to keys form one new revision.
     pub fn apply(&mut self, request: &Request) -> Result<Body, Refusal> {
         validity::check(request)?;
         self.check_alarms(request)?;
@@ -154,7 +155,7 @@ impl Model {
         }
     }
 
-    /// As [`Model::read`], for a request that [reads keys](Request::reads_keys). All members answer the same.
+    /// Like [`Model::read`], for a request that [reads keys](Request::reads_keys). All members answer the same.
     pub fn read_keys(&self, request: &Request, state: &State) -> Result<Body, Refusal> {
         validity::check(request)?;
         kv::read(&self.store, request, state)
@@ -163,7 +164,7 @@ impl Model {
     /// Whether a member may give `got` instead of `right`, which [`Model::read`] has returned for `state`.
     pub fn allows(&self, request: &Request, state: &State, right: &Result<Body, Refusal>, got: &Body) -> bool {
         match (request, right, got) {
-            // How much time is left depends on a clock.
+            // The remaining TTL depends on a clock, so it is not compared.
             (_, Ok(Body::TimeToLive { granted: 1.., left, .. }), Body::TimeToLive { granted, keys, left: 0.. }) => {
                 *right == Ok(Body::TimeToLive { granted: *granted, left: *left, keys: keys.clone() })
             }
@@ -175,13 +176,14 @@ impl Model {
             {
                 hash::of_compaction(&self.store, *revision).as_ref() == Some(got)
             }
-            // Of several alarms, etcd names any.
+            // If there are several alarms, etcd may name any of them.
             (Request::Maintenance(Maintenance::Page(page)), ..) => maintenance::alarm_pages(*page, state).contains(got),
             _ => false,
         }
     }
 
-    /// Without space nothing may add data. With corrupt data only alarms, users and roles may change.
+    /// Refuses what an alarm forbids. During NOSPACE nothing may add data. During CORRUPT only alarms, users and roles
+    /// may change.
     fn check_alarms(&self, request: &Request) -> Result<(), Refusal> {
         if self.state.has_alarm(AlarmKind::Corrupt) && !matches!(request, Request::Maintenance(_) | Request::Auth(_)) {
             Err(Refusal::Corrupt)

@@ -7,10 +7,10 @@ use crate::history::Request;
 pub enum Refusal {
     EmptyKey,
     DuplicateKey,
-    /// A put is to keep the key's lease, and names one.
+    /// A put asks to keep the key's lease, but also names a lease.
     LeaseProvided,
     TooManyOperations,
-    /// A put is to keep the value or the lease of a key that does not exist.
+    /// A put asks to keep the value or the lease of a key that does not exist.
     KeyNotFound,
     FutureRevision,
     Compacted,
@@ -36,17 +36,17 @@ pub enum Refusal {
     EmptyRole,
     RoleNotGranted,
     PermissionNotGranted,
-    /// A permission has no keys, or the request would leave no root.
+    /// A permission has no keys, or the request would leave the cluster without root.
     InvalidManagement,
     NoRootUser,
     NoRootRole,
     NotEnabled,
     LogInFailed,
-    /// A log-in names a user that has no password.
+    /// A login names a user that has no password.
     NoPassword,
 }
 
-/// Each with its gRPC code and its message.
+/// Each refusal with its gRPC code and its message.
 const ERRORS: [(Refusal, &str, &str); 32] = [
     (Refusal::EmptyKey, "InvalidArgument", "etcdserver: key is not provided"),
     (Refusal::DuplicateKey, "InvalidArgument", "etcdserver: duplicate key given in txn request"),
@@ -82,7 +82,7 @@ const ERRORS: [(Refusal, &str, &str); 32] = [
     (Refusal::NoPassword, "Unknown", "auth: authentication failed, password was given for no password user"),
 ];
 
-/// Whether this is how a store refuses a request, and no sign of trouble.
+/// Whether this error is a regular refusal by the store, rather than a sign of trouble.
 pub fn is_refusal(error: &str) -> bool {
     Refusal::of(error).is_some()
 }
@@ -93,17 +93,17 @@ impl Refusal {
         ERRORS.iter().find(|(.., message)| error.contains(message)).map(|(refusal, ..)| *refusal)
     }
 
-    /// Whether access control may give this error for the caller, and not only the store for the request.
+    /// Whether access control may give this error because of who the caller is.
     pub fn is_denial(self) -> bool {
         self.needs_log_in() || matches!(self, Refusal::PermissionDenied | Refusal::UserNotFound)
     }
 
-    /// Whether etcd's clients log in after this error, and repeat the call.
+    /// Whether etcd's clients log in after this error, and retry the call.
     pub fn needs_log_in(self) -> bool {
         matches!(self, Refusal::NoUser | Refusal::InvalidToken | Refusal::OldRevision)
     }
 
-    /// The whole error, as a history has it. The services for locks and elections lose the code.
+    /// The full error text, as it appears in a history. The Lock and Election services lose the gRPC code.
     pub fn error(self, request: &Request) -> String {
         let (_, code, message) = self.row();
         format!("{}: {message}", if matches!(request, Request::Contest(_)) { "Unknown" } else { code })
@@ -114,7 +114,7 @@ impl Refusal {
     }
 }
 
-/// `the error "key not found"`.
+/// Formats a refusal, such as `the error "key not found"`.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the error {:?}", self.row().2.trim_start_matches("etcdserver: ").trim_start_matches("mvcc: "))

@@ -12,13 +12,14 @@ const FIRST_REVISION: i64 = 1;
 /// The keys at every revision. Versions of the next revision exist only while a request is executed.
 #[derive(Debug, Default)]
 pub struct Store {
-    /// All versions of all keys, in the order in which they were written. Of a deletion only the key and `modified` are set.
+    /// All versions of all keys, in the order in which they were written. For a deletion, only the key and `modified`
+    /// are set.
     versions: Vec<KeyValue>,
-    /// The revision and the place of each version of each key.
+    /// For each key, the revision of each of its versions and the version's position in `versions`.
     keys: BTreeMap<Text, Vec<(i64, usize)>>,
-    /// For each revision from the second on: where its versions end, and the digest of all versions so far.
+    /// For each revision from the second on, where its versions end and the digest of all versions up to there.
     ends: Vec<(usize, Content)>,
-    /// The revision of each compaction, and that of the one before it.
+    /// Maps the revision of each compaction to the revision of the previous one.
     pub(super) compactions: BTreeMap<i64, i64>,
 }
 
@@ -27,7 +28,7 @@ impl Store {
         FIRST_REVISION + self.ends.len() as i64
     }
 
-    /// The revision that the request at hand sees: its own changes are at the next one.
+    /// The revision that the current request sees. That is the next revision once the request has changed something.
     pub(super) fn visible_revision(&self) -> i64 {
         self.versions.last().map_or(FIRST_REVISION, |kv| kv.modified)
     }
@@ -71,7 +72,7 @@ impl Store {
         self.push(KeyValue { key: key.clone(), value, created, modified, version, lease });
     }
 
-    /// Returns what it deletes.
+    /// Deletes the keys, and returns the deleted versions.
     pub(super) fn delete(&mut self, keys: &Keys) -> Vec<KeyValue> {
         let modified = self.revision() + 1;
         let deleted: Vec<_> = self.live(keys, modified).cloned().collect();
@@ -81,7 +82,7 @@ impl Store {
         deleted
     }
 
-    /// Makes a revision of what the request at hand has changed, if anything. Returns the store's revision.
+    /// Turns the current request's changes, if there are any, into a new revision. Returns the store's revision.
     pub(super) fn end_request(&mut self) -> i64 {
         let (begun, mut content) = self.end_of(self.revision());
         if begun < self.versions.len() {
@@ -104,7 +105,7 @@ impl Store {
     /// The newest of these versions up to `revision`, unless it is a deletion.
     fn at(&self, places: &[(i64, usize)], revision: i64) -> Option<&KeyValue> {
         let is_visible = |(modified, _): &(i64, usize)| *modified <= revision;
-        // Most reads are of the present.
+        // Most reads ask for the current revision.
         let count = if is_visible(places.last()?) { places.len() } else { places.partition_point(is_visible) };
         Some(&self.versions[places[..count].last()?.1]).filter(|kv| !kv.is_deletion())
     }

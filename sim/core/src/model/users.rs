@@ -7,7 +7,8 @@ use crate::history::{Auth, Body, Keys, NO_END, Permission, ROOT, Text};
 #[derive(Debug, Clone)]
 pub struct Users {
     pub is_enabled: bool,
-    /// Counts the changes, from 1. To enable access control is no change, but to disable it is one.
+    /// The auth revision, which counts the changes from 1. Enabling access control does not count as a change, but
+    /// disabling it does.
     pub revision: u64,
     /// The revision at which access control was last enabled.
     pub(super) enabled_at: u64,
@@ -18,11 +19,11 @@ pub struct Users {
 
 #[derive(Debug, Clone)]
 pub struct User {
-    /// Empty if the user has none.
+    /// The user's password. Empty if the user has none.
     pub password: Text,
     /// The revision at which the password was last set.
     pub(super) password_at: u64,
-    /// The role root need not exist.
+    /// The user's roles. They may include root even if that role does not exist.
     pub roles: BTreeSet<Text>,
 }
 
@@ -56,7 +57,7 @@ impl Users {
         Ok(Body::Done)
     }
 
-    /// A log-in returns an empty token, which stands for any.
+    /// Answers a request that changes nothing. A login returns an empty token, which stands for any token.
     pub fn read(&self, request: &Auth) -> Result<Body, Refusal> {
         Ok(match request {
             Auth::Status => Body::AuthStatus { is_enabled: self.is_enabled, revision: self.revision },
@@ -130,8 +131,9 @@ impl Users {
         Ok(())
     }
 
-    /// A permission replaces one for the same keys. etcd compares it only with the first one that begins at its key, so a
-    /// role may have the same keys several times.
+    /// Grants a permission, which replaces one for the same keys. etcd (`RoleGrantPermission` in
+    /// `server/auth/store.go`) compares it only with the first permission that begins at the same key, so a role may
+    /// have the same keys several times.
     fn grant(&mut self, role: &Text, permission: &Permission) -> Result<(), Refusal> {
         let keys = &permission.keys;
         require(!keys.start.is_empty() && keys.contains(&keys.start), Refusal::InvalidManagement)?;

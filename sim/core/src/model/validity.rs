@@ -1,4 +1,4 @@
-//! Which requests every store rejects, whatever it holds.
+//! The requests that every store rejects, whatever it holds. etcd checks these in `server/etcdserver/api/v3rpc/key.go`.
 use super::Refusal;
 use crate::history::{Keys, NO_END, Request, Text, Txn};
 
@@ -13,7 +13,8 @@ pub fn check(request: &Request) -> Result<(), Refusal> {
     }
 }
 
-/// A nested transaction may have as many operations as the longest list of its parent leaves of `operations_max`.
+/// Checks the fields of a request. The limit for a nested transaction is `operations_max` minus the length of its
+/// parent's longest list, as in etcd's `checkTxnRequest`.
 fn check_fields(request: &Request, operations_max: usize) -> Result<(), Refusal> {
     match request {
         Request::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
@@ -39,14 +40,15 @@ struct Written<'a> {
 }
 
 impl Written<'_> {
-    /// etcd's check overlooks deletes of all keys from one on.
+    /// Whether the branch writes this key. Like etcd's `checkIntervals`, this overlooks deletes of a range without an
+    /// end.
     fn has(&self, key: &Text) -> bool {
         let deletes = |keys: &&Keys| keys.end.as_deref() != Some(NO_END) && keys.contains(key);
         self.puts.contains(&key) || self.deletes.iter().any(deletes)
     }
 }
 
-/// The writes of both branches, of which only one is executed.
+/// Checks each branch, and returns the writes of both. Only one of them is executed.
 fn check_writes(txn: &Txn) -> Result<Written<'_>, Refusal> {
     let (mut all, failure) = (check_branch(&txn.success)?, check_branch(&txn.failure)?);
     all.puts.extend(failure.puts);
@@ -54,8 +56,8 @@ fn check_writes(txn: &Txn) -> Result<Written<'_>, Refusal> {
     Ok(all)
 }
 
-/// A branch puts each key at most once, and does not both put and delete it. As in etcd, a nested transaction may delete
-/// what one before it has put.
+/// Checks that a branch puts each key at most once, and does not both put and delete it. As in etcd, a nested
+/// transaction may delete what an earlier one has put.
 fn check_branch(operations: &[Request]) -> Result<Written<'_>, Refusal> {
     let deletes = operations.iter().filter_map(|operation| match operation {
         Request::Delete(delete) => Some(&delete.keys),

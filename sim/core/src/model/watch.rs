@@ -8,21 +8,21 @@ impl Model {
         self.watched(watch, revision).find(|(_, may_lack)| !may_lack).map(|(kv, _)| kv)
     }
 
-    /// Checks all that the watch has delivered of one revision. The error has the right events.
+    /// Checks everything that the watch has delivered of one revision. The error holds the correct events.
     pub fn check_events(&self, watch: &Watch, revision: i64, got: &[WatchedEvent]) -> Result<(), Vec<WatchedEvent>> {
         let was_delivered = |kv: &KeyValue| got.iter().any(|event| event.kv == *kv);
         let changes = self.watched(watch, revision).filter(|(kv, may_lack)| !may_lack || was_delivered(kv));
         let right: Vec<_> = changes.map(|(kv, _)| self.event(watch, kv)).collect();
         let is_right = |(right, got): (&WatchedEvent, &WatchedEvent)| {
-            // The versions before a compaction are lost, perhaps also for an event that is still to be sent.
+            // A compaction removes earlier versions, so an event that is sent after it may lack its previous version.
             let lacks_previous = got.previous.is_none() && revision <= self.state.compacted;
             right.kv == got.kv && right.deleted == got.deleted && (lacks_previous || right.previous == got.previous)
         };
         if right.len() == got.len() && right.iter().zip(got).all(is_right) { Ok(()) } else { Err(right) }
     }
 
-    /// The changes of `revision` that the watch asks for, and whether it may lack each. A compaction also removes what its
-    /// own revision has overwritten, although a watch may still begin there.
+    /// The changes of `revision` that the watch asks for, each with whether the watch may miss it. A compaction also
+    /// removes what its own revision has overwritten, although a watch may still begin there.
     fn watched<'a>(&'a self, watch: &Watch, revision: i64) -> impl Iterator<Item = (&'a KeyValue, bool)> {
         let changes = self.store.changes(revision);
         let is_filtered = |kv: &KeyValue| if kv.is_deletion() { watch.no_deletes } else { watch.no_puts };
@@ -33,8 +33,8 @@ impl Model {
         })
     }
 
-    /// The previous version is that of an earlier revision, also if this one has changed the key before. A change that
-    /// creates the key anew has none.
+    /// Builds the event for a change. Its previous version comes from an earlier revision, even if this revision has
+    /// changed the key before. A change that creates the key anew has no previous version.
     fn event(&self, watch: &Watch, kv: &KeyValue) -> WatchedEvent {
         let has_previous = watch.previous && kv.created < kv.modified;
         let previous = self.store.get(&kv.key, kv.modified - 1).filter(|_| has_previous);

@@ -1,4 +1,4 @@
-//! How much of the node a run has reached: its events, its rare branches, and elections.
+//! Measures how much of the node's code a run has covered: its events, its rare branches, and elections.
 use std::collections::BTreeSet;
 
 use detcd_core::{
@@ -12,14 +12,14 @@ use crate::history::{Event, Stamped};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
-    /// Leaders that were elected.
+    /// The number of leaders that were elected.
     pub elections: u64,
     /// The names of the node events that happened, and of the rare branches that were reached.
     pub reached: BTreeSet<String>,
 }
 
 impl Coverage {
-    /// Of the process's only run.
+    /// Computes the coverage of a run, which must be the only run of this process.
     pub fn of(history: &[Stamped]) -> Coverage {
         let events = || {
             history.iter().filter_map(|stamped| match &stamped.event {
@@ -28,7 +28,7 @@ impl Coverage {
             })
         };
         let is_elected = |event: &&NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. });
-        // `collect` would sort the names of all events first.
+        // This uses `extend`, because `collect` would first sort the names of all events.
         let mut names = BTreeSet::new();
         names.extend(events().map(NodeEvent::name));
         let rare = Rare::ALL.iter().filter(|branch| rare::count(**branch) > 0).map(|branch| format!("{branch:?}"));
@@ -43,7 +43,7 @@ impl Coverage {
         self.reached.extend(other.reached.iter().cloned());
     }
 
-    /// What was never reached.
+    /// The node events and rare branches that were never reached.
     pub fn missed(&self) -> Vec<String> {
         let rare = Rare::ALL.iter().map(|branch| format!("{branch:?}"));
         let all = NODE_EVENTS.iter().map(|name| (*name).to_owned()).chain(rare);

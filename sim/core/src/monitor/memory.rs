@@ -9,18 +9,19 @@ use std::{
 pub const MEMORY_BYTES_MAX: usize = 3 << 30;
 
 static USED: AtomicUsize = AtomicUsize::new(0);
-/// The most that was used since [`peak_during`] began.
+/// The most bytes that were in use since [`peak_during`] began.
 static PEAK: AtomicUsize = AtomicUsize::new(0);
 
 /// An allocator, with a count of the allocated bytes.
 pub struct Counted<A>(pub A);
 
-/// Allocated bytes.
+/// The number of bytes that are currently allocated.
 pub fn used() -> usize {
     USED.load(Relaxed)
 }
 
-/// Also returns by how many bytes the allocated memory has grown meanwhile, at the most. No other thread should allocate much.
+/// Runs `work`, and also returns the peak growth of allocated memory during it, in bytes. No other thread should
+/// allocate much in that time.
 pub fn peak_during<T>(work: impl FnOnce() -> T) -> (T, usize) {
     let before = used();
     PEAK.store(before, Relaxed);

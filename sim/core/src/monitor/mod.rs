@@ -1,6 +1,7 @@
-//! Observes a run while it goes on. It keeps the history and the hash, feeds the checkers, and tells faults where and when to strike.
+//! Observes a run while it goes on. It keeps the history and the hash, feeds the checkers, and tells faults where and
+//! when to strike.
 //!
-//! May use `checkers`, `describe`, `history` and `world`.
+//! This module may use `checkers`, `describe`, `history` and `world`.
 pub mod coverage;
 pub mod memory;
 mod queues;

@@ -1,4 +1,4 @@
-//! Counts what waits in a replica, from its inputs and outputs alone.
+//! Measures the queues of a replica, using only its inputs and outputs.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::{
@@ -15,9 +15,9 @@ pub struct Queues {
     reads: BTreeSet<Ticket>,
     /// The bytes of events that each watch stream has not reported as delivered.
     streams: BTreeMap<StreamId, usize>,
-    /// The request of the present step.
+    /// The request that arrived in the current step.
     new: Option<(Queue, Ticket)>,
-    /// The most that has waited in each queue when something was added.
+    /// The greatest length that each queue had when something was added to it.
     most: BTreeMap<Queue, usize>,
 }
 
@@ -34,7 +34,7 @@ impl Queues {
         }
     }
 
-    /// Returns each queue that has taken something while more waited in it than ever before, with that amount.
+    /// Returns each queue that has accepted an item while it was longer than ever before, with that length.
     pub fn outputs(&mut self, outputs: &[Output]) -> Vec<(Queue, usize)> {
         let mut taken = Vec::new();
         for output in outputs {

@@ -1,4 +1,5 @@
-//! A flight recorder in a simulated member. Now and then its recording is replayed, which must end in the member's state.
+//! A flight recorder in a simulated member. Now and then its recording is replayed, which must end in the member's
+//! state.
 use std::{borrow::Borrow, sync::Arc, time::Duration};
 
 use detcd_core::{
@@ -17,10 +18,10 @@ use crate::{
     world::{clock::SimClock, executor::SimTime, host::EPOCH},
 };
 
-/// Steps between two replays.
+/// The number of steps between two replays.
 const STEPS: u64 = 499;
 const TIME: Duration = Duration::from_secs(2);
-/// The recordings of this node have no values. They are only opened.
+/// The node whose recordings have their values masked. These recordings are only opened, not replayed.
 const MASKED: NodeNumber = NodeNumber(3);
 
 pub struct ProvenRecorder {
@@ -37,13 +38,14 @@ impl ProvenRecorder {
         ProvenRecorder { recorded: recorder.wrap(replica), recorder, steps: 0 }
     }
 
-    /// `outputs` are those of the last step.
+    /// Replays the recording, and checks that it ends in the member's state. `outputs` are the outputs of the last
+    /// step.
     fn prove(&self, outputs: &[Output]) -> Result<(), RecordingError> {
         let mut recording = Vec::new();
         let excerpt = self.recorder.excerpt(|_| Cause::Request).expect("the member has started");
         excerpt.write(&mut |bytes| recording.extend_from_slice(bytes));
         let mut player = Player::new(&recording)?;
-        // A replay could differ, because without values a compare may have another result.
+        // A masked recording is not replayed, because without values a compare may have a different result.
         if player.header.is_masked {
             return Ok(());
         }
@@ -54,7 +56,7 @@ impl ProvenRecorder {
     }
 }
 
-/// Returns the outputs of the last input.
+/// Replays all inputs, and returns the outputs of the last one.
 fn play(player: &mut Player<'_>) -> Result<Vec<Output>, RecordingError> {
     let mut outputs = Vec::new();
     while let Some(played) = player.next_input()? {
@@ -64,8 +66,8 @@ fn play(player: &mut Player<'_>) -> Result<Vec<Output>, RecordingError> {
     Ok(outputs)
 }
 
-/// A recording that ends at any byte is refused or replayed so far, even if its checksum is right. The fuzzer's states are less varied than
-/// those of a run.
+/// Checks that a recording that is cut off at any byte is either refused or replayed up to that point, even if its
+/// checksum is valid. This adds to the fuzzer, whose states are less varied than those of a run.
 fn play_beginning(recording: &[u8]) -> Result<(), RecordingError> {
     let random = u32::from_le_bytes(*recording.last_chunk().expect("it ends with its checksum"));
     let beginning = &recording[..random as usize % recording.len()];

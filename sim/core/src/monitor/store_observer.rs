@@ -1,8 +1,9 @@
 //! Records the whole content of a node's store when it did not result from applied entries: after a start, and after
 //! the installation of a snapshot. The checkers compare it with what the applied entries should have led to.
 //!
-//! Also records what a member writes by itself, because the model must execute that, too, and in whose name each entry is. And the
-//! decisions of which the node has no event of its own: about leases and conf changes.
+//! It also records the writes that a member makes by itself, because the model must execute them too, and the user that
+//! each entry names. Finally it records decisions about leases and conf changes, for which the node has no events of
+//! its own.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -38,7 +39,8 @@ pub struct Witness {
     named: Option<Arc<Mutex<BTreeSet<u64>>>>,
 }
 
-/// The witness of each node. Only if all `calls_are_traced`, a write without a trace id is the member's own.
+/// Returns a function that creates the witness of each node. A write without a trace id counts as the member's own only
+/// if `calls_are_traced`.
 pub fn witnesses(
     recorder: &Recorder,
     calls_are_traced: bool,
@@ -49,14 +51,14 @@ pub fn witnesses(
 }
 
 impl Witness {
-    /// The node has proposed this command without a trace id.
+    /// Records a command that the node has proposed without a trace id.
     pub fn untraced(&self, request: u64, command: &Command) {
         if let Some(write) = from_command::read(command).filter(|_| self.calls_are_traced) {
             self.recorder.record(Event::OwnWrite { node: self.node, request, write });
         }
     }
 
-    /// The node writes these entries to its log.
+    /// Records the users named in the entries that the node writes to its log.
     pub fn entries(&self, entries: &[Entry]) {
         let Some(named) = &self.named else { return };
         let requests = entries.iter().filter_map(|entry| InternalRaftRequest::decode(entry.data.clone()).ok());
@@ -68,7 +70,8 @@ impl Witness {
         }
     }
 
-    /// The step that has answered may also have applied the lease's revocation, so its own events come first.
+    /// Records the answer to a lease request. The step that answered may also have applied the lease's revocation, so
+    /// that step's own events come first.
     fn lease(&self, request: LeaseRequest, asked_at: Nanos, answer: &Answer) {
         let told = match answer.result {
             Ok(_) if request.renews => LeaseTold::Renewed,
@@ -79,7 +82,7 @@ impl Witness {
         self.recorder.record_last(Event::LeaseTold { node: self.node, lease: request.id.0, asked_at, told });
     }
 
-    /// The event for this input, if it is a conf change that has a condition.
+    /// The event for this input, if it is a conf change that has a precondition.
     fn acceptance(&self, input: &Input) -> Option<Event> {
         let Input::ConfChange { change, peers, .. } = input else { return None };
         let change = match change {
@@ -106,7 +109,7 @@ impl Witness {
 struct StoreObserver {
     replica: Box<dyn Step>,
     witness: Witness,
-    /// Requests about leases without an answer, and when they came.
+    /// The unanswered lease requests, each with its arrival time.
     leases: BTreeMap<Ticket, (LeaseRequest, Nanos)>,
     queues: Queues,
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::history::NodeNumber;
 
-/// The nodes that a scenario's cluster may have.
+/// The most nodes that a scenario's cluster may have.
 pub const NODES_MAX: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,11 +22,11 @@ pub enum Target {
     Node(NodeNumber),
     /// Every node at once.
     All,
-    /// One node after another. The schedule puts the node in its place.
+    /// One node after another. The schedule replaces this target with each node in turn.
     Rolling,
 }
 
-/// By their names in scenario files and reports.
+/// The targets, with their names in scenario files and reports.
 pub const TARGETS: [(&str, Target); 14] = [
     ("leader", Target::Leader),
     ("follower", Target::Follower),
@@ -47,11 +47,11 @@ pub const TARGETS: [(&str, Target); 14] = [
 /// The nodes among which a target is chosen.
 #[derive(Debug, Clone, Default)]
 pub struct Candidates {
-    /// Members that run.
+    /// The nodes whose members are running.
     pub running: Vec<NodeNumber>,
     pub leader: Option<NodeNumber>,
     pub learners: Vec<NodeNumber>,
-    /// Machines on which no member runs, nor is to run.
+    /// The machines on which no member runs or is meant to run.
     pub spares: Vec<NodeNumber>,
 }
 
@@ -68,7 +68,8 @@ impl Target {
         }
     }
 
-    /// The nodes that are the target now. Of several candidates the first in `order` is chosen. Empty if there is none.
+    /// The nodes that are the target now. If there are several candidates, the first in `order` is chosen. Empty if
+    /// there is none.
     pub fn choose(self, candidates: &Candidates, order: Order) -> Vec<NodeNumber> {
         let Candidates { running, leader, learners, spares } = candidates;
         let first = |nodes: &[NodeNumber]| order.of(nodes).into_iter().take(1).collect();
@@ -81,7 +82,7 @@ impl Target {
         }
     }
 
-    /// Whether the order decides which node it is.
+    /// Whether the random [`Order`] decides which node is the target.
     pub fn is_random(self) -> bool {
         matches!(self, Target::Follower | Target::Any | Target::Learner | Target::Spare)
     }
@@ -99,7 +100,7 @@ pub fn numbers(nodes: usize) -> Vec<NodeNumber> {
     (1..=nodes).map(NodeNumber).collect()
 }
 
-/// A drawn order of up to seven things: one of 7! numbers, which every smaller factorial divides evenly.
+/// A random order of up to seven items. It is one of 7! numbers, a count that every smaller factorial divides evenly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Order(pub u16);
 
@@ -143,7 +144,7 @@ mod tests {
             assert_eq!(text(target.choose(&candidates(running, leader), Order(3))), chosen);
         }
         check(Target::Leader, &[1, 2, 4], Some(2), "n2");
-        check(Target::Leader, &[1, 2, 4], Some(3), ""); // the last leader is down
+        check(Target::Leader, &[1, 2, 4], Some(3), ""); // The last leader is down.
         check(Target::Leader, &[1, 2, 4], None, "");
         check(Target::Follower, &[2, 4], Some(2), "n4");
         check(Target::Follower, &[2, 4], None, "");

@@ -1,8 +1,9 @@
 //! Triggers: a fault is injected at the moment of an event of a node.
 //!
-//! The format is `[before|after] EVENT [COUNT] [after EVENT]`. An event is the name of a node event, or `fsync`, of
-//! which `before` is the call and `after` the completion. For example, `before fsync 2 after conf_change_appended` is
-//! the second fsync that a node calls after it has appended a conf change.
+//! The format is `[before|after] EVENT [COUNT] [after EVENT]`. An event is the name of a node event, or `fsync`. For
+//! `fsync`, `before` means the call and `after` its completion. For example,
+//! `before fsync 2 after conf_change_appended` is the second fsync that a node calls after it has appended a conf
+//! change.
 use crate::fields::spelling;
 use std::fmt;
 
@@ -61,7 +62,7 @@ pub enum Point {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trigger {
     pub point: Point,
-    /// The trigger waits for the event with this number. Events are counted from 1.
+    /// Which occurrence of the event the trigger waits for, counted from 1.
     pub count: u64,
     /// If set, events are counted only after this one.
     pub after: Option<Point>,
@@ -126,7 +127,7 @@ impl fmt::Display for Point {
     }
 }
 
-/// In the format of scenario files.
+/// Formats the trigger as in scenario files.
 impl fmt::Display for Trigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.point.fmt(f)?;

@@ -1,5 +1,5 @@
-//! Runs a simulation in a thread of its own. The calling thread watches it, and gives up if simulated time stands still, or if the
-//! simulation needs too much memory. Several simulations may run in one process at the same time.
+//! Runs a simulation in a thread of its own. The calling thread watches it, and gives up if simulated time stands
+//! still, or if the simulation needs too much memory. Several simulations may run in one process at the same time.
 use std::{
     backtrace::Backtrace,
     cell::RefCell,
@@ -28,21 +28,22 @@ use crate::{
     world::executor::Executor,
 };
 
-/// If simulated time stands still for this long in real time, the run hangs.
+/// The real time for which simulated time may stand still before the run counts as hung.
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two checks of the simulation's thread.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// In a build whose panics would end the process, the thread that panics stands still, so that there is a report.
+/// Whether panics abort the process in this build. If so, the panicking thread is parked instead, so that there is
+/// still a report.
 const PANICS_ABORT: bool = cfg!(panic = "abort");
 /// How many frames of a panic's backtrace are shown.
 const FRAMES_SHOWN: usize = 12;
-/// Parts of the paths of code that is neither in this repository nor in a test: of Rust, of other crates, and of libc.
+/// Path fragments that identify code outside this repository and the test: Rust's libraries, other crates, and libc.
 const LIBRARIES: [&str; 6] = ["/rustc/", "/rustlib/", "/registry/src/", "/git/checkouts/", "/nptl/", "/sysdeps/"];
 
 /// How a simulation ended.
 pub struct Ended {
     pub simulated: Duration,
-    /// Why it did not come to its end.
+    /// Why the simulation did not run to its end.
     pub abort: Option<Abort>,
 }
 
@@ -50,11 +51,11 @@ pub struct Ended {
 pub struct Abort {
     /// - "panic": the code panicked.
     /// - "check": a check of a program's test failed.
-    /// - "program": a guest panicked, or ended as it may not.
+    /// - "program": a guest panicked, or exited in a way that is not allowed.
     /// - "hang": simulated time stood still.
     /// - "memory": the run needed too much memory.
     /// - "exit": a node's process ended by itself, and the scenario does not expect this.
-    /// - "contract": in the fast world, a replica broke its contract with its driver,
+    /// - "contract": in the fast world, a replica broke its contract with its driver.
     /// - "incomplete": a change of the membership was not completed after the faults.
     pub kind: &'static str,
     pub text: String,
@@ -66,13 +67,13 @@ impl Abort {
     }
 }
 
-/// A panic with this ends a run because a promise was broken. The report has only the text, because no code is to blame.
+/// A panic payload that ends a run because a check failed. The report shows only the text, because no code is to blame.
 pub struct FailedCheck(pub String);
 
-/// The simulations of this process that have not ended, with those that were given up.
+/// The number of simulations in this process that have not ended, including abandoned ones.
 static SIMULATIONS: AtomicUsize = AtomicUsize::new(0);
 
-/// What the simulation's thread shows to the one that watches it.
+/// The state that the simulation's thread shares with the watchdog.
 #[derive(Default)]
 struct Shown {
     simulated_ns: AtomicU64,
@@ -86,12 +87,12 @@ struct Shown {
     panic: Mutex<Option<(&'static str, String)>>,
     /// See [`ignore_panics`].
     ignores_panics: AtomicBool,
-    /// Nobody waits for the simulation any more.
+    /// Whether the watchdog has stopped waiting for the simulation.
     is_abandoned: AtomicBool,
 }
 
 thread_local! {
-    /// Set in the threads of simulations.
+    /// The shared state of this thread's simulation. It is set only in simulation threads.
     static SHOWN: RefCell<Option<Arc<Shown>>> = const { RefCell::new(None) };
 }
 
@@ -112,7 +113,7 @@ pub fn simulated_ns() -> u64 {
     SHOWN.with_borrow(|shown| shown.as_ref().map_or(0, |shown| shown.simulated_ns.load(Relaxed)))
 }
 
-/// Runs one step of a node's replica. After a panic or during a hang, this tells which node caused it.
+/// Runs one step of a node's replica. After a panic or during a hang, this shows which node caused it.
 pub fn step<T>(node: NodeNumber, step: impl FnOnce() -> T) -> T {
     show(|shown| {
         shown.stop_if_abandoned();
@@ -123,12 +124,12 @@ pub fn step<T>(node: NodeNumber, step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// This process is killed if the simulation is given up.
+/// Registers a guest's process, which is killed if the simulation is abandoned.
 pub fn add_guest(name: &Text, control: Control) {
     show(|shown| drop(shown.guests.lock().insert(name.clone(), control)));
 }
 
-/// Runs one step of a guest. During a hang, this tells which one causes it.
+/// Runs one step of a guest. During a hang, this shows which guest causes it.
 pub fn step_guest<T>(name: &Text, step: impl FnOnce() -> T) -> T {
     show(|shown| {
         shown.stop_if_abandoned();
@@ -142,7 +143,8 @@ pub fn step_guest<T>(name: &Text, step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Whether the simulation of this thread has panicked. It may go on, because tokio catches the panics of tasks.
+/// Whether the simulation of this thread has panicked. It may still be running, because tokio catches the panics of
+/// tasks.
 pub fn has_panicked() -> bool {
     SHOWN.with_borrow(|shown| shown.as_ref().is_some_and(|shown| shown.panic.lock().is_some()))
 }
@@ -154,8 +156,8 @@ pub fn ignore_panics(destructors: impl FnOnce()) {
     show(|shown| shown.ignores_panics.store(false, Relaxed));
 }
 
-/// Runs the future that `simulation` makes, in a new thread, because the executor's state and the keys of hash maps belong to a
-/// thread. `progress` gets the simulated time now and then.
+/// Runs the future that `simulation` makes, in a new thread, because the executor's state and the keys of hash maps
+/// belong to a thread. `progress` gets the simulated time now and then.
 pub fn simulate<F: Future<Output = ()>>(
     seed: u64,
     simulation: impl FnOnce() -> F + Send + 'static,
@@ -176,7 +178,7 @@ pub fn simulate<F: Future<Output = ()>>(
                 }
             }));
             SIMULATIONS.fetch_sub(1, Relaxed);
-            let _ = done.send(result.is_ok()); // the receiver is gone if the run was aborted
+            let _ = done.send(result.is_ok()); // The receiver is gone if the run was aborted.
         };
         SIMULATIONS.fetch_add(1, Relaxed);
         thread::Builder::new().name("simulation".into()).stack_size(16 << 20).spawn(run)
@@ -184,15 +186,15 @@ pub fn simulate<F: Future<Output = ()>>(
     let thread = thread.expect("the system can start a thread");
     let abort = watch(&ended, &shown, progress);
     if abort.as_ref().is_some_and(Abort::is_thread_lost) {
-        shown.is_abandoned.store(true, SeqCst); // a thread cannot be stopped, but the process will end soon
+        shown.is_abandoned.store(true, SeqCst); // A thread cannot be stopped, but the process will end soon.
         shown.guests.lock().values().for_each(Control::abandon);
     } else {
-        let _ = thread.join(); // its result has been received
+        let _ = thread.join(); // The thread's result has already been received.
     }
     Ended { simulated: Duration::from_nanos(shown.simulated_ns.load(Relaxed)), abort }
 }
 
-/// From now on a panic in a simulation is kept for its report. Other panics go where they went before.
+/// Installs a hook that keeps a simulation's panic for its report. Other panics go to the previous hook.
 fn save_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -208,7 +210,8 @@ fn save_panics() {
 }
 
 impl Shown {
-    /// The process may have other runs to do, and this one must not take its memory.
+    /// Parks the thread if the simulation was abandoned, because the process may have other runs to do and needs its
+    /// memory for them.
     fn stop_if_abandoned(&self) {
         while self.is_abandoned.load(SeqCst) {
             thread::park();
@@ -236,7 +239,7 @@ impl Shown {
         }
     }
 
-    /// `in n2: `, if the simulation is in the code of a node.
+    /// Returns a prefix such as `in n2: ` if the simulation is in the code of a node.
     fn current_node(&self) -> String {
         match self.stepping.load(Relaxed) {
             0 => String::new(),
@@ -245,12 +248,12 @@ impl Shown {
     }
 }
 
-/// The innermost frames of a backtrace that are in the code of the test, a line for each: `file:line:column in function`. If there
-/// are none, those in this repository.
+/// Formats the innermost frames of a backtrace that are in the test's code, one line each:
+/// `file:line:column in function`. If there are none, it uses the frames in this repository.
 fn own_frames(backtrace: &str, folder: &Path) -> String {
     let lines: Vec<_> = backtrace.lines().map(str::trim).collect();
     let frames = lines.windows(2).filter_map(|pair| {
-        // It is relative if it is below the folder in which the process runs.
+        // The path is relative if it is below the working directory.
         let place = folder.join(pair[1].strip_prefix("at ")?);
         let (_, function) = pair[0].split_once(": ")?;
         let function = function.split_once('<').map_or(function, |(name, _)| name);
@@ -269,7 +272,7 @@ fn own_frames(backtrace: &str, folder: &Path) -> String {
     frames.take(FRAMES_SHOWN).map(line).collect()
 }
 
-/// Whether this file of the repository belongs to what runs a test, and not to a test.
+/// Whether this file of the repository is part of the code that runs a test, rather than of a test.
 fn is_own(file: &Path) -> bool {
     ["node", "sim", "harness/src"].iter().any(|folder| file.starts_with(folder))
 }
@@ -316,7 +319,8 @@ fn watch(ended: &mpsc::Receiver<bool>, shown: &Shown, progress: &dyn Fn(Duration
     }
 }
 
-/// The bytes that the process has allocated. Where nothing counts them, as in tests of other programs, those that it has in memory.
+/// The bytes that the process has allocated. Where no allocator counts them, as in the tests of other programs, this is
+/// the resident memory instead.
 fn used_memory() -> usize {
     match memory::used() {
         0 => resident_memory(),
@@ -324,7 +328,8 @@ fn used_memory() -> usize {
     }
 }
 
-/// 0 if the system does not tell, as only Linux does.
+/// The resident memory in bytes, from `VmRSS` in `/proc/self/status` (see `proc(5)`). It is 0 on systems other than
+/// Linux.
 fn resident_memory() -> usize {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse().ok());
@@ -343,7 +348,7 @@ mod tests {
         assert_eq!(abort(|| ignore_panics(|| panic!("a destructor"))), None);
     }
 
-    /// The tests do not count it either.
+    /// The test binary has no counting allocator either.
     #[test]
     fn memory_that_nothing_counts_is_seen() {
         let bytes = vec![1_u8; 256 << 20];

@@ -1,4 +1,5 @@
-//! The checks that programs feed: by the methods of `detcd-test`, or by printed lines. A broken one ends the run at once.
+//! The checks that programs feed, through the methods of `detcd-test` or through printed lines. A failed check ends the
+//! run at once.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
@@ -12,9 +13,9 @@ use crate::{
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// One holder at a time.
+    /// There is at most one holder at a time.
     Exclusive,
-    /// No write with an older token than one before.
+    /// No write has an older token than an earlier write.
     Fenced,
     /// Nothing is applied twice.
     Applied,
@@ -30,14 +31,14 @@ impl Kind {
     }
 }
 
-/// Finds a check by its kind and name. Clones are the same.
+/// Finds a check by its kind and name. Clones share their state.
 #[derive(Clone)]
 pub struct Checks {
     log: Log,
     all: Arc<Mutex<BTreeMap<(Kind, Text), Check>>>,
 }
 
-/// One check. Its kind says which of the methods it is for. Clones share their state.
+/// One check. Its kind says which of the methods apply to it. Clones share their state.
 #[derive(Clone)]
 pub struct Check {
     name: Text,
@@ -48,12 +49,12 @@ pub struct Check {
 
 #[derive(Default)]
 struct State {
-    /// How many times it has judged.
+    /// How many times the check has been evaluated.
     runs: usize,
     is_claimed: bool,
-    /// The programs that are inside, by the number of their entry.
+    /// The programs that are inside the exclusive section, by the number of their entry.
     inside: BTreeMap<usize, Deed>,
-    /// The newest token.
+    /// The newest fencing token, and which program wrote with it.
     newest: Option<(i64, Deed)>,
     applied: BTreeMap<String, Deed>,
 }
@@ -65,7 +66,7 @@ struct Deed {
     at: Duration,
 }
 
-/// A program's stay in an exclusive check.
+/// One stay of a program in an exclusive section.
 #[derive(Debug, Clone, Copy)]
 pub struct Entry(usize);
 
@@ -74,8 +75,8 @@ impl Checks {
         Checks { log, all: Arc::default() }
     }
 
-    /// For a test that makes a check. It gets the one that printed lines have fed so far, and each further time a new one, for which the
-    /// name then stands.
+    /// Returns a check for a test that creates one. The first call gets the check that printed lines have fed so far.
+    /// Each later call gets a new check, to which the name then refers.
     pub fn claim(&self, kind: Kind, name: &str) -> Check {
         let known = self.find(kind, name);
         let check = if known.state.lock().is_claimed { self.create(kind, name) } else { known };
@@ -89,24 +90,25 @@ impl Checks {
         check
     }
 
-    /// Creates it if there is none.
+    /// Returns the check with this kind and name, and creates it if there is none.
     pub fn find(&self, kind: Kind, name: &str) -> Check {
         let known = self.all.lock().get(&(kind, name.into())).cloned();
         known.unwrap_or_else(|| self.create(kind, name))
     }
 
-    /// Each check, and how many times it has judged.
+    /// Each check, and how many times it has been evaluated.
     pub fn runs(&self) -> Vec<(Kind, Text, usize)> {
         self.all.lock().iter().map(|((kind, name), check)| (*kind, name.clone(), check.runs())).collect()
     }
 
-    /// The process of this program has ended.
+    /// Makes this program leave all exclusive sections, because its process has ended.
     pub fn leave_all(&self, program: &str) {
         let all: Vec<_> = self.all.lock().values().cloned().collect();
         all.iter().for_each(|check| check.leave_as(program));
     }
 
-    /// A row for each kind. It is undecided if one of its checks never ran, and `why_idle` says what that waits for.
+    /// Returns a report row for each kind of check. A row is undecided if one of its checks never ran, and `why_idle`
+    /// says what that check is waiting for.
     pub fn verdicts(&self, why_idle: impl Fn(Kind, &str) -> String) -> Vec<(&'static str, Verdict)> {
         let mut rows = BTreeMap::new();
         for (kind, name, runs) in self.runs() {
@@ -131,7 +133,7 @@ impl Check {
         Deed { program: program.into(), at: self.time.now() }
     }
 
-    /// Fails the run if another program is inside.
+    /// Enters the exclusive section. Fails the run if another program is inside.
     pub fn enter(&self, program: &str) -> Entry {
         self.log.record(program, ProgramEvent::Entered { check: self.name.clone() });
         let mut state = self.state.lock();
@@ -155,21 +157,22 @@ impl Check {
         self.state.lock().inside.iter().find(|(_, deed)| *deed.program == *program).map(|(entry, _)| Entry(*entry))
     }
 
-    /// A log may say again and again that its program leads.
+    /// Enters the section unless the program is already inside, because a log may say repeatedly that its program
+    /// leads.
     pub fn enter_once(&self, program: &str) {
         if self.entry_of(program).is_none() {
             self.enter(program);
         }
     }
 
-    /// Does nothing if the program is not inside.
+    /// Makes the program leave the section, if it is inside.
     pub fn leave_as(&self, program: &str) {
         if let Some(entry) = self.entry_of(program) {
             self.leave(entry);
         }
     }
 
-    /// Fails the run if a newer token has written before.
+    /// Records a write with a fencing token. Fails the run if there has been a write with a newer token.
     pub fn write(&self, program: &str, token: i64) {
         if let Err((newest, other)) = self.take(program, token) {
             self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });
@@ -180,7 +183,7 @@ impl Check {
         }
     }
 
-    /// Refuses the write if a newer token has written before. Returns whether it took the write.
+    /// Refuses the write if there has been one with a newer token. Returns whether it accepted the write.
     pub fn write_if_newest(&self, program: &str, token: i64) -> bool {
         let result = self.take(program, token);
         if let Err((newest, _)) = &result {
@@ -193,7 +196,7 @@ impl Check {
         self.state.lock().newest.as_ref().map(|(token, _)| *token)
     }
 
-    /// The error has the newer token and its program.
+    /// Accepts the token unless a newer one has been seen. The error holds that newer token and its program.
     fn take(&self, program: &str, token: i64) -> Result<(), (i64, Text)> {
         let mut state = self.state.lock();
         state.runs += 1;
@@ -206,7 +209,7 @@ impl Check {
         Ok(())
     }
 
-    /// Fails the run if the thing has taken effect before.
+    /// Records that `what` is applied. Fails the run if it has been applied before.
     pub fn apply(&self, program: &str, what: &str) {
         self.log.record(program, ProgramEvent::Applied { check: self.name.clone(), what: what.into() });
         let mut state = self.state.lock();

@@ -1,4 +1,4 @@
-//! A machine that runs a guest: one process after another, as faults and the program's own ends have it.
+//! A machine that runs a guest. It starts one process after another, as faults and the program's own exits require.
 //!
 //! Invariant: a process starts only if none runs, nothing holds the machine down, and the program is not done.
 use std::{
@@ -31,22 +31,22 @@ use crate::{
     },
 };
 
-/// After the first line of a panic, the program has this time for the others.
+/// The time that a program gets to print the rest of a panic after its first line.
 const PANIC_TIME: Duration = Duration::from_millis(10);
-/// So many lines explain a panic or an exit.
+/// The number of output lines that are shown to explain a panic or an exit.
 const LINES_SHOWN: usize = 12;
 
-/// Clones are the same machine.
+/// A handle to a guest's machine. Clones refer to the same machine.
 #[derive(Clone)]
 pub struct Guest(Arc<Shared>);
 
 pub struct Setup {
     pub name: Text,
-    /// Counts the guests of a run from 0.
+    /// The guest's number in its run, counted from 0.
     pub number: u64,
     pub address: Ipv4Addr,
     pub options: ProgramOptions,
-    /// Or why it cannot start.
+    /// The command and the mounts with which the guest starts, or the reason why it cannot start.
     pub launch: Result<(Command, Mounts), String>,
     pub clock: SimClock,
     pub seed: Seed,
@@ -58,7 +58,7 @@ pub struct Setup {
 struct Shared {
     setup: Setup,
     calls: Calls,
-    /// Has the tasks that outlive a process.
+    /// Owns the tasks that outlive a process.
     machine: Process,
     state: Mutex<State>,
 }
@@ -66,9 +66,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     running: Option<Running>,
-    /// Counts the processes.
+    /// The number of processes that have been started.
     starts: u64,
-    /// How many faults and timers keep it from starting.
+    /// How many faults and timers keep the guest from starting.
     holds: u32,
     is_done: bool,
     checked_exits: u64,
@@ -78,9 +78,9 @@ struct Running {
     process: Process,
     control: Control,
     pauses: u32,
-    /// It was sent SIGTERM, so it may end by that, or with any code.
+    /// Whether the process was sent SIGTERM. It may then die from that signal, or exit with any code.
     is_stopping: bool,
-    /// Its last lines, or the first of its panic.
+    /// The last lines that the process printed, or the first lines of its panic.
     lines: Vec<String>,
     has_panicked: bool,
 }
@@ -90,7 +90,7 @@ struct Running {
 pub struct Pause(u64);
 
 impl Guest {
-    /// The machine is on. Its process does not run yet.
+    /// Creates a machine that is switched on, but whose process does not run yet.
     pub(super) fn new(setup: Setup) -> Guest {
         setup.net.kill(setup.address.into());
         let calls = Calls::new(setup.log.clone(), &setup.name);
@@ -101,7 +101,7 @@ impl Guest {
         &self.0.setup.name
     }
 
-    /// Whether this is its name, or that of its program.
+    /// Whether this is the name of the guest or of its program.
     pub fn is_called(&self, name: &str) -> bool {
         self.name() == name || self.0.setup.options.name == name
     }
@@ -122,17 +122,18 @@ impl Guest {
         self.0.state.lock().running.is_some()
     }
 
-    /// It runs, and is not paused.
+    /// Whether the guest's process is running and not paused.
     pub fn works(&self) -> bool {
         self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
     }
 
-    /// How many times it has ended well. An error that is tolerated shows nothing, because it may be all that the program ever does.
+    /// How many times the guest has exited in a way that proves something. A tolerated error does not count, because
+    /// failing may be all that the program ever does.
     pub(super) fn checked_exits(&self) -> u64 {
         self.0.state.lock().checked_exits
     }
 
-    /// No process starts before [`Guest::release`].
+    /// Keeps any process from starting until [`Guest::release`] is called.
     pub fn hold(&self) {
         self.0.state.lock().holds += 1;
     }
@@ -152,7 +153,7 @@ impl Guest {
         }));
     }
 
-    /// Starts a process also if the program was done.
+    /// Starts a process, even if the program was done.
     pub fn start(&self) {
         self.0.state.lock().is_done = false;
         self.start_unless_done();
@@ -272,13 +273,14 @@ impl Guest {
         Some(running)
     }
 
-    /// As by SIGKILL. Returns whether there was a process.
+    /// Kills the process as SIGKILL would. Returns whether there was a process.
     pub fn kill(&self) -> bool {
         self.0.setup.net.kill(self.address());
         self.end_process("is killed").is_some()
     }
 
-    /// Its connections are not closed. Its files stay as they are. Returns whether there was a process.
+    /// Cuts the machine's power. Its connections are not closed, and its files stay as they are. Returns whether there
+    /// was a process.
     pub fn power_off(&self) -> bool {
         self.0.setup.net.power_off(self.address());
         self.end_process("loses power").is_some()
@@ -292,7 +294,7 @@ impl Guest {
         }
     }
 
-    /// `None` if there is no process.
+    /// Pauses the process. Returns `None` if there is no process.
     pub fn pause(&self) -> Option<Pause> {
         let mut state = self.0.state.lock();
         let running = state.running.as_mut()?;
@@ -301,7 +303,7 @@ impl Guest {
         Some(Pause(state.starts))
     }
 
-    /// Returns whether the process that was paused still runs.
+    /// Ends a pause. Returns whether the process that was paused still runs.
     pub fn resume(&self, Pause(start): Pause) -> bool {
         let mut state = self.0.state.lock();
         let is_same = state.starts == start;
@@ -313,7 +315,7 @@ impl Guest {
         true
     }
 
-    /// The run is over. Fails it if the program should have ended by now.
+    /// Called when the run is over. Fails the run if the program should have ended by now.
     pub(super) fn expect_done(&self) {
         let state = self.0.state.lock();
         state.running.iter().for_each(|running| self.report_panic(running));

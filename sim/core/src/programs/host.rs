@@ -23,30 +23,31 @@ use crate::{
     },
 };
 
-/// How the addresses of [`Host::loopback`] begin.
+/// The first three bytes of the addresses of [`Host::loopback`].
 const LOOPBACKS: [u8; 3] = [10, 0, 2];
-/// No run lasts so long.
+/// A time that is longer than any run.
 const DECADE: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// What one process of a guest has.
+/// The environment of one process of a guest.
 pub struct Host {
     pub name: Text,
-    /// That of the guest in its run.
+    /// The guest's number in its run.
     pub number: u64,
     pub address: Ipv4Addr,
     pub clock: SimClock,
     pub net: ProcessNet,
-    /// A machine of its own in the simulated network, which no other one reaches and no fault hits.
+    /// The guest's loopback interface. It is a separate machine in the simulated network, which no other machine
+    /// reaches and no fault hits.
     pub loopback: ProcessNet,
     pub calls: Calls,
     pub recorder: Recorder,
     pub print: Box<Print>,
 }
 
-/// Gets each line of a guest.
+/// A callback that gets each line that a guest prints.
 type Print = dyn Fn(Output, &str);
 
-/// That of the guest with this number.
+/// The loopback address of the guest with this number.
 pub fn loopback_address(number: u64) -> IpAddr {
     let [a, b, c] = LOOPBACKS;
     Ipv4Addr::new(a, b, c, number as u8).into()
@@ -133,7 +134,7 @@ impl Stream for Connection {
         if peer.octets()[..3] == LOOPBACKS { Ipv4Addr::LOCALHOST } else { peer }
     }
 
-    /// From Linux's range.
+    /// Returns a port from Linux's default ephemeral range (`ip_local_port_range` in `ip(7)`).
     fn ephemeral_port(&self) -> u16 {
         32_768 + (self.0.inner().number() % 28_000) as u16
     }

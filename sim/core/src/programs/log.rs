@@ -13,22 +13,22 @@ use crate::{
     monitor::{recorder::Recorder, watchdog::Abort},
 };
 
-/// Why a run ends before its time.
+/// Why a run ends early.
 #[derive(Debug, Clone)]
 pub enum Stop {
     Failed(Abort),
-    /// The simulator cannot go on, which says nothing of the program.
+    /// The simulator cannot go on, which says nothing about the program.
     Undecided(String),
 }
 
-/// Clones are the same.
+/// The log of all programs in a run. Clones share their state.
 #[derive(Clone)]
 pub struct Log(Arc<Shared>);
 
 struct Shared {
     recorder: Recorder,
     stop: Mutex<Option<Stop>>,
-    /// The task that ends the run.
+    /// The waker of the task that ends the run.
     waits: AtomicWaker,
 }
 
@@ -49,12 +49,12 @@ impl Log {
         self.0.recorder.record(Event::Note { program: program.into(), text: text.into() });
     }
 
-    /// A check has failed.
+    /// Fails the run because a check has failed.
     pub fn fail(&self, program: &str, why: String) {
         self.fail_as("check", program, why);
     }
 
-    /// See [`Abort::kind`].
+    /// Fails the run with this [`Abort::kind`].
     pub fn fail_as(&self, kind: &'static str, program: &str, why: String) {
         if self.stop().is_none() {
             self.record(program, ProgramEvent::Failed { why: why.lines().next().unwrap_or_default().into() });
@@ -75,7 +75,7 @@ impl Log {
         self.0.stop.lock().clone()
     }
 
-    /// For one task at a time.
+    /// Polls for the reason to end the run. Only one task may wait at a time.
     pub fn poll_stop(&self, cx: &Context<'_>) -> Poll<Stop> {
         self.0.waits.register(cx.waker());
         self.stop().map_or(Poll::Pending, Poll::Ready)

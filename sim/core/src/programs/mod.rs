@@ -1,14 +1,15 @@
-//! The programs of a user, beside the members: their machines, what they say to the cluster, and their checks.
+//! A user's programs, which run beside the members: their machines, their requests to the cluster, and their checks.
 //!
 //! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
 //! [`wiretap`] and the [`checks`] with guests.
 //!
-//! - `options.rs` is what a scenario says of programs, and `patterns.rs` what it says of checks.
-//! - `guest.rs` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and sockets.
+//! - `options.rs` reads a scenario's programs, and `patterns.rs` reads its checks.
+//! - `guest.rs` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
+//!   sockets.
 //! - `output.rs` feeds printed lines to the checks.
 //! - `log.rs` records what programs do, and why they end the run.
 //!
-//! May use `checkers`, `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
+//! This module may use `checkers`, `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
 pub mod checks;
 mod guest;
 mod host;
@@ -52,10 +53,10 @@ use crate::{
 
 /// How many machines the programs of a run may have. Their client numbers are below this.
 pub const PROGRAMS_MAX: u64 = 200;
-/// The row of a report that says whether the programs could be run, and ended as they may.
+/// The row of a report that says whether the programs could be run, and exited only in allowed ways.
 pub const PROGRAMS: &str = "programs";
 
-/// The programs of one run. Clones are the same.
+/// The programs of one run. Clones share their state.
 #[derive(Clone)]
 pub struct Programs(Arc<Shared>);
 
@@ -71,7 +72,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// Made for the first guest.
+    /// The guests' directories, which are created when the first guest is added.
     directories: Option<Directories>,
     guests: Vec<Guest>,
     /// How many addresses were given out.
@@ -87,7 +88,7 @@ pub struct Settings {
     pub patterns: Vec<Pattern>,
 }
 
-/// Ends all guests and removes their directories when it is dropped, also by a panic.
+/// Ends all guests and removes their directories when it is dropped, even during a panic.
 pub struct Cleanup(Programs);
 
 impl Programs {
@@ -111,14 +112,14 @@ impl Programs {
         self.0.state.lock().guests.clone()
     }
 
-    /// The address of a further machine. `None` if there are too many.
+    /// Allocates the address of another machine. `None` if there are too many.
     pub fn next_address(&self) -> Option<IpAddr> {
         let mut state = self.0.state.lock();
         state.machines += 1;
         (state.machines <= PROGRAMS_MAX).then(|| client_ip(state.machines - 1))
     }
 
-    /// Gives each program its machines, and starts it at its time. Relative paths begin in `folder`.
+    /// Gives each program its machines, and starts it at its time. Relative paths are resolved against `folder`.
     pub fn start_all(&self, programs: &[ProgramOptions], folder: &Path) {
         for options in programs {
             for number in 1..=options.count {
@@ -181,7 +182,8 @@ impl Programs {
         directories.add_machine(address, files)
     }
 
-    /// The run is over: fails it for what should have happened by now. The guests end first, so that none complains of the members' end.
+    /// Called when the run is over. Fails the run if something that should have happened by now has not. The guests are
+    /// ended first, so that none of them complains that the members are gone.
     pub fn finish(&self) {
         self.guests().iter().for_each(Guest::expect_done);
         self.0.reader.expect_printed();

@@ -1,4 +1,4 @@
-//! What a scenario, or a test, says of a program.
+//! The options that a scenario or a test sets for a program.
 use std::{
     collections::BTreeMap,
     env,
@@ -18,7 +18,7 @@ pub struct ProgramOptions {
     /// The program, and its arguments.
     pub command: Vec<String>,
     pub env: BTreeMap<String, String>,
-    /// Are copied into the directory of each machine.
+    /// The files that are copied into the directory of each machine.
     pub files: Vec<String>,
     pub count: u64,
     pub start_ms: Span,
@@ -33,24 +33,24 @@ pub struct ProgramOptions {
 pub enum OnExit {
     /// The run fails.
     Fail,
-    /// It starts again.
+    /// The process is restarted.
     Restart,
-    /// It stays down.
+    /// The process stays down.
     Stay,
-    /// It stays down, and the run fails if it has not ended by the end of the run.
+    /// The process stays down, and the run fails if it has not ended by the end of the run.
     Done,
 }
 
 const ON_EXIT: [(&str, OnExit); 4] =
     [("fail", OnExit::Fail), ("restart", OnExit::Restart), ("stay", OnExit::Stay), ("done", OnExit::Done)];
 const DAY_MS: i64 = 86_400_000;
-/// A cluster has a leader by then.
+/// The default start time of a program. A cluster has a leader by then.
 const START_MS: i64 = 2_500;
 const COUNT_MAX: u64 = 50;
 const RESTART_MS: u64 = 1_000;
 
 impl ProgramOptions {
-    /// One instance that starts at once, and must not end.
+    /// Creates the options for one instance that starts at once and must not exit.
     pub fn new(program: String) -> ProgramOptions {
         ProgramOptions {
             name: String::new(),
@@ -104,19 +104,19 @@ impl ProgramOptions {
         ProgramOptions { name, command, env, files, count, start_ms, on_exit, exit_codes, restart_ms, may_panic }
     }
 
-    /// The name of one machine, from 1.
+    /// The name of the machine with this number, counted from 1.
     pub fn instance(&self, number: u64) -> String {
         if self.count == 1 { self.name.clone() } else { format!("{}-{number}", self.name) }
     }
 
-    /// Its name, and those of its machines.
+    /// The name of the program, and the names of its machines.
     pub fn names(&self) -> Vec<String> {
         let instances = (1..=self.count).filter(|_| self.count > 1).map(|number| self.instance(number));
         [self.name.clone()].into_iter().chain(instances).collect()
     }
 
     /// # Errors
-    /// The program is not there.
+    /// Fails if the program does not exist.
     pub fn command(&self, number: u64, address: IpAddr, endpoints: &str, folder: &Path) -> Result<Command, String> {
         let name = self.instance(number);
         let values = [
@@ -134,10 +134,11 @@ impl ProgramOptions {
         Ok(Command { program: self.program(folder)?, args: self.command[1..].iter().map(fill).collect(), env })
     }
 
-    /// A name without a slash is looked for in `PATH`. Links are kept, because a program may act by its name.
+    /// Finds the executable. A name without a slash is looked up in `PATH`. Symbolic links are not resolved, because a
+    /// program's behaviour may depend on its name.
     ///
     /// # Errors
-    /// The program is not there.
+    /// Fails if the program does not exist.
     pub fn program(&self, folder: &Path) -> Result<PathBuf, String> {
         let name = &self.command[0];
         let is_program =
@@ -156,7 +157,7 @@ impl ProgramOptions {
     }
 
     /// # Errors
-    /// One is not there, or its copy would replace that of another.
+    /// Fails if a file does not exist, or if its copy would replace the copy of another file.
     pub fn files(&self, folder: &Path) -> Result<Vec<PathBuf>, String> {
         let find = |name: &String| {
             let path = folder.join(name);
@@ -174,7 +175,7 @@ impl ProgramOptions {
     }
 }
 
-/// Without `.` in its middle.
+/// Removes `.` components from the middle of a path.
 fn tidy(path: &Path) -> PathBuf {
     path.components().collect()
 }

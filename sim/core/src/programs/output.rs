@@ -12,16 +12,16 @@ use super::{
 };
 use crate::{checkers::Verdict, world::executor::SimTime};
 
-/// It may follow what a logger puts before each line.
+/// The text with which a mark begins. It may follow the prefix that a logger puts before each line.
 pub const MARK: &str = "@detcd ";
 const MARKS: &str = "enter NAME, leave NAME, write NAME TOKEN [WRITER], apply NAME WHAT, fail WHY, note TEXT. Each capital is one word, except WHY and TEXT";
 
 pub struct Reader {
-    /// Each with whether a line has matched it.
+    /// The patterns, each with whether a line has matched it.
     patterns: Mutex<Vec<(Pattern, bool)>>,
-    /// How many lines were compared with a pattern that can fail the run by itself.
+    /// How many lines were compared with a pattern of the checks `never` or `printed`.
     compared: Mutex<u64>,
-    /// The last line for which the time matters: its instance, its meaning, and when it came.
+    /// The last line whose timing matters, as its instance, its meaning, and its time.
     last: Mutex<Option<(String, Meaning, Duration)>>,
     checks: Checks,
     log: Log,
@@ -36,7 +36,7 @@ impl Reader {
         Reader { patterns, compared: Mutex::new(0), last: Mutex::default(), checks, log }
     }
 
-    /// `instance` is one of `program`.
+    /// Handles a line that `instance` has printed, which is an instance of `program`.
     pub fn read(&self, program: &str, instance: &str, line: &str) {
         if let Some(mark) = find_mark(line) {
             match parse_mark(mark) {
@@ -59,7 +59,8 @@ impl Reader {
         }
     }
 
-    /// Whether these lines came with one write. Then they were held back, and their order among those of other programs says nothing.
+    /// Whether this line came in the same write as the previous one. If so, the lines were buffered, and their order
+    /// relative to other programs' lines means nothing.
     fn is_buffered(&self, program: &str, meaning: &Meaning) -> bool {
         if !matches!(meaning, Meaning::Enter(_) | Meaning::Leave(_) | Meaning::Write(_)) {
             return false;
@@ -86,7 +87,7 @@ impl Reader {
             Meaning::Enter(name) => self.checks.find(Kind::Exclusive, name).enter_once(program),
             Meaning::Leave(name) => self.checks.find(Kind::Exclusive, name).leave_as(program),
             Meaning::Write(name) => {
-                // A storage may say whose write it has taken.
+                // A storage service may name the writer whose write it has accepted.
                 let (token, writer) = first_word(value);
                 let Ok(token) = token.parse() else {
                     return self.log.give_up(format!(
@@ -102,12 +103,12 @@ impl Reader {
         }
     }
 
-    /// The process of this instance has ended.
+    /// Records that the process of this instance has ended.
     pub fn ended(&self, instance: &str) {
         self.checks.leave_all(instance);
     }
 
-    /// Fails the run if a line that must come has not.
+    /// Fails the run if a required line has not been printed.
     pub fn expect_printed(&self) {
         for (pattern, has_matched) in &*self.patterns.lock() {
             if pattern.meaning == Meaning::Expected && !has_matched {
@@ -121,7 +122,7 @@ impl Reader {
         }
     }
 
-    /// What a check waits for that never ran.
+    /// Describes what a check that never ran is waiting for.
     pub fn why_idle(&self, kind: Kind, name: &str) -> String {
         let patterns = self.patterns.lock();
         match patterns.iter().find(|(pattern, _)| check_of(&pattern.meaning) == Some((kind, name))) {
@@ -130,7 +131,7 @@ impl Reader {
         }
     }
 
-    /// The row for the checks `never` and `printed`, if there are any.
+    /// The report row for the checks `never` and `printed`, if there are any.
     pub fn verdict(&self) -> Option<(&'static str, Verdict)> {
         let has_any =
             self.patterns.lock().iter().any(|(it, _)| matches!(it.meaning, Meaning::Fail | Meaning::Expected));
@@ -142,7 +143,7 @@ impl Reader {
     }
 }
 
-/// The check that runs for such a line.
+/// The check that a line with this meaning feeds.
 fn check_of(meaning: &Meaning) -> Option<(Kind, &str)> {
     match meaning {
         Meaning::Enter(name) => Some((Kind::Exclusive, name)),
@@ -152,14 +153,16 @@ fn check_of(meaning: &Meaning) -> Option<(Kind, &str)> {
     }
 }
 
-/// What follows [`MARK`]. If a logger has put it into quotes, as in JSON, it ends with them.
+/// Returns the text after [`MARK`]. If a logger has put the mark in quotes, as in JSON, the text ends at the closing
+/// quote.
 fn find_mark(line: &str) -> Option<&str> {
     let (before, mark) = line.split_once(MARK)?;
     let is_quoted = (before.matches('"').count() - before.matches("\\\"").count()) % 2 == 1;
     Some(if is_quoted { mark.split('"').next()?.trim_end_matches("\\n") } else { mark })
 }
 
-/// What a logger adds behind a mark must not become a part of it, because then no two lines would be about the same.
+/// Parses a mark. Text that a logger appends must not become part of it, because then no two lines would refer to the
+/// same thing.
 fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
     let (verb, rest) = first_word(mark);
     let (name, value) = first_word(rest);
@@ -174,14 +177,14 @@ fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
     })
 }
 
-/// And the rest.
+/// Splits a text into its first word and the rest.
 fn first_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.trim().split_once(char::is_whitespace).unwrap_or((text.trim(), ""));
     (word, rest.trim_start())
 }
 
-/// Whether this line on standard error begins the report of a panic: in Rust, Go, or a thread of Python or Java. Some of these leave
-/// the process running.
+/// Whether this line on standard error begins the report of a panic: in Rust, Go, or a thread of Python or Java. Some
+/// of these leave the process running.
 pub fn is_panic(line: &str) -> bool {
     let is_of_rust = line.starts_with("thread '") && line.contains(" panicked at ");
     is_of_rust || ["panic: ", "fatal error: ", "Exception in thread "].iter().any(|start| line.starts_with(start))

@@ -7,18 +7,18 @@ use crate::{fields::Fields, history::Text};
 pub struct Pattern {
     pub regex: Regex,
     pub meaning: Meaning,
-    /// Only the lines of this program count, or of this instance.
+    /// If set, only the lines of this program or instance count.
     pub program: Option<String>,
 }
 
-/// What a line that matches means. The texts are names of checks.
+/// The meaning of a matching line. The texts are the names of checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Meaning {
     Enter(Text),
     Leave(Text),
-    /// The first group is the token.
+    /// A fenced write. The first capture group is the token.
     Write(Text),
-    /// The first group is what is applied.
+    /// Something is applied, and the first capture group says what.
     Apply(Text),
     Fail,
     Note,

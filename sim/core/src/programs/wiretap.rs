@@ -1,4 +1,4 @@
-//! Reads along on the connections of a program, so that a report shows what it asked of the cluster and what it was told.
+//! Observes the connections of a program, so that a report can show its requests to the cluster and the responses.
 //!
 //! The bytes may be anything. What is not understood is left out, and never changes the connection.
 use std::{
@@ -25,9 +25,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::{log::Log, words};
 use crate::history::{NodeNumber, ProgramEvent, Text};
 
-/// Bytes before each message: whether it is compressed, and its length.
+/// The size of the prefix of a gRPC message, which has a compression flag and the length.
 const MESSAGE_HEAD_BYTES: usize = 5;
-/// Longer texts are cut.
+/// The most characters of a text that are kept.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Records the calls of one machine.
@@ -43,14 +43,14 @@ impl Calls {
         Calls { log, program: program.into(), last: Arc::default() }
     }
 
-    /// Reads along on a new connection to this member.
+    /// Observes a new connection to this member.
     pub fn observe<S>(&self, io: S, node: NodeNumber) -> Observed<S> {
         let received = Direction { parser: Parser::without_preface(), ..Direction::default() };
         let talk = Talk { calls: self.clone(), node, sent: Direction::default(), received, open: BTreeMap::new() };
         Observed { talk: Some(Box::new(talk)), ..self.observe_end(io, node.to_string()) }
     }
 
-    /// Records only if the connection breaks.
+    /// Observes a connection, but records only that it breaks.
     pub fn observe_end<S>(&self, io: S, peer: String) -> Observed<S> {
         Observed { io, calls: self.clone(), peer: Some(peer), talk: None }
     }
@@ -75,12 +75,12 @@ fn shorten(text: &str) -> Text {
 pub struct Observed<S> {
     io: S,
     calls: Calls,
-    /// `None` once the end was recorded.
+    /// The name of the peer. `None` once the end of the connection has been recorded.
     peer: Option<String>,
     talk: Option<Box<Talk>>,
 }
 
-/// What is said on a connection to a member.
+/// The traffic on a connection to a member.
 struct Talk {
     calls: Calls,
     node: NodeNumber,
@@ -103,9 +103,9 @@ struct Call {
 #[derive(Default)]
 struct Direction {
     parser: Parser,
-    /// Less than a frame.
+    /// The bytes of an incomplete frame.
     rest: BytesMut,
-    /// Less than a block of headers.
+    /// The bytes of an incomplete header block.
     block: Vec<u8>,
     decoder: Decoder<'static>,
 }
@@ -152,7 +152,7 @@ impl Direction {
     }
 }
 
-/// The words for the next complete message of a stream.
+/// Describes the next complete message of a stream.
 fn next_message(bytes: &mut BytesMut, say: impl FnOnce(Bytes) -> String) -> Option<Text> {
     let [is_compressed, len @ ..] = *bytes.first_chunk::<MESSAGE_HEAD_BYTES>()?;
     let end = MESSAGE_HEAD_BYTES + u32::from_be_bytes(len) as usize;
@@ -160,7 +160,7 @@ fn next_message(bytes: &mut BytesMut, say: impl FnOnce(Bytes) -> String) -> Opti
     Some(if is_compressed == 0 { shorten(&say(message)) } else { "a compressed message".into() })
 }
 
-/// The first line of a request or an answer of HTTP/1, if the bytes begin with one.
+/// The first line of an HTTP/1 request or response, if the bytes begin with one.
 fn first_line(bytes: &[u8]) -> Option<&str> {
     let line = str::from_utf8(&bytes[..bytes.iter().position(|byte| *byte == b'\r')?]).ok()?;
     line.strip_suffix(" HTTP/1.1").or(line.strip_prefix("HTTP/1.1 "))
@@ -195,7 +195,7 @@ impl Talk {
                         self.calls.record(ProgramEvent::Call { number: *number, node, request });
                     }
                 }
-                // That is how a client ends a stream that has served its purpose.
+                // A reset is how a client ends a stream that has served its purpose.
                 Frame::Reset if self.open.get(&stream).is_some_and(|call| call.is_answered) => {
                     drop(self.open.remove(&stream))
                 }
@@ -282,7 +282,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
         let result = Pin::new(&mut self.io).poll_read(cx, into);
         match (&result, &mut self.talk, &into.filled()[before..]) {
             (Poll::Ready(Err(error)), ..) => self.has_failed(error),
-            // Between programs, and in HTTP/1 without an open call, a close is the usual end.
+            // A close is the normal end of a connection between programs, and of HTTP/1 without an open call.
             (Poll::Ready(Ok(())), Some(talk), []) if into.remaining() > 0 => {
                 let is_early = talk.sent.parser.is_http2() == Some(true) || !talk.open.is_empty();
                 if is_early {
@@ -311,7 +311,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// The close that answers this is no news.
+    /// Stops recording, because it is normal for the peer to close the connection after a shutdown.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.peer = None;
         Pin::new(&mut self.io).poll_shutdown(cx)

@@ -1,4 +1,4 @@
-//! The messages of etcd's API in words, as the simulator says them of its own clients.
+//! Describes the messages of etcd's API in the same words that the simulator uses for its own clients.
 use bytes::Bytes;
 use detcd_node::proto::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use pb::{compare::TargetUnion, request_op::Request as Operation, watch_request::RequestUnion};
@@ -13,10 +13,10 @@ use crate::{
     workload::convert::{self, text},
 };
 
-/// So many events of a watch's answer are shown.
+/// The most events of a watch response that are shown.
 const EVENTS_SHOWN: usize = 4;
 
-/// `Put` for `/etcdserverpb.KV/Put`.
+/// The method in a gRPC path, such as `Put` for `/etcdserverpb.KV/Put`.
 fn method(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
@@ -25,7 +25,7 @@ fn say<M: Message + Default>(message: Bytes, say: impl FnOnce(M) -> String) -> S
     M::decode(message).map_or_else(|error| format!("a malformed message: {error}"), say)
 }
 
-/// A call without words of its own is named by its method.
+/// Describes a request. A call without a specific description appears as the name of its method.
 pub fn request(path: &str, message: Bytes) -> String {
     let plain = |request: Request| describe::request(&request);
     match method(path) {
@@ -187,7 +187,7 @@ fn compare(it: &pb::Compare) -> Compare {
         CompareResult::Less => Relation::Less,
         CompareResult::Greater => Relation::Greater,
     };
-    // An operand of another kind than the target counts as 0, or as empty.
+    // An operand whose kind differs from the target's counts as 0, or as empty.
     let field = match (it.target(), &it.target_union) {
         (CompareTarget::Value, Some(TargetUnion::Value(value))) => Field::Value(text(value)),
         (CompareTarget::Version, Some(TargetUnion::Version(version))) => Field::Version(*version),

@@ -1,8 +1,8 @@
-//! The clients' calls as calls on single keys, and the file `history.jsonl` with them.
+//! Splits the clients' calls into calls on single keys, and writes these to `history.jsonl`.
 //!
-//! A call on several keys becomes a call for each of them: the deletion of a range for each key that any call names, and
-//! a transaction for each write that it may do. The revocation of a lease becomes the deletion of each key that it has deleted, at
-//! the moment at which the first member applied it.
+//! A range deletion becomes one call for each key that any call names, and a transaction becomes one call for each
+//! write that it may do. The revocation of a lease becomes the deletion of each key that it has deleted, at the moment
+//! at which the first member applied it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Write},
@@ -15,23 +15,24 @@ use crate::{
     history::{Answer, Body, Delete, Event, KeyValue, Keys, Nanos, OpId, Outcome, Put, Request, Stamped, Text},
 };
 
-/// Stands for the client of the deletions that revoked leases cause.
+/// The client number for the deletions that revoked leases cause.
 const LEADERS: u64 = 1_000_000;
-/// Those deletions have numbers after this one.
+/// The deletions that revoked leases cause have call numbers after this one.
 const FIRST_REVOKED: u64 = 1 << 62;
 
 /// A call on a single key begins or ends.
 pub struct KeyEvent<'a> {
     pub at: Nanos,
-    /// No other call has this number.
+    /// The call's unique number.
     pub number: u64,
     pub client: u64,
     pub request: &'a Request,
-    /// `None` if the call begins. The body is that of a successful answer, if it is known.
+    /// The outcome, and the body of a successful answer if it is known. `None` if this event is the beginning of the
+    /// call.
     pub end: Option<(&'a Outcome, Option<&'a Body>)>,
 }
 
-/// Passes on each call on a single key, and its end.
+/// Calls `pass` for the beginning and the end of each call on a single key.
 pub fn for_each(history: &[Stamped], mut pass: impl FnMut(&KeyEvent<'_>) -> io::Result<()>) -> io::Result<()> {
     let (keys, mut open) = (all_keys(history), BTreeMap::new());
     let outcomes: BTreeMap<_, _> = history.iter().filter_map(outcome).collect();
@@ -136,8 +137,8 @@ fn all_keys(history: &[Stamped]) -> BTreeSet<Text> {
     all
 }
 
-/// The calls on single keys that this call becomes, each with its answer if there is one. Reads inside of transactions are
-/// left out.
+/// The calls on single keys that this call becomes, each with its answer if there is one. Reads inside of transactions
+/// are left out.
 fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -> Vec<(Request, Option<&'a Body>)> {
     let one = |request| vec![(request, body)];
     match request {
@@ -154,7 +155,7 @@ fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -
             let delete = |key: &Text| Delete { keys: Keys { start: key.clone(), end: None }, previous: false };
             deleted.map(|key| (Request::Delete(delete(key)), body)).collect()
         }
-        // The format knows only keys.
+        // The format has only calls on keys.
         Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) | Request::Auth(_) => {
             Vec::new()
         }

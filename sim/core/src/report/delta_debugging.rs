@@ -1,11 +1,11 @@
-//! Delta debugging: finds few things that a failure needs among many.
+//! Delta debugging: finds, among many items, the few that a failure needs.
 use std::time::Instant;
 
 /// How many candidates are made at a time.
 const CANDIDATES: usize = 32;
 
-/// Leaves out as many things as possible, in groups that get smaller, until the time `ends`. The last ones go first.
-/// `first_failing` gets some candidates and returns the place of the first that still fails.
+/// Leaves out as many items as possible, in groups that get smaller, until the time `ends`. The last items are tried
+/// first. `first_failing` gets some candidates and returns the position of the first that still fails.
 pub fn minimise<T: Clone>(
     mut things: Vec<T>,
     ends: Instant,

@@ -1,8 +1,8 @@
 //! The evidence for each violation: what went wrong, and what the clients, the faults and the nodes did just before.
 //!
-//! The earliest violation, panic or end of a process comes first, because it is the closest to the cause. The others may be
-//! its consequences. Two are shown with what happened before them: the first one, and the one that convinces most, such as
-//! a wrong value that a client read.
+//! The earliest violation, panic or end of a process comes first, because it is the closest to the cause. The others
+//! may be its consequences. Two are shown with what happened before them: the first one, and the one that is most
+//! convincing, such as a wrong value that a client read.
 use std::{collections::BTreeMap, fmt::Write};
 
 use detcd_core::event::{NodeEvent, Role};
@@ -21,7 +21,7 @@ use crate::{
 
 /// How many of the latest events of each node are shown.
 const EVENTS_SHOWN: usize = 8;
-/// How many of the events that tell what became of an entry are shown: the first and the last ones.
+/// The most events that are shown of a log entry's story. The first and the last ones are kept.
 const STORY_SHOWN: usize = 40;
 /// How many of the latest calls are shown.
 const CALLS_SHOWN: usize = 6;
@@ -49,7 +49,7 @@ pub fn render(run: &Run) -> String {
     }
 }
 
-/// Only the symptom that convinces most, with what led to it, and the first one if that came earlier.
+/// Reports only the most convincing symptom and what led to it, plus the first symptom if that came earlier.
 pub fn briefly(run: &Run) -> String {
     let symptoms = symptoms(run);
     let headline = convinces_most(&symptoms, run);
@@ -63,7 +63,7 @@ pub fn briefly(run: &Run) -> String {
     Names::new(&run.history).apply(&out)
 }
 
-/// What the programs did last, for a run that proves nothing.
+/// Describes what the programs did last, for a run that proves nothing.
 pub fn last_of_programs(run: &Run) -> String {
     let mut out = String::new();
     let is_line =
@@ -86,7 +86,8 @@ fn describe_symptom(out: &mut String, symptom: &Symptom) {
     }
 }
 
-/// What led to the symptom, and what was going on then. That has the last calls and events only `with_details`.
+/// Writes what led to the symptom, and what was going on then. The last calls and events are included only
+/// `with_details`.
 fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
     let history = &run.history;
     let end = symptom.event.map_or(history.len(), |event| event.sequence as usize + 1);
@@ -95,7 +96,7 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
         if !story.is_empty() {
             list(out, "what led to this", &shorten(story));
         }
-        // Then the story has the calls of none.
+        // If no single program has failed, the story shows no program's calls.
         if story::failed_program(history).is_none() {
             list(out, "the last events of programs", &latest_notes(&history[..end]));
         }
@@ -178,7 +179,7 @@ fn leader(history: &[Stamped]) -> String {
     elected.unwrap_or_else(|| "none yet".into())
 }
 
-/// The faults that are on at the end of `history`, each with its beginning.
+/// The faults that are active at the end of `history`, each with its start time.
 pub fn active_faults(history: &[Stamped]) -> BTreeMap<Text, Nanos> {
     let mut active = BTreeMap::new();
     for stamped in history {

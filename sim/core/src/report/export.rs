@@ -1,4 +1,4 @@
-//! A run in the formats of other tools.
+//! Exports a run in the formats of other tools.
 use std::{
     collections::{BTreeMap, BTreeSet},
     io::{self, Write},
@@ -16,7 +16,7 @@ use crate::{
     history::{Body, Event, Outcome, Request, Stamped, Text},
 };
 
-/// A line of JSON for each event: its number, its time in nanoseconds, who does it, and what it is.
+/// Writes a line of JSON for each event, with its number, its time in nanoseconds, its subject, and its description.
 pub fn json_lines(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
     let names = Names::new(history);
     for Stamped { at, sequence, event } in history {
@@ -33,7 +33,8 @@ pub fn json_lines(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
     Ok(())
 }
 
-/// Jepsen's history of a map of registers: `:value` is a pair of the key and its value. A deletion writes `nil`.
+/// Writes a Jepsen history of a map of registers, in which `:value` is a pair of the key and its value. A deletion
+/// writes `nil`.
 ///
 /// A process has one open call at a time, and none after one with an unknown outcome, as Jepsen's checkers expect.
 pub fn jepsen(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
@@ -65,7 +66,7 @@ pub fn jepsen(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
     })
 }
 
-/// Whether the call did what was asked. Only a compare-and-set can be answered without that.
+/// Whether the call did what was asked. Only a compare-and-set can get an answer without taking effect.
 fn took_effect(body: &Option<&Body>) -> bool {
     !matches!(body, Some(Body::Txn { succeeded: false, .. }))
 }
@@ -94,8 +95,8 @@ fn jepsen_call(request: &Request, body: Option<&Body>) -> (&'static str, String,
     }
 }
 
-/// The trace format of Chromium, which Perfetto opens: a process for each member, with its roles, its events and the faults
-/// that it has, and one for the calls of the clients.
+/// Writes Chromium's trace format, which Perfetto opens. Each member is a process with its roles, events and faults,
+/// and one more process has the clients' calls.
 pub fn perfetto(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
     const CLIENTS: usize = 1_000;
     let (names, mut moment, mut trace) = (Names::new(history), Moment::default(), Trace::default());
@@ -129,7 +130,7 @@ pub fn perfetto(out: &mut impl Write, history: &[Stamped]) -> io::Result<()> {
             }
         }
     }
-    // What was going on at the end of the run.
+    // Close the spans that were still open at the end of the run.
     let end = history.last().map_or(0.0, micros);
     for (fault, begin) in faults {
         describe::nodes_of_fault(&fault).for_each(|node| trace.overlapping(&fault, node.0, begin, end));
@@ -163,12 +164,12 @@ impl Trace {
         self.push(json!({ "ph": "M", "name": what, "pid": process, "tid": thread, "args": args }));
     }
 
-    /// A span on the process's first thread. Two of them must not overlap.
+    /// Adds a span to the process's first thread. Such spans must not overlap.
     fn span(&mut self, name: &str, process: usize, from: f64, to: f64) {
         self.push(json!({ "ph": "X", "name": name, "pid": process, "tid": 0, "ts": from, "dur": to - from }));
     }
 
-    /// A span that may overlap others.
+    /// Adds a span that may overlap others.
     fn overlapping(&mut self, name: &str, process: usize, from: f64, to: f64) {
         let id = self.events.len();
         for (phase, time) in [("b", from), ("e", to)] {

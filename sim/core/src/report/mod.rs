@@ -1,6 +1,7 @@
 //! Reports of a run: on the terminal, as one line of JSON, and as files.
 //!
-//! May use `checkers`, `describe`, `engine`, `history`, `monitor`, `programs`, `scenario`, `workload` and `world`.
+//! This module may use `checkers`, `describe`, `engine`, `history`, `monitor`, `programs`, `scenario`, `workload` and
+//! `world`.
 mod calls;
 pub mod delta_debugging;
 mod evidence;

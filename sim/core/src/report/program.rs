@@ -1,10 +1,10 @@
 //! How the user starts this program.
 use std::{env, path::PathBuf, process::Command, sync::OnceLock};
 
-/// Set by a program whose runs differ from those of `cargo sim`, so that it is named in the commands that replay them.
+/// The name to use in replay commands. A program sets it if its runs differ from those of `cargo sim`.
 pub static OTHER_NAME: OnceLock<&str> = OnceLock::new();
 
-/// `cargo sim` in a checkout, and `detcd-sim` where the program is installed.
+/// The command that starts this program: `cargo sim` in a checkout, and `detcd-sim` where the program is installed.
 pub fn name() -> &'static str {
     if let Some(name) = OTHER_NAME.get() {
         return name;
@@ -13,12 +13,12 @@ pub fn name() -> &'static str {
     if env::var_os("CARGO").is_some() { "cargo sim" } else { "detcd-sim" }
 }
 
-/// Starts this very program once more, also if its file has been replaced by another build.
+/// Returns a command that starts this same program again, even if its file has been replaced by another build.
 ///
 /// # Errors
-/// Its file cannot be found.
+/// Fails if the program's file cannot be found.
 pub fn again() -> Result<Command, String> {
-    let running = PathBuf::from("/proc/self/exe"); // only on Linux
+    let running = PathBuf::from("/proc/self/exe"); // This path exists only on Linux.
     let program = if running.exists() { Ok(running) } else { env::current_exe() };
     program.map(Command::new).map_err(|error| format!("cannot find this program to run it: {error}"))
 }

@@ -1,8 +1,8 @@
 //! Repro files: scenarios that repeat one run.
 //!
 //! A repro file has every fault of the run as an entry of its own, under the name that reports give it, such as `f2/3`.
-//! With the run's seed all other choices are those of the run, too. `found` says how the run failed, so that `cargo sim
-//! run` can tell whether it fails again.
+//! With the run's seed all other random choices are the same as in the run, too. `found` says how the run failed, so
+//! that `cargo sim run` can tell whether it fails again.
 use std::{collections::BTreeSet, fmt, time::Duration};
 
 use toml::{Table, Value};
@@ -32,7 +32,7 @@ pub struct Repro {
     pub calls: Option<Vec<PlannedCall>>,
     /// The outcome that the scenario expects, if it is not the default.
     pub outcome: Option<Value>,
-    /// 1, or 0 if the scenario's programs need not call a member.
+    /// The least number of acknowledged calls. It is 1, or 0 if the scenario's programs need not call a member.
     pub acknowledged_min: u64,
     /// All other fields that the scenario sets.
     pub settings: Table,
@@ -44,7 +44,7 @@ impl Repro {
         let outcome = settings.get("expect").and_then(|expect| expect.get("outcome")).cloned();
         settings.retain(|name, _| !OWN_FIELDS.contains(&name));
         settings.insert("run_ms".into(), Value::Integer(scenario.run_ms as i64));
-        // The file lies elsewhere than the scenario.
+        // The repro file is saved in a different folder than the scenario.
         if !scenario.programs.is_empty() {
             settings.insert("folder".into(), scenario.programs.folder().display().to_string().into());
         }
@@ -75,8 +75,8 @@ impl Repro {
         Repro { found: Found { interleaving, ..self.found.clone() }, ..self.clone() }
     }
 
-    /// The same run with other luck: with another order of tasks, or with other random choices of everything. 0 is the run
-    /// itself.
+    /// The same run with different luck, which means another order of tasks or another seed. A `luck` of 0 gives the
+    /// run itself.
     pub fn with_luck(&self, luck: u64) -> Repro {
         let Found { seed, interleaving, .. } = self.found;
         let by = luck.div_ceil(2);
@@ -84,7 +84,7 @@ impl Repro {
         Repro { found: Found { seed, interleaving, ..self.found.clone() }, ..self.clone() }
     }
 
-    /// Without the faults that begin at this time or later. What happens before it stays the same.
+    /// Returns the run without the faults that begin at this time or later. What happens before that stays the same.
     pub fn without_faults_from(&self, time: Duration) -> Repro {
         let faults = self.faults.iter().filter(|planned| planned.start.earliest() < time);
         Repro { faults: faults.cloned().collect(), ..self.clone() }
@@ -95,14 +95,14 @@ impl Repro {
         self.settings["run_ms"].as_integer().and_then(|ms| ms.try_into().ok()).expect("it was written by this type")
     }
 
-    /// The same run with the least time to recover. It proves nothing of what comes after the faults.
+    /// The same run with the shortest recovery phase. It proves nothing about what comes after the faults.
     pub fn with_short_recovery(&self) -> Repro {
         let mut repro = self.clone();
         let election_ms = self.settings.get("cluster").and_then(|cluster| cluster.get("election_ms")?.as_integer());
         let least_ms = RECOVERY_ELECTIONS_MIN as i64 * election_ms.unwrap_or(ELECTION_MS as i64);
         repro.settings.insert("recovery_phase_ms".into(), Value::Integer(least_ms.max(RECOVERY_PHASE_MS_MIN as i64)));
         if let Some(bounds) = repro.settings.get_mut("bounds").and_then(Value::as_table_mut) {
-            bounds.remove("recovery_ms"); // it must not exceed the time to recover
+            bounds.remove("recovery_ms"); // The bound must not exceed the recovery phase.
         }
         repro
     }
@@ -136,7 +136,7 @@ pub fn injected_fault(event: &Stamped) -> Option<&str> {
     }
 }
 
-/// The file.
+/// Writes the text of the repro file.
 impl fmt::Display for Repro {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |text: &str| Value::from(text);

@@ -2,7 +2,7 @@
 //!
 //! - `report.txt`: the report.
 //! - `page.html`: the run as a page.
-//! - `events.txt`: every event, with its number, its simulated time, who does it, and its name.
+//! - `events.txt`: every event, with its number, its simulated time, its subject, and its name.
 //! - `history.jsonl`: the clients' calls, for `cargo sim check-history`.
 //! - `repro.toml`: a scenario that repeats the run, if it has failed.
 use std::{
@@ -45,7 +45,7 @@ pub fn save_events(dir: &Path, summary: &Summary, report: &str, claim: &str, run
     events.flush()
 }
 
-/// `1844 60.008816s n1 role_changed: leads in term 8`, and so on.
+/// Formats each event as a line, such as `1844 60.008816s n1 role_changed: leads in term 8`.
 pub fn event_lines(history: &[Stamped]) -> impl Iterator<Item = String> {
     let names = Names::new(history);
     history.iter().map(move |Stamped { at, sequence, event }| {
@@ -54,7 +54,7 @@ pub fn event_lines(history: &[Stamped]) -> impl Iterator<Item = String> {
     })
 }
 
-/// `mixed-swarm-7` for seed 7 of `scenarios/mixed/swarm.toml`.
+/// The name of a run's folder, such as `mixed-swarm-7` for seed 7 of `scenarios/mixed/swarm.toml`.
 pub fn folder(summary: &Summary) -> String {
     let name = summary.scenario.trim_start_matches("scenarios/").trim_end_matches(".toml");
     let name = name.trim_start_matches('/').replace('/', "-");

@@ -25,7 +25,7 @@ use crate::{
     scenario::Scenario,
 };
 
-/// What counts most comes first.
+/// The result of a run. The variants are ordered from the most to the least serious.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RunResult {
@@ -54,28 +54,28 @@ pub struct Summary {
     pub seed: u64,
     /// The injected bug.
     pub bug: Option<String>,
-    /// The scenario is a repro file that names this bug.
+    /// Whether the scenario is a repro file that names this bug.
     #[serde(default)]
     pub is_bug_of_file: bool,
-    /// The other options that make the run another one, such as ` --interleaving 3`.
+    /// The other options that change the run, such as ` --interleaving 3`.
     #[serde(default)]
     pub options: String,
-    /// What repeats the run, if it is not a command of the simulator.
+    /// The command that repeats the run, if it is not a command of the simulator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The clients were programs outside of the simulator.
+    /// Whether the clients were programs outside of the simulator.
     #[serde(default)]
     pub is_served: bool,
-    /// The members were real processes.
+    /// Whether the members were real processes.
     #[serde(skip)]
     pub is_real: bool,
-    /// The scenario is a repro file, and has this seed.
+    /// Whether the scenario is a repro file for this seed.
     #[serde(default)]
     pub is_repro: bool,
     pub result: RunResult,
     /// The violations in the order of time, or why the run is undecided. Empty if it holds.
     pub why: Vec<String>,
-    /// The same violations, without details.
+    /// The same violations as in `why`, without details.
     #[serde(default)]
     pub failures: Vec<Failed>,
     /// The ids of the faults that were planned and not injected.
@@ -100,7 +100,7 @@ pub struct CheckerRow {
     pub result: RunResult,
     /// How many facts were as expected.
     pub checked: u64,
-    /// How many facts could be right or wrong.
+    /// How many facts the checker could not decide.
     #[serde(default)]
     pub undecided: u64,
 }
@@ -184,7 +184,7 @@ fn checker_row(name: &str, verdict: &Verdict) -> CheckerRow {
     CheckerRow { name: name.to_owned(), result, checked, undecided }
 }
 
-/// A violation counts more than anything that is undecided.
+/// The result of the run, and the reasons for it. A violation takes precedence over anything that is undecided.
 fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
     let symptoms = symptoms(run);
     if !symptoms.is_empty() {
@@ -192,7 +192,7 @@ fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
         let why = symptoms.iter().map(|symptom| names.apply(&symptom.to_string()));
         return (RunResult::Violated, why.chain(run.undecided(REPETITION)).collect());
     }
-    // All else that is missing follows from the early end.
+    // Everything else that is missing is a consequence of the early end.
     if let Some(why) = run.undecided(PROGRAMS) {
         return (RunResult::Undecided, vec![why]);
     }
@@ -200,7 +200,7 @@ fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
     if missing.is_empty() { (RunResult::Holds, missing) } else { (RunResult::Undecided, missing) }
 }
 
-/// Why the run proves nothing.
+/// The reasons why the run proves nothing.
 fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
     let mut missing = Vec::new();
     for (name, verdict) in &run.checkers {
@@ -233,7 +233,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
         missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
     }
-    // After the faults, because one without effect also explains these.
+    // These checks come after those of the faults, because a fault without effect also explains a lack of calls.
     let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
         if got < min {
             missing.push(format!(
@@ -265,7 +265,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
 
-/// False if the scenario has switched off the calls that this checker is about.
+/// Whether the scenario makes the calls that this checker is about.
 fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
     match checker {
         "leases" => workload.mix.lease > 0,
@@ -275,7 +275,7 @@ fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
     }
 }
 
-/// What a scenario must change so that this checker has something to check.
+/// Advice on how to change a scenario so that this checker has something to check.
 fn to_give_work(checker: &str) -> &'static str {
     match checker {
         "leases" => ". Raise workload.mix.lease, or set it to 0",
@@ -288,7 +288,7 @@ fn to_give_work(checker: &str) -> &'static str {
     }
 }
 
-/// What a scenario must change so that a fault of this entry takes effect.
+/// Advice on how to change a scenario so that a fault of this entry takes effect.
 fn to_take_effect(run: &Run, name: &str) -> &'static str {
     let obstacles = || run.faults.iter().filter(|stats| stats.name == name).flat_map(|stats| stats.obstacles.keys());
     match obstacles().next().map(String::as_str) {
@@ -312,7 +312,7 @@ fn why_idle(stats: &FaultStats, history: &[Stamped]) -> String {
     format!(" ({})", parts.join("; "))
 }
 
-/// What a member answered last when the operator asked it for a change, while a fault of this entry was on.
+/// What a member answered last when the operator asked it for a change, while a fault of this entry was active.
 fn refused_change<'a>(name: &str, history: &'a [Stamped]) -> Option<&'a str> {
     let is_own = |fault: &str| describe::id_of_fault(fault).rsplit_once('/').is_some_and(|(entry, _)| entry == name);
     let (mut is_on, mut last) = (false, None);

@@ -12,7 +12,7 @@ use crate::{
 #[derive(Clone, Copy)]
 pub struct Symptom<'a> {
     pub what: What<'a>,
-    /// The event that shows it. `None` if only the whole run does.
+    /// The event that shows the symptom. `None` if only the whole run shows it.
     pub event: Option<&'a Stamped>,
 }
 
@@ -23,7 +23,7 @@ pub enum What<'a> {
     Violation(&'static str, &'a Violation),
 }
 
-/// What came first is first. Of what came with the same event, that is what convinces most.
+/// The symptoms of a run, in the order of time. Symptoms of the same event are ordered from the most convincing on.
 pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
     let abort =
         run.abort.iter().map(|abort| Symptom { what: What::Abort(abort), event: event_of(abort, &run.history) });
@@ -39,18 +39,19 @@ pub fn symptoms(run: &Run) -> Vec<Symptom<'_>> {
     all
 }
 
-/// How many of these came at the moment of the first. The others may be consequences.
+/// How many of these symptoms came at the same moment as the first. The others may be consequences.
 pub fn at_first_moment(symptoms: &[Symptom]) -> usize {
     let at = |symptom: &Symptom| symptom.event.map(|event| event.at);
     symptoms.iter().take_while(|symptom| at(symptom) == at(&symptoms[0])).count()
 }
 
-/// The place of the one that a report begins with, such as a wrong value that a client read.
+/// The position of the most convincing symptom, such as a wrong value that a client read. A report begins with it.
 pub fn convinces_most(symptoms: &[Symptom], run: &Run) -> usize {
     (0..symptoms.len()).min_by_key(|at| symptoms[*at].rank(run)).unwrap_or(0)
 }
 
-/// The last event before a panic, a hang or too much memory, or that of the process that ended by itself.
+/// The event that shows an abort. That is the last event before a panic, a hang or the memory limit, or the exit of the
+/// process that ended by itself.
 fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
     match abort.kind {
         "incomplete" | "contract" => None,
@@ -68,8 +69,8 @@ fn event_of<'a>(abort: &Abort, history: &'a [Stamped]) -> Option<&'a Stamped> {
 }
 
 impl Symptom<'_> {
-    /// The lower, the more it convinces: a panic, then the checkers in their order. A process that ends by itself often has
-    /// noticed what a checker has seen before.
+    /// Ranks the symptom, and a lower rank is more convincing. A panic comes first, then the checkers in their order. A
+    /// process that exits by itself comes last, because it has often only noticed what a checker saw earlier.
     pub fn rank(&self, run: &Run) -> usize {
         match self.what {
             What::Abort(Abort { kind: "exit" | "incomplete" | "contract", .. }) => usize::MAX,
@@ -78,7 +79,7 @@ impl Symptom<'_> {
         }
     }
 
-    /// Whether a user's program is to blame, and no member.
+    /// Whether a user's program is to blame, rather than a member.
     pub fn is_of_program(&self, run: &Run) -> bool {
         match self.what {
             What::Abort(Abort { kind: "check" | "program", .. }) => true,
@@ -107,7 +108,7 @@ impl Symptom<'_> {
     }
 }
 
-/// With all details.
+/// Formats the symptom with all details.
 impl fmt::Display for Symptom<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.what {

@@ -76,7 +76,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
     let active = if plan.has_programs() { evidence::active_faults(&run.history) } else { BTreeMap::new() };
     for FaultStats { name, kind, planned, injected, effective, .. } in &summary.faults {
         let kind = if name == kind { String::new() } else { format!(" ({kind})") };
-        // Effects are counted at the end of a fault, and a program may end the run before.
+        // Effects are counted at the end of a fault, and a program may end the run before that.
         let is_own = |fault: &&Text| {
             describe::id_of_fault(fault).starts_with(&format!("{name}/")) || describe::id_of_fault(fault) == name
         };
@@ -107,7 +107,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
             Verdict::Holds { checked, .. } if *name == REPETITION => {
                 writeln!(out, "repeated  a second run was the same, with {checked} system calls")?;
             }
-            Verdict::Undecided { .. } if [REPETITION, PROGRAMS].contains(name) => {} // the verdict has it
+            Verdict::Undecided { .. } if [REPETITION, PROGRAMS].contains(name) => {} // The verdict already shows this.
             Verdict::Holds { checked, undecided: 0 } => writeln!(out, "checker   {name}: holds ({checked} checks)")?,
             Verdict::Holds { checked, undecided } => {
                 writeln!(out, "checker   {name}: holds ({checked} checks, {undecided} undecided)")?;

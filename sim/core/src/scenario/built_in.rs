@@ -1,12 +1,12 @@
 //! The scenarios that the program contains, by names such as `crash/leader-power-loss`.
 //!
-//! A file on disk wins over the built-in scenario with its name.
+//! A file on disk takes precedence over the built-in scenario with its name.
 use std::{collections::BTreeSet, fs, path::Path};
 
 use super::Scenario;
 use crate::fields::spelling::{self, distance};
 
-/// Names and texts, in the order of the names.
+/// The name and the text of each scenario, sorted by name.
 pub const ALL: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
 /// How many similar names an error shows.
 const SIMILAR_MAX: usize = 3;
@@ -23,7 +23,7 @@ fn name(file: &str) -> &str {
     name.strip_suffix(".toml").unwrap_or(name)
 }
 
-/// A line for each scenario, also for new files in `scenarios`: its name and its claim.
+/// Lists the name and the claim of each scenario, one on each line. New files in `scenarios` are included.
 pub fn list() -> String {
     let names = names();
     let width = names.iter().map(String::len).max().unwrap_or(0);

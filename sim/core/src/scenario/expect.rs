@@ -9,7 +9,7 @@ use crate::{
     monitor::trigger::NODE_EVENTS,
 };
 
-/// How long a call may take while no fault is on, by default. This is several times what it takes with the slowest
+/// How long a call may take while no fault is active, by default. This is several times what it takes with the slowest
 /// disks and links of the scenarios, and half of the time that clients wait.
 const LATENCY_MS: u64 = 500;
 
@@ -25,7 +25,8 @@ pub struct Expect {
     pub outcome: ExpectedOutcome,
     /// The least number of acknowledged operations.
     pub acknowledged_min: u64,
-    /// The least number of operations that are acknowledged while a fault is on, or while the cluster recovers from it.
+    /// The least number of operations that are acknowledged while a fault is active, or while the cluster recovers from
+    /// it.
     pub under_fault_min: u64,
     /// Names of faults that must have had an effect at least once.
     pub must_take_effect: Vec<String>,
@@ -38,14 +39,14 @@ pub struct Expect {
 pub struct Bounds {
     /// The cluster must recover in this time once all faults are over.
     pub recovery_ms: u64,
-    /// A call must be answered in this time while no fault is on.
+    /// A call must be answered in this time while no fault is active.
     pub latency_ms: u64,
-    /// So many calls may fail. `None`: any number.
+    /// How many calls may fail. `None` allows any number.
     pub failed_calls: Option<u64>,
 }
 
 impl Expect {
-    /// `operations` is the number of calls that clients can make: 0 if programs run in their place.
+    /// `operations` is the number of calls that clients can make, which is 0 if programs run in their place.
     pub(super) fn read(fields: &mut Fields, faults: &[FaultEntry], operations: u64, run_ms: u64) -> Expect {
         let outcome = Expect::read_outcome(fields, faults);
         let is_harmed = faults.iter().any(|entry| !entry.fault.properties().is_harmless);
@@ -88,7 +89,7 @@ impl Expect {
         }
     }
 
-    /// Only a scenario that expects the loss of the quorum may have faults that cause it.
+    /// Reads the expected outcome. Only a scenario that expects the loss of the quorum may have faults that cause it.
     fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
         let doc = "how the run ends. converges: the cluster recovers. stops: it loses its quorum because disks fail, \
                    and recovers once they work. refuses: it loses its quorum for good, because members refuse to start \
@@ -107,7 +108,8 @@ impl Expect {
     }
 }
 
-/// A few short faults at fixed times meet too few calls for a share of the whole run.
+/// The default for `under_fault_min`. A few short faults at fixed times overlap too few calls to require a share of the
+/// whole run.
 fn under_fault_default(faults: &[FaultEntry], operations: u64, run_ms: u64) -> u64 {
     let planned_ms = |entry: &FaultEntry| match &entry.timing {
         Timing::At(times) => times.len() as u64 * entry.duration_ms.min as u64,

@@ -13,18 +13,20 @@ use crate::{
 
 #[derive(Debug, Clone)]
 pub struct FaultEntry {
-    /// Unique in the scenario. The random numbers of the entry come from a seed of this name.
+    /// The entry's name, which is unique in the scenario. The entry's random numbers come from a seed that is derived
+    /// from it.
     pub name: String,
     pub fault: Box<dyn Fault>,
     pub target: Target,
-    /// The target is this machine of a program, or a random one of this program. Then `target` is any node.
+    /// The name of a program's machine that is the target, or of a program of which a random machine is. If this is
+    /// set, `target` is any node.
     pub program: Option<String>,
     pub timing: Timing,
-    /// How long each injection lasts, in milliseconds. It ends before the next one of this entry begins, unless a
-    /// member was removed and is still to be replaced.
+    /// How long each injection lasts, in milliseconds. An injection ends before the next one of this entry begins,
+    /// unless a member was removed and is still to be replaced.
     pub duration_ms: Span,
-    /// The fault is injected only if a quorum remains, counting all other faults that are on. If none would remain, or
-    /// if there is no target, the injector tries again until the fault would have ended.
+    /// Whether the fault is injected only if a quorum remains, counting all other faults that are active. If none would
+    /// remain, or if there is no target, the injector tries again until the fault would have ended.
     pub keep_quorum: bool,
 }
 
@@ -35,7 +37,7 @@ pub enum Timing {
     Every { every_ms: u64, from_ms: u64, until_ms: u64 },
     /// At exactly these times, in milliseconds since the run began.
     At(Vec<u64>),
-    /// When a node does this, up to `times` times, one after another, between these times. See
+    /// When a node reaches the trigger, up to `times` times in a row, between `from_ms` and `until_ms`. See
     /// [`Start::When`](super::schedule::Start::When) for `by`.
     When { trigger: Trigger, by: Option<Target>, times: u64, from_ms: u64, until_ms: u64 },
 }
@@ -43,7 +45,7 @@ pub enum Timing {
 const HOUR_MS: i64 = 3_600_000;
 
 impl FaultEntry {
-    /// `programs` are the names that a target may have beside those of nodes.
+    /// `programs` are the names that a target may have in addition to the names of nodes.
     pub fn read_all(
         fields: &mut Fields,
         world: World,
@@ -59,7 +61,7 @@ impl FaultEntry {
         })
     }
 
-    /// `taken` are the names of the entries before it.
+    /// `taken` are the names of the earlier entries.
     pub fn read(
         fields: &mut Fields,
         world: World,
@@ -248,7 +250,7 @@ fn check_cut(fields: &Fields, fault: &dyn Fault, target: Target, nodes: usize) {
     }
 }
 
-/// Whether a quorum remains when this fault is on, and no other.
+/// Whether a quorum remains while only this fault is active.
 fn leaves_quorum(fault: &dyn Fault, target: Target, nodes: usize) -> bool {
     let numbers = numbers(nodes.min(NODES_MAX));
     let targets = if target == Target::All { &numbers[..] } else { &numbers[..1] };

@@ -1,4 +1,4 @@
-//! Reads the text of a scenario, up to a size.
+//! Reads the text of a scenario, up to a size limit.
 use std::{
     fs::File,
     io::{self, Read},

@@ -1,4 +1,4 @@
-//! What each world lacks.
+//! The features that each world lacks.
 use super::{Recovers, Scenario, fault_entry::Timing, world::World};
 use crate::{faults::Effect, fields::Fields, history::Request};
 

@@ -12,7 +12,7 @@ macro_rules! limits {
     };
 }
 
-/// `detcd_core::limits` says what happens at each limit.
+/// Reads the limits. `detcd_core::limits` says what happens at each one.
 pub(super) fn read(fields: &mut Fields) -> Limits {
     limits! { fields,
         step_work_max: "records and outputs of one step of a node; a command with more records is applied beside the steps",

@@ -1,12 +1,14 @@
-//! Scenarios: a cluster, its load, its faults, and the claim that must hold. Data only, read from TOML.
+//! Scenarios: a cluster, its load, its faults, and the claim that must hold. A scenario is only data, and is read from
+//! TOML.
 //!
 //! Each file `scenarios/FAMILY/NAME.toml` has one claim. Fields that are not set have defaults. All mistakes of a file
 //! are reported together, each with its line. A [`Scenario`] is valid, because all checks of its fields are here.
 //!
 //! `fault_entry.rs` reads when and where a fault is injected; the kinds of faults are in [`crate::faults`]. `limits.rs`
-//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm` draws a scenario from a seed.
+//! reads the limits of a node, `built_in.rs` has the scenarios of the program, `network.rs` the network. `swarm`
+//! generates a random scenario from a seed.
 //!
-//! May use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `programs`, `workload` and `world`.
+//! This module may use `faults`, `fields`, `history`, `injected_bugs`, `monitor`, `programs`, `workload` and `world`.
 pub mod built_in;
 mod expect;
 mod fault_entry;
@@ -50,13 +52,13 @@ use crate::{
 
 #[derive(Debug, Clone)]
 pub struct Scenario {
-    /// The file, or what was drawn from a seed.
+    /// The text of the file, or the text that was generated from a seed.
     pub text: String,
     /// What holds in every run, in one sentence.
     pub claim: String,
     /// The failure that the file repeats, if it was made from a run.
     pub found: Option<Found>,
-    /// Everything but the claim is drawn from the seed: see [`Scenario::of_seed`].
+    /// Whether everything except the claim is generated from the seed. See [`Scenario::of_seed`].
     pub swarm: bool,
     pub world: World,
     /// How long faults are injected.
@@ -69,9 +71,9 @@ pub struct Scenario {
     pub disk: Disk,
     pub clock: Clock,
     pub workload: WorkloadOptions,
-    /// Clients make these calls, and no random ones.
+    /// If set, clients make these calls instead of random ones.
     pub calls: Option<Vec<PlannedCall>>,
-    /// Run in place of the clients.
+    /// The programs that run in place of the clients.
     pub programs: ProgramList,
     pub faults: Vec<FaultEntry>,
     pub expect: Expect,
@@ -89,7 +91,7 @@ pub struct Found {
     pub failure: Failure,
     /// Faults that were planned and not injected.
     pub idle: Vec<String>,
-    /// What repeats the run, if it is not a command of the simulator.
+    /// The command that repeats the run, if it is not a command of the simulator.
     pub command: Option<String>,
 }
 
@@ -97,7 +99,7 @@ pub struct Found {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Recovers {
     All,
-    /// A random quorum. Each of the others has a fault for good.
+    /// A random quorum recovers. Each of the other members has a permanent fault.
     Quorum,
 }
 
@@ -106,7 +108,7 @@ const RECOVERS: [(&str, Recovers); 2] = [("all", Recovers::All), ("quorum", Reco
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cluster {
     pub nodes: usize,
-    /// Machines on which no member runs at first.
+    /// The number of machines on which no member runs at first.
     pub spares: usize,
     pub heartbeat_ms: u64,
     pub election_ms: u64,
@@ -115,9 +117,9 @@ pub struct Cluster {
     pub checkpoint_bytes: u64,
     pub limits: Limits,
     pub request_bytes_max: usize,
-    /// Obsolete segments and snapshots that stay on disk, of each kind.
+    /// How many obsolete WAL segments stay on disk, and how many obsolete snapshots.
     pub files_kept: usize,
-    /// Ranges that are read beside a node's steps at the same time. Others wait.
+    /// How many ranges a node reads concurrently, outside of its steps. Further ranges wait.
     pub long_reads: usize,
     pub watch_progress_ms: u64,
     /// How long a node is busy with one turn of its event loop.
@@ -131,7 +133,7 @@ pub struct Cluster {
     pub signs_tokens: bool,
     pub pre_vote: bool,
     pub learners_max: usize,
-    /// The bound of each member's flight recorder. 0 if it has none.
+    /// The size limit of each member's flight recorder. 0 means that there is no recorder.
     pub recorded_bytes: usize,
 }
 
@@ -143,7 +145,7 @@ pub struct Disk {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Clock {
-    /// How many microseconds a second the clock of each node gains or loses at most.
+    /// The most microseconds that each node's clock gains or loses in a second.
     pub drift_ppm_max: u32,
     /// What the wall clocks of programs show at the start, in seconds since the Unix epoch.
     pub epoch_s: u64,
@@ -176,7 +178,8 @@ fn with_similar(file: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {help}"))
 }
 
-/// The parser takes a missing value for a string without quotes.
+/// Describes a syntax error. A missing value needs a message of its own, because the parser mistakes it for a string
+/// without quotes.
 fn syntax_error(error: &toml::de::Error) -> String {
     let is_missing = error.span().is_some_and(|span| span.is_empty()) && error.message().starts_with("string values");
     match error.message() {
@@ -194,7 +197,7 @@ const MONITORED_DOC: &str = "whether members have a port for metrics and more of
 const RECORDED_DOC: &str =
     "the memory of each member's flight recorder, whose recordings must replay exactly; 0 for none";
 
-/// The fields that a swarm draws.
+/// The fields that a swarm generates at random.
 const DRAWN: [&str; 13] = [
     "programs",
     "checks",
@@ -211,11 +214,11 @@ const DRAWN: [&str; 13] = [
     "bounds",
 ];
 
-/// How many errors of the TOML syntax are reported. In a file of another format each line may be one.
+/// How many TOML syntax errors are reported. In a file of another format, every line may be an error.
 const SYNTAX_ERRORS_MAX: usize = 5;
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: u64 = 86_400_000;
-/// A correct cluster recovers within so many election timeouts.
+/// A correct cluster recovers within this many election timeouts.
 pub const RECOVERY_ELECTIONS_MIN: u64 = 5;
 /// The least time that a cluster has to recover.
 pub const RECOVERY_PHASE_MS_MIN: u64 = 1_000;
@@ -241,14 +244,14 @@ impl Scenario {
         }
     }
 
-    /// The paths of its programs begin at this file, unless it says otherwise.
+    /// Makes the paths of the scenario's programs relative to this file, unless the scenario names another folder.
     fn beside(mut self, file: &Path) -> Scenario {
         let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         self.programs.own_folder = Some(folder.to_owned());
         self
     }
 
-    /// The scenario to run with this seed: that of the file, or one that is drawn from the seed.
+    /// The scenario to run with this seed. It is the file's own, or for a swarm one that is generated from the seed.
     pub fn of_seed(self, seed: u64) -> Scenario {
         if !self.swarm {
             return self;
@@ -263,7 +266,8 @@ impl Scenario {
         self.found.as_ref().map_or(1, |found| found.seed)
     }
 
-    /// The interleaving with which the file's failure was found. See [`Plan::interleaving`](crate::engine::runner::Plan).
+    /// The interleaving with which the file's failure was found. See
+    /// [`Plan::interleaving`](crate::engine::runner::Plan).
     pub fn interleaving(&self) -> u64 {
         self.found.as_ref().map_or(0, |found| found.interleaving)
     }
@@ -273,7 +277,7 @@ impl Scenario {
         self.found.as_ref().and_then(|found| found.bug)
     }
 
-    /// `file` is the name of the file in error messages.
+    /// Parses a scenario. `file` is the name of the file in error messages.
     pub fn parse(file: &str, text: &str) -> Result<Scenario, ScenarioError> {
         let failed =
             |source: Source| ScenarioError::Mistakes { file: file.to_owned(), mistakes: source.into_mistakes() };
@@ -287,7 +291,7 @@ impl Scenario {
         if let Some(error) = errors.get(SYNTAX_ERRORS_MAX) {
             note(error, format!("and more, {} errors in all; expected a scenario in TOML", errors.len()));
         }
-        // After an error of the syntax, other mistakes may be mere consequences.
+        // After a syntax error, other mistakes may be mere consequences.
         if !errors.is_empty() {
             return Err(failed(source));
         }
@@ -379,7 +383,7 @@ impl Scenario {
 }
 
 impl Scenario {
-    /// `machines` is how many there are.
+    /// `machines` is the number of machines that calls may go to.
     fn read_calls(fields: &mut Fields, machines: usize) -> Option<Vec<PlannedCall>> {
         let doc = "the clients' calls, in the order of their times; by default clients make random calls";
         let calls: Vec<PlannedCall> = fields.list("calls", doc);
@@ -402,7 +406,8 @@ impl Scenario {
 }
 
 impl Found {
-    /// Some fields are required if the file `has_found`.
+    /// Reads the table `found`. Some of its fields are required if `has_found`, which says that the file has this
+    /// table.
     fn read(fields: &mut Fields, has_found: bool) -> Found {
         let seed = fields.number("seed", "the seed of the run", 0..=i64::MAX as u64, 1);
         let interleaving_doc = "which order the run's tasks had, as for --interleaving";

@@ -1,4 +1,4 @@
-//! The network of a scenario: how long segments take, how many are lost, and when connections send them again.
+//! The network of a scenario: how long segments take, how many are lost, and when connections retransmit them.
 use std::time::Duration;
 
 use crate::{
@@ -9,24 +9,24 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Network {
     pub retransmission: Backoff,
-    /// For connects.
+    /// The backoff for connection attempts.
     pub connect: Backoff,
-    /// For idle connections.
+    /// The backoff for probes of idle connections.
     pub probe: Backoff,
-    /// Between nodes.
+    /// The link between two nodes.
     pub nodes: Link,
-    /// Between a client and a node.
+    /// The link between a client and a node.
     pub clients: Link,
-    /// Messages between nodes that arrive twice, in parts per million.
+    /// The share of messages between nodes that arrive twice, in parts per million.
     pub doubled_ppm: u32,
 }
 
-/// One way between two machines.
+/// One direction of the link between two machines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Link {
     pub latency_us_min: u32,
     pub latency_us_mean: u32,
-    /// Segments lost, in parts per million.
+    /// The share of segments that are lost, in parts per million.
     pub loss_ppm: u32,
 }
 
@@ -42,7 +42,7 @@ impl Network {
         Network { retransmission, connect, probe, doubled_ppm, nodes, clients: if has_own { clients } else { nodes } }
     }
 
-    /// When connections send something again. By default, as Linux and the daemon do.
+    /// Reads when connections retransmit. The defaults match Linux and the daemon.
     fn read_times(fields: &mut Fields) -> (Backoff, Backoff, Backoff) {
         let NetParams { retransmission, connect, probe, .. } = NetParams::default();
         let ms = |time: Duration| time.as_millis() as u64;

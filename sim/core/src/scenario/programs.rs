@@ -1,4 +1,4 @@
-//! The programs of a scenario, and what else must be so if it has any.
+//! The programs of a scenario, and the further rules for a scenario that has programs.
 use std::path::{Path, PathBuf};
 
 use crate::{
@@ -9,14 +9,14 @@ use crate::{
 
 /// The fields for the simulator's own clients, which do not run beside programs.
 const OF_CLIENTS: [&str; 3] = ["workload", "calls", "bounds"];
-/// Reports call other things so.
+/// The names that programs may not have, because reports use them for other things.
 const SUBJECTS: [&str; 7] = ["run", "fault", "operator", "network", "check", "test", "localhost"];
 
 #[derive(Debug, Clone, Default)]
 pub struct ProgramList {
     pub all: Vec<ProgramOptions>,
     pub patterns: Vec<Pattern>,
-    /// Where relative paths begin, if the scenario says so.
+    /// The folder against which relative paths are resolved, if the scenario sets one.
     folder: Option<PathBuf>,
     /// The folder of the scenario's file. `None` if it has no file.
     pub(super) own_folder: Option<PathBuf>,
@@ -60,7 +60,7 @@ impl ProgramList {
         self.all.is_empty()
     }
 
-    /// Of the programs and of their machines.
+    /// The names of the programs and of their machines.
     pub fn names(&self) -> Vec<String> {
         self.all.iter().flat_map(ProgramOptions::names).collect()
     }
@@ -70,7 +70,7 @@ impl ProgramList {
     }
 
     /// # Errors
-    /// A program or one of its files is not there, or no guest can run on this machine.
+    /// Fails if a program or one of its files does not exist, or if no guest can run on this machine.
     pub fn check_launch(&self) -> Result<(), String> {
         let advice = self.folder.as_ref().map_or(String::new(), |folder| {
             format!(

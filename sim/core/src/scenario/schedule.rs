@@ -4,7 +4,7 @@
 //! in that entry. One fault or one entry fewer therefore changes nothing about the others.
 //!
 //! Invariants:
-//! - Faults are in the order of their starts; those that start at the same time, in the order of their entries.
+//! - Faults are ordered by their start times, and then by their entries.
 //! - Faults of one entry are not planned to overlap.
 //! - Each fault is planned to start and end within the time of its entry.
 use std::{fmt, time::Duration};
@@ -25,9 +25,9 @@ use crate::{
 #[derive(Debug, Clone)]
 pub struct Schedule {
     pub faults: Vec<PlannedFault>,
-    /// Those that begin when all others have ended, and last until the run is over. See [`Recovers`].
+    /// The faults that begin when all others have ended, and last until the run is over. See [`Recovers`].
     pub lasting: Vec<PlannedFault>,
-    /// For each entry whose faults start at random times: its name, and how the times were drawn.
+    /// For each entry whose faults start at random times: its name, and how the times were chosen.
     random: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ pub struct PlannedFault {
     pub id: PlannedId,
     pub start: Start,
     pub lasts: Duration,
-    /// Its numbers are drawn.
+    /// The fault, with a random number already chosen from each of its ranges.
     pub fault: Box<dyn Fault>,
     pub target: Target,
     /// See [`FaultEntry::program`].
@@ -46,27 +46,27 @@ pub struct PlannedFault {
     pub order: Order,
     /// See [`FaultEntry::keep_quorum`].
     pub keep_quorum: bool,
-    /// For what is random while the fault is on, such as the sectors that a power loss keeps.
+    /// The seed for random choices while the fault is active, such as the sectors that a power loss keeps.
     pub seed: Seed,
     /// See [`Schedule::drop_faults`].
     pub dropped_at: Duration,
 }
 
-/// Identifies a fault in every run of the scenario with the seed: `power_loss/3`.
+/// Identifies a fault in every run with the same scenario and seed, such as `power_loss/3`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PlannedId {
     /// The name of the entry in the scenario.
     pub name: String,
-    /// Counted from 1 within the entry.
+    /// The fault's number within its entry, counted from 1.
     pub number: u64,
 }
 
-/// Times are since the run began.
+/// When a fault starts. Times are measured from the beginning of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Start {
     At(Duration),
-    /// At this event of a node, between these times, and after the end of the fault before it of the same entry. `by`
-    /// is the node that must report the event. Without `by`, the node that reports it is the target.
+    /// At this event of a node, between these times, and after the previous fault of the same entry has ended. `by` is
+    /// the node that must report the event. Without `by`, the node that reports it is the target.
     When {
         trigger: Trigger,
         by: Option<Target>,
@@ -96,7 +96,7 @@ impl Schedule {
         }
     }
 
-    /// The same faults, each so much later.
+    /// Returns the same faults, each delayed by `by`.
     pub fn delayed(mut self, by: Duration) -> Schedule {
         for planned in &mut self.faults {
             match &mut planned.start {
@@ -120,7 +120,7 @@ impl Schedule {
     }
 }
 
-/// A line for each entry with random times, and a line for each fault.
+/// Writes a line for each entry with random times, and a line for each fault.
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.random.iter().try_for_each(|random| writeln!(f, "# {random}"))?;
@@ -170,7 +170,7 @@ fn plan(entry: &FaultEntry, nodes: usize, seed: Seed) -> Vec<PlannedFault> {
     (first.number..).zip(intervals(&entry.timing)).map(plan).collect()
 }
 
-/// One fault for each member of a random minority.
+/// Plans one lasting fault for each member of a random minority.
 fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
     if scenario.recovers == Recovers::All {
         return Vec::new();
@@ -195,7 +195,7 @@ fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
     (1..=seed.draws().between(1, minority as u64)).map(plan).collect()
 }
 
-/// The intervals, in milliseconds, of which each has one fault. If an interval has no length, its fault starts exactly
+/// The intervals, in milliseconds, each of which gets one fault. If an interval has no length, its fault starts exactly
 /// then.
 fn intervals(timing: &Timing) -> Vec<Span> {
     match timing {
@@ -208,7 +208,8 @@ fn intervals(timing: &Timing) -> Vec<Span> {
     }
 }
 
-/// `12.345s for 3.1s: power_loss on leader (torn = true)`. The order is shown where it decides anything: `any#17`.
+/// Formats a fault, such as `12.345s for 3.1s: power_loss on leader (torn = true)`. The random order is shown where it
+/// matters, as in `any#17`.
 impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.start {
@@ -239,8 +240,8 @@ impl PlannedFault {
         self.program.clone().unwrap_or_else(|| self.target.to_string())
     }
 
-    /// The fault as an entry of a scenario's `faults`. With the same seed, the entry is this fault, with all its random
-    /// choices.
+    /// The fault as an entry of a scenario's `faults`. With the same seed, the entry reproduces this fault, with all
+    /// its random choices.
     pub fn to_toml(&self) -> String {
         let mut text = format!("{{ name = '{}', kind = '{}', on = '{}'", self.id, self.fault.kind(), self.on());
         match self.start {
@@ -258,8 +259,8 @@ impl PlannedFault {
 }
 
 impl PlannedId {
-    /// The id of the first fault of an entry with this name. An entry named `power_loss/3` stands for the third fault of
-    /// `power_loss`.
+    /// The id of the first fault of an entry with this name. An entry named `power_loss/3` stands for the third fault
+    /// of `power_loss`.
     fn first_of(entry: &str) -> PlannedId {
         let parts = entry.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse().ok()?)));
         let (name, number) = parts.unwrap_or((entry, 1));
@@ -337,7 +338,7 @@ mod tests {
         planned.start.earliest().as_millis() as u64
     }
 
-    /// Everything about each fault.
+    /// Formats all fields of each fault.
     fn text(faults: &[PlannedFault]) -> Vec<String> {
         faults.iter().map(|planned| format!("{planned:?}")).collect()
     }
@@ -349,7 +350,7 @@ mod tests {
             for (seed, schedule) in (0..).zip(&schedules) {
                 assert_eq!(text(&Schedule::new(&scenario, Seed(seed)).faults), text(&schedule.faults), "{name}");
             }
-            // Only random times differ for sure.
+            // Only random times are certain to differ.
             if schedules.iter().all(|schedule| schedule.random.is_empty()) {
                 continue;
             }
@@ -358,7 +359,7 @@ mod tests {
         }
     }
 
-    /// Otherwise the standard scenarios could not reach what they expect.
+    /// With fewer faults, the standard scenarios could not meet their expectations.
     #[test]
     fn standard_scenarios_have_two_faults_of_each_entry_and_faults_for_a_sixth_of_the_time() {
         let standard = all_scenarios().into_iter().filter(|(name, _)| STANDARD.contains(&name.as_str()));

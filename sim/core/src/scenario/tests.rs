@@ -12,7 +12,7 @@ fn mistakes(text: &str) -> String {
     }
 }
 
-/// Each text with its error messages, if it stands between `prefix` and `suffix`.
+/// Lists each text with the error messages that it causes between `prefix` and `suffix`.
 fn report(prefix: &str, texts: &[&str], suffix: &str) -> String {
     let report = |text: &&str| format!("{text}\n{}\n\n", mistakes(&format!("{prefix}{text}{suffix}")));
     texts.iter().map(report).collect()

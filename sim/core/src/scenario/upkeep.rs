@@ -1,4 +1,5 @@
-//! What members do for their store by themselves: compact it, compare it, and keep it within a quota.
+//! The settings for what members do to their store by themselves: compact it, compare it with their peers', and keep it
+//! within a quota.
 use std::time::Duration;
 
 use detcd_core::limits::QUOTA_BYTES;

@@ -1,7 +1,7 @@
 //! The users of a run: how they are set up, what clients know of them, and which of them makes a call.
 //!
-//! The users are root and `u1`, `u2` and so on. At first `u1` has the role `r1`. Root is never deleted and keeps its password,
-//! so that operators can always log in.
+//! The users are root and `u1`, `u2` and so on. At first `u1` has the role `r1`. Root is never deleted and keeps its
+//! password, so that operators can always log in.
 use std::collections::BTreeMap;
 
 use super::{WorkloadOptions, keys_end};
@@ -11,26 +11,27 @@ use crate::{
     world::seed::Draw,
 };
 
-/// Each user has one of these, and at first the first.
+/// The passwords that users may have. Each user starts with the first.
 pub const PASSWORDS: [&str; 2] = ["first", "second"];
-/// It looks like a simple token.
+/// A forged token that looks like a simple token.
 const FORGED: &str = "abcdefghijklmnop.1";
-/// A call with an earlier token has one of the last so many.
+/// How many of the latest tokens a call may pick from if it uses an earlier one.
 const EARLIER_TOKENS: u64 = 12;
 
-/// What clients know of users. They share their tokens, so that a member often sees one before it has applied its log-in.
+/// What clients know of users. They share their tokens, so that a member often sees one before it has applied the
+/// login.
 #[derive(Default)]
 pub struct Accounts {
     /// Whether the first users and roles exist.
     pub is_set_up: bool,
-    /// Each token and its text, in the order of their log-ins.
+    /// Each token and its text, in the order of their logins.
     tokens: Vec<(Token, Text)>,
     passwords: BTreeMap<Text, Text>,
     /// The roles and the keys of permissions that were granted.
     pub(super) granted: Vec<(Text, Keys)>,
 }
 
-/// 0 is root.
+/// The name of the user with this number. User 0 is root.
 pub fn user(number: u64) -> Text {
     if number == 0 { ROOT.into() } else { format!("u{number}").into() }
 }
@@ -39,8 +40,9 @@ pub fn role(number: u64) -> Text {
     if number == 0 { ROOT.into() } else { format!("r{number}").into() }
 }
 
-/// The calls that turn access control on. User n may read and write the keys from number n - 1 on. Even users may read all
-/// keys, and odd users may take locks. With edges, users have [`patchwork`] in place of the first right. Each call may be repeated.
+/// The calls that turn access control on. User n may read and write the keys from number n - 1 on. Even users may read
+/// all keys, and odd users may take locks. With edges, users have [`patchwork`] in place of the first permission. Each
+/// call may be repeated.
 pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     let mut calls = Vec::new();
     for number in 0..=options.users {
@@ -71,9 +73,9 @@ pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     calls
 }
 
-/// Rights of this user that touch, overlap, lie inside each other, and leave gaps.
+/// Permissions for this user whose ranges touch, overlap, lie inside each other, and leave gaps.
 fn patchwork(user: u64, options: &WorkloadOptions) -> impl Iterator<Item = Permission> {
-    // The first key, the end, and whether it may read and write.
+    // Each row has the first key, the end, whether the user may read, and whether the user may write.
     let rights = [
         (0, Some(2), true, true),
         (1, None, true, true),
@@ -114,7 +116,7 @@ impl Accounts {
         }
     }
 
-    /// With the password that the user probably has.
+    /// A login request with the password that the user probably has.
     pub fn log_in(&self, user: &Text) -> Auth {
         Auth::LogIn(user.clone(), self.passwords.get(user).cloned().unwrap_or_else(|| PASSWORDS[0].into()))
     }
@@ -129,7 +131,7 @@ impl Accounts {
         known.map_or_else(|| FORGED.into(), |(_, text)| text.clone())
     }
 
-    /// No token, a forged one, or an earlier one of any user.
+    /// Picks an unusual token: none, a forged one, or an earlier one of any user.
     pub fn odd_token(&self, draw: &mut Draw) -> Option<Token> {
         let earlier = self.tokens.iter().rev().nth(draw.below(EARLIER_TOKENS) as usize);
         match draw.below(4) {
@@ -140,7 +142,8 @@ impl Accounts {
     }
 }
 
-/// The user that makes this request. Root makes many, so that enough of them succeed even if the other users have few rights.
+/// Picks the user that makes this request. Root makes many, so that enough of them succeed even if the other users have
+/// few permissions.
 pub fn draw_user(draw: &mut Draw, request: &Request, options: &WorkloadOptions) -> Text {
     let root_percent = match request {
         Request::Auth(request) if request.changes() => 90,

@@ -29,8 +29,8 @@ use crate::{
 
 pub type ChannelError = Box<dyn Error + Send + Sync>;
 
-/// The silence after which etcd's clients send a ping while a call is open, and the time for its answer. `etcdctl` asks for a ping
-/// after 2 s, but Go's library waits for 10.
+/// How long etcd's clients wait in silence during a call before they send a ping, and how long they wait for its
+/// answer. `etcdctl` asks for a ping after 2 s, but Go's library waits for 10.
 const KEEP_ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(6) };
 
 #[derive(Clone)]
@@ -40,7 +40,7 @@ pub struct Channel {
     pub uses_gateway: bool,
     /// Whether linearizable ranges are read with RangeStream.
     pub streams_ranges: bool,
-    /// Each call has it.
+    /// The auth token that each call carries.
     pub token: Option<Text>,
 }
 
@@ -51,7 +51,7 @@ impl From<http2::SendRequest<Body>> for Channel {
 }
 
 impl Channel {
-    /// An error begins with [`NO_CONNECTION`], or is [`NO_ANSWER`].
+    /// Connects to a node. An error begins with [`NO_CONNECTION`], or is [`NO_ANSWER`].
     pub async fn connect(net: &dyn Net, node: NodeNumber) -> Result<Channel, String> {
         Channel::connect_with(net, node, KEEP_ALIVE).await
     }
@@ -60,7 +60,7 @@ impl Channel {
         Channel::open(net, &client_url(node), keep_alive).await
     }
 
-    /// As [`Channel::connect_with`], but it waits for the member's first frame.
+    /// Like [`Channel::connect_with`], but waits for the member's first frame.
     pub async fn connect_greeted(net: &dyn Net, node: NodeNumber, keep_alive: KeepAlive) -> Result<Channel, String> {
         let io = net.connect(ConnectionKind::Client, &client_url(node)).await.map_err(not_connected)?;
         let (io, greeting) = greeting::listen(io);
@@ -69,7 +69,7 @@ impl Channel {
         Ok(channel)
     }
 
-    /// For a member that is on no machine of the cluster.
+    /// Connects to a URL. This is for a member that is not on one of the cluster's machines.
     pub async fn connect_to(net: &dyn Net, url: &str) -> Result<Channel, String> {
         Channel::open(net, url, KEEP_ALIVE).await
     }
@@ -85,7 +85,7 @@ impl Channel {
         let handshake = builder.handshake(TokioIo::new(io)).await;
         let (sender, connection) = handshake.map_err(|error| format!("{NO_CONNECTION}: {error}"))?;
         executor::spawn(async move {
-            let _ = connection.await; // calls fail when it ends
+            let _ = connection.await; // Calls fail when the connection ends, so its error is not needed.
         });
         Ok(Channel::from(sender))
     }
@@ -154,7 +154,7 @@ impl hyper::rt::Timer for SimTime {
     }
 }
 
-/// Polls each future once and spawns a task only if it is not done then, because most are.
+/// Polls each future once and spawns a task only if it is not done then, because most futures finish at once.
 #[derive(Clone, Copy)]
 struct Spawner;
 

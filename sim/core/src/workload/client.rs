@@ -16,17 +16,18 @@ use crate::{
     world::{executor, executor::SimTime, seed::Seed},
 };
 
-/// A burst ends after each of its calls with this probability.
+/// The probability with which a burst ends after each of its calls.
 const BURST_END_PERCENT: u64 = 25;
-/// The pause after a burst is so much longer than the mean pause, so that there are as many calls a second.
+/// How many times longer than the mean pause the pause after a burst is. This keeps the number of calls a second the
+/// same.
 const BURST_PAUSE: f64 = 100.0 / BURST_END_PERCENT as f64;
-/// While users and roles change, so many calls have no token, a forged one, or an earlier one.
+/// The share of calls that carry no token, a forged one, or an earlier one, while users and roles change.
 const ODD_TOKEN_PERCENT: u64 = 8;
-/// The pause before a call of the setup is repeated.
+/// The pause before a call of the setup is retried.
 const SETUP_PAUSE: Duration = Duration::from_millis(50);
 
-/// Every choice has a seed of its own, named after what it decides and its number. So a call that fails, or takes
-/// longer, changes no other choice.
+/// A simulated client. Each of its random choices has a seed of its own, named after what it decides and its number. So
+/// a call that fails, or takes longer, changes no other choice.
 pub struct Client {
     number: u64,
     common: Common,
@@ -36,9 +37,9 @@ pub struct Client {
     endpoints: Endpoints,
     connection: Arc<Connection>,
     calls: u64,
-    /// Failed calls in a row over the current connection.
+    /// The number of calls in a row that have failed over the current connection.
     failures: u32,
-    /// Log-ins, and calls that are repeated after them. They come before new calls.
+    /// Logins, and the calls that are retried after them. They come before new calls.
     again: VecDeque<Intent>,
 }
 
@@ -46,13 +47,13 @@ pub struct Client {
 struct Intent {
     request: Request,
     token: Option<Token>,
-    /// The client logs in as this user if its token is refused.
+    /// The user as whom the client logs in if its token is refused.
     user: Option<Text>,
-    /// Of a log-in: the request that is repeated after it.
+    /// For a login, the request that is retried after it.
     then: Option<Request>,
 }
 
-/// The first call connects. The others wait for it.
+/// A connection to a node. The first call connects, and the others wait for it.
 struct Connection {
     node: NodeNumber,
     channel: OnceCell<Channel>,
@@ -120,7 +121,8 @@ impl Client {
         while open.next().await.is_some() {}
     }
 
-    /// Turns access control on while the other clients make their calls. A refusal shows that an earlier attempt has succeeded.
+    /// Turns access control on while the other clients make their calls. A refusal shows that an earlier attempt has
+    /// succeeded.
     async fn set_up_users(&mut self, end: &End) {
         for request in accounts::setup(&self.common.options) {
             while !end.has_come(self.time.now()) {
@@ -151,7 +153,7 @@ impl Client {
         while open.next().await.is_some() {}
     }
 
-    /// Waits until this time, and takes note of calls that return meanwhile.
+    /// Waits until this time, and handles the calls that return meanwhile.
     async fn wait_until(&mut self, time: Duration, open: &mut FuturesUnordered<Call>) {
         let mut sleep = self.time.sleep_until(time);
         while !open.is_empty()
@@ -162,8 +164,8 @@ impl Client {
         sleep.await;
     }
 
-    /// A random pause between zero and twice the mean, so that clients do not call in step. A client that may have several
-    /// calls open makes most of them without a pause, so that members find them together.
+    /// A random pause between zero and twice the mean, so that clients do not call in step. A client that may have
+    /// several calls open makes most of them without a pause, so that members receive them together.
     fn pause(&self, mean_ns: f64) -> Duration {
         let mut draw = self.seed.child("pause", self.calls).draws();
         let bursts = self.common.options.calls_at_once > 1;
@@ -212,7 +214,7 @@ impl Client {
             let send = async {
                 let mut channel = match connection.channel(&*net, keep_alive, awaits_greeting).await {
                     Ok(channel) => channel,
-                    Err(error) => return Outcome::Failed(error), // nothing was sent
+                    Err(error) => return Outcome::Failed(error), // Nothing was sent.
                 };
                 (channel.uses_gateway, channel.streams_ranges, channel.token) = (uses_gateway, streams_ranges, text);
                 Wire { channel, origin: Channel::origin(node), op, requires_leader }.call(request).await
@@ -228,8 +230,8 @@ impl Client {
         })
     }
 
-    /// As etcd's clients do, it logs in if its token is refused, and then repeats the call. Another client may have done the
-    /// log-in meanwhile.
+    /// Plans a retry. Like etcd's clients, the client logs in if its token is refused, and then retries the call.
+    /// Another client may have logged in already.
     fn plan_repetition(&mut self, Intent { request, token, user, then }: Intent, outcome: &Outcome) {
         let Some(user) = user else { return };
         let accounts = &self.common.known.lock().accounts;
@@ -244,7 +246,8 @@ impl Client {
         self.again.push_back(Intent { request, token: None, user: Some(user), then });
     }
 
-    /// The client changes to another node if this one has not answered, or has failed twice in a row.
+    /// Handles a call that has returned. The client moves to another node if this one has not answered, or has failed
+    /// twice in a row.
     fn returned(&mut self, done: Done) {
         let Done { connection, intent, outcome } = done;
         self.common.known.lock().learn(&intent.request, &outcome);
@@ -254,7 +257,8 @@ impl Client {
         }
         match outcome.trouble() {
             None => self.failures = 0,
-            Some(why) if is_refusal(why) || why.starts_with("InvalidArgument") => self.failures = 0, // a correct answer
+            // A refusal is a correct answer.
+            Some(why) if is_refusal(why) || why.starts_with("InvalidArgument") => self.failures = 0,
             Some(why) if why.starts_with(WAITED_ENOUGH) => {}
             Some(why) => {
                 self.failures += 1;
@@ -269,7 +273,7 @@ impl Client {
 }
 
 impl Intent {
-    /// The call is not repeated.
+    /// An intent whose call is not retried.
     fn once(request: Request, token: Option<Token>) -> Intent {
         Intent { request, token, user: None, then: None }
     }

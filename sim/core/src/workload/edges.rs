@@ -1,10 +1,11 @@
-//! Data at the edges, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are equal or nearly so.
+//! Edge cases of data, for `workload.edges`. Code that compares bytes or numbers is mostly wrong only where they are
+//! equal or nearly so.
 use crate::{
     history::{Keys, NO_END, Text},
     world::seed::Draw,
 };
 
-/// In their order. Some end around 8 and 16 bytes, because stores compare words first.
+/// Edge-case keys, in ascending order. Some are about 8 or 16 bytes long, because stores compare whole words first.
 pub const KEYS: [&str; 16] = [
     "k",
     "k\0",
@@ -26,7 +27,8 @@ pub const KEYS: [&str; 16] = [
 
 pub const VALUES: [&str; 8] = ["", "u", "v", "v\0", "vv", "vvv", "vvvvvvvv", "vvvvvvvvv"];
 
-/// A range that begins at a key, and ends at it, right behind it, or at a later one. `key` gives each of the `keys` by its number.
+/// A random range that begins at a key, and ends at that key, right after it, or at a later one. `key` maps each number
+/// below `keys` to a key.
 pub fn span(draw: &mut Draw, keys: u64, key: impl Fn(u64) -> Text) -> Keys {
     let first = draw.below(keys);
     let start = key(first);
@@ -40,7 +42,7 @@ pub fn span(draw: &mut Draw, keys: u64, key: impl Fn(u64) -> Text) -> Keys {
     Keys { start, end: Some(end) }
 }
 
-/// This number, or one beside it.
+/// Returns this number or a neighbouring one.
 pub fn near(draw: &mut Draw, number: i64) -> i64 {
     number + draw.one_of(&[-1, 0, 0, 1])
 }

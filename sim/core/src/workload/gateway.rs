@@ -1,5 +1,5 @@
-//! Turns a gRPC call into a request to the JSON gateway, and its answer back. So clients and checkers need not know which
-//! of the two a call takes.
+//! Turns a gRPC call into a request to the JSON gateway, and its answer back. So clients and checkers need not know
+//! which of the two a call takes.
 use std::{fmt::Display, sync::LazyLock};
 
 use bytes::{BufMut, Bytes};
@@ -12,13 +12,14 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MethodDescriptor};
 use serde_json::Value;
 use tonic::{Code, Status, body::Body};
 
-/// The flag and the length before each message of gRPC.
+/// The size of the prefix of a gRPC message, which has a compression flag and the length.
 const PREFIX_BYTES: usize = 5;
 
-/// How the error begins for a whole answer that no correct gateway gives.
+/// The prefix of the error for a complete answer that no correct gateway would give.
 pub const UNREADABLE: &str = "the gateway's answer cannot be read";
 
-/// The methods that clients call, and their paths below `/v3/`. Streams that do not end, and the operator's calls, always use gRPC.
+/// The methods that clients call, and their paths below `/v3/`. Streams that do not end, and the operator's calls,
+/// always use gRPC.
 const ROUTES: [(&str, &str); 40] = [
     ("Range", "kv/range"),
     ("Put", "kv/put"),
@@ -79,7 +80,7 @@ impl Route {
         Some(Route { method, path })
     }
 
-    /// `request` has one message.
+    /// Converts a gRPC request, which must have exactly one message.
     pub async fn request(&self, request: Request<Body>) -> Result<Request<Body>, Status> {
         let (head, body) = request.into_parts();
         let bytes = body.collect().await?.to_bytes().slice(PREFIX_BYTES..);
@@ -109,7 +110,8 @@ impl Route {
         Ok(Response::new(Body::new(StreamBody::new(futures::stream::iter(frames.map(Ok::<_, Status>))))))
     }
 
-    /// A stream has an object for each message, with the field `result`, and one with `error` if it fails.
+    /// Converts the gateway's JSON to gRPC messages. A stream has an object with the field `result` for each message,
+    /// and an object with `error` if it fails.
     fn add_messages(&self, text: &[u8], is_success: bool, messages: &mut Vec<u8>) -> Result<(), Status> {
         for object in serde_json::Deserializer::from_slice(text).into_iter::<Value>() {
             let object = object.map_err(unreadable)?;

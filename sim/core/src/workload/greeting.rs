@@ -1,5 +1,6 @@
-//! Tells when the first bytes of a server have arrived. A connection that the kernel has accepted for a member may be closed unread, and
-//! only a client that has waited for these bytes knows that it has sent no call into it.
+//! Detects when the first bytes from a server, its greeting, have arrived. A member may close a connection that the
+//! kernel has accepted without ever reading it. Only a client that waits for the greeting knows that it has sent no
+//! call into such a connection.
 use std::{
     io,
     pin::Pin,
@@ -15,7 +16,8 @@ struct Listening<R> {
     greeted: Option<oneshot::Sender<()>>,
 }
 
-/// The receiver gets an error if the connection is dropped before anything has arrived.
+/// Wraps a connection, and returns a receiver for the greeting. The receiver gets an error if the connection is dropped
+/// before anything has arrived.
 pub fn listen(io: Io) -> (Io, oneshot::Receiver<()>) {
     let (reader, writer) = tokio::io::split(io);
     let (greeted, greeting) = oneshot::channel();
@@ -27,7 +29,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Listening<R> {
         let before = buffer.filled().len();
         let polled = Pin::new(&mut self.reader).poll_read(cx, buffer);
         if let Some(greeted) = self.greeted.take_if(|_| buffer.filled().len() > before) {
-            let _ = greeted.send(()); // the call may have been given up
+            let _ = greeted.send(()); // The call may have been abandoned.
         }
         polled
     }

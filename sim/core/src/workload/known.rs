@@ -1,4 +1,4 @@
-//! What clients have learned from answers. All clients share it, and draw their requests from it.
+//! What clients have learned from answers. All clients share it, and base their random requests on it.
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
@@ -12,12 +12,13 @@ use crate::{
     model::Refusal,
 };
 
-/// So many leases are used at the same time.
+/// The number of leases that are in use at the same time.
 const LEASES: usize = 6;
-/// Longer leases are not among them, because a lock whose answer was lost would never become free. In seconds.
+/// The longest TTL of a lease that clients remember, in seconds. With a longer one, a lock whose answer was lost would
+/// never become free.
 const EXPIRING_TTL_MAX: i64 = 1_000;
 
-/// Any of it may be outdated.
+/// The clients' shared knowledge of the store. Any of it may be outdated.
 #[derive(Default)]
 pub struct Known {
     pub(super) revision: i64,
@@ -27,10 +28,11 @@ pub struct Known {
     pub(super) versions: BTreeMap<Text, KeyValue>,
     /// The last leases that were granted.
     pub(super) leases: VecDeque<i64>,
-    /// The contender that has its turn in each contest. Of a leader also when its key was created.
+    /// The contender that holds each lock or leads each election. For a leader, the number is the create revision of
+    /// its key.
     pub(super) turns: BTreeMap<Text, (Contender, i64)>,
     pub(super) alarms: Vec<Alarm>,
-    /// Also set if an error shows that there is an alarm, but not which.
+    /// Whether an alarm is raised. This is also set if an error shows that there is an alarm, but not which.
     pub(super) is_alarmed: bool,
     pub accounts: Accounts,
 }

@@ -1,6 +1,6 @@
 //! Clients of the cluster, which use the real gRPC client and make random calls from a seed.
 //!
-//! May use `fields`, `history`, `injected_bugs`, `model`, `monitor` and `world`.
+//! This module may use `fields`, `history`, `injected_bugs`, `model`, `monitor` and `world`.
 pub mod accounts;
 mod channel;
 mod client;
@@ -50,7 +50,7 @@ pub struct Common {
     pub seed: Seed,
 }
 
-/// How clients end their work. It is set during the run.
+/// Tells clients when and how to end their work. It is set during the run.
 #[derive(Clone, Default)]
 pub struct End(Arc<Mutex<Ending>>);
 
@@ -59,7 +59,7 @@ struct Ending {
     /// When clients stop.
     at: Option<Duration>,
     spreads: bool,
-    /// From then on the rate is that of `late_rate_percent`.
+    /// From this time on, clients call at the rate `late_rate_percent`.
     late_from: Option<Duration>,
 }
 
@@ -90,7 +90,7 @@ impl End {
     }
 }
 
-/// The end of a range with all keys.
+/// The end of a range that includes all keys of the workload.
 fn keys_end() -> Text {
     Arc::from("l")
 }

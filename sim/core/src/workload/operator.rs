@@ -1,5 +1,5 @@
-//! An operator, who changes the membership and the leader with the real gRPC client, as `etcdctl` does. If a member asks
-//! for it, the operator logs in as root.
+//! An operator, who changes the membership and the leader with the real gRPC client, as `etcdctl` does. If a member
+//! asks for it, the operator logs in as root.
 use std::{
     sync::{
         Arc,
@@ -32,7 +32,8 @@ use crate::{
     world::executor,
 };
 
-/// How many election timeouts the operator waits for an answer. With the default of one second, it is as `etcdctl` does.
+/// How many election timeouts the operator waits for an answer. With the default election timeout of one second, this
+/// matches `etcdctl`.
 const TIMEOUT_ELECTIONS: u32 = 5;
 
 type ClusterClient = pb::cluster_client::ClusterClient<Channel>;
@@ -84,7 +85,8 @@ impl Operator {
         Some(self.within(self.as_root(node, list)).await.ok()?.into_iter().map(peer).collect())
     }
 
-    /// Asks this node to have a member repaired. Returns whether it has certainly given the order within this time.
+    /// Asks this node to have a member repaired. Returns whether the node has certainly ordered the repair within this
+    /// time.
     pub async fn repair(&self, node: NodeNumber, member: u64, within: Duration) -> bool {
         let begin = || async {
             let mut client = Grpc::with_origin(self.connect(node).await?, Channel::origin(node));
@@ -124,7 +126,7 @@ impl Operator {
         Ok(members.into_iter().map(peer).collect())
     }
 
-    /// Logs in and repeats the call for as long as the member refuses the token.
+    /// Logs in and retries the call for as long as the member refuses the token.
     async fn as_root<T, F: Future<Output = Result<T, Status>>>(
         &self,
         node: NodeNumber,

@@ -9,7 +9,7 @@ use crate::{
     history::{Text, WatcherId},
 };
 
-/// The most clients that read and write.
+/// The most clients that read and write, as opposed to watch.
 pub const CLIENTS_MAX: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,22 +17,23 @@ pub struct WorkloadOptions {
     pub clients: u64,
     pub watchers: u64,
     pub keys: u64,
-    /// Beside root. With 0 access control stays off.
+    /// The number of users apart from root. With 0, access control stays off.
     pub users: u64,
-    /// Calls of all clients together.
+    /// The calls per second of all clients together.
     pub ops_per_second: u64,
     /// How long a client waits for an answer.
     pub timeout_ms: u64,
-    /// The silence after which a client with an open call asks its member for a sign of life.
+    /// The silence after which a client with an open call sends a keepalive ping to its member.
     pub keep_alive_ms: u64,
-    /// Whether a client sends no call before the member has greeted it.
+    /// Whether a client waits for the member's first bytes before it sends a call.
     pub awaits_greeting: bool,
     /// How many calls a client may have open at the same time, all over one connection.
     pub calls_at_once: u64,
-    /// The load comes for `load_ms`, and then rests for `rest_ms`. 0 means that it never rests.
+    /// How long the load rests after each `load_ms` of calls. 0 means that it never rests.
     pub rest_ms: u64,
     pub load_ms: u64,
-    /// Whether keys, values, operands and rights are empty, equal, prefixes of each other or one byte apart.
+    /// Whether keys, values, operands and permissions include edge cases: empty, equal, prefixes of each other, or one
+    /// byte apart.
     pub has_edges: bool,
     /// The rate in the last two thirds of the recovery phase, as a share of `ops_per_second`.
     pub late_rate_percent: u64,
@@ -44,7 +45,7 @@ pub struct WorkloadOptions {
     pub serializable_percent: u32,
     /// The share of calls that go to the JSON gateway.
     pub gateway_percent: u64,
-    /// The share of calls that a member without a leader is to reject at once.
+    /// The share of calls that a member without a leader must reject at once.
     pub require_leader_percent: u64,
     /// The share of linearizable ranges that are read with RangeStream.
     pub range_stream_percent: u64,
@@ -129,7 +130,7 @@ impl WorkloadOptions {
     }
 }
 
-/// In percent, and 0 by default.
+/// Reads a percentage whose default is 0.
 fn share(fields: &mut Fields, name: &'static str, doc: &str) -> u64 {
     fields.number(name, doc, 0..=100, 0)
 }

@@ -1,16 +1,16 @@
-//! The calls of a repro file. Clients make them instead of random ones, so that a repro file does not change when random
-//! calls do.
+//! The calls of a repro file. Clients make them instead of random ones, so that a repro file does not change when
+//! random calls do.
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Contest, Event, NodeNumber, OpId, Request, Stamped, Token};
 
-/// No client waits longer for any answer.
+/// The longest that a client waits for any answer.
 const WAIT_MS_MAX: u64 = 60_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedCall {
-    /// Microseconds since the run began.
+    /// When the call is made, in microseconds since the run began.
     pub at_us: u64,
     pub client: u64,
     /// Reports name the call by this number.
@@ -39,7 +39,7 @@ impl PlannedCall {
         planned.collect()
     }
 
-    /// Why no client can make this call, if that is so.
+    /// Why no client can make this call. `None` if the call is valid.
     pub fn mistake(&self) -> Option<String> {
         const NO_LEASE: &str =
             "the member would choose a lease that no other call can name; expected another lease than 0";

@@ -1,7 +1,8 @@
 //! A client with several watchers on one stream.
 //!
-//! A watcher watches one range of keys. When its watch ends, it creates the next one where the last one stopped. Watches
-//! also end without trouble, because their watchers cancel them, or because the client changes to another node.
+//! A watcher watches one range of keys. When its watch ends, it creates a new watch that resumes where the old one
+//! stopped. Watches also end without any fault, because their watchers cancel them, or because the client changes to
+//! another node.
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
@@ -34,7 +35,7 @@ const PROGRESS_MS: u64 = 2_000;
 const SMALL_ID_MAX: i64 = 8;
 /// The id in a progress notification for all watches of a stream.
 const ALL_WATCHES: i64 = -1;
-/// One client in so many reads slowly.
+/// One client in this many reads slowly.
 const SLOW: u64 = 4;
 /// The longest pause of a slow reader after a response, in milliseconds.
 const SLOW_MS: u64 = 200;
@@ -48,12 +49,12 @@ pub struct WatchClient {
     timeout: Duration,
     keep_alive: KeepAlive,
     is_slow: bool,
-    /// Whether it asks for the events of a large revision in fragments.
+    /// Whether the client asks for the events of a large revision in fragments.
     takes_fragments: bool,
     /// Whether some watches begin at the last compaction, or near the newest revision.
     has_edges: bool,
     watchers: Vec<Watcher>,
-    /// The streams so far.
+    /// The number of streams that the client has opened.
     streams: u64,
     known: SharedKnown,
     users: u64,
@@ -66,12 +67,12 @@ struct Watcher {
     id: WatcherId,
     keys: Keys,
     seed: Seed,
-    /// The revision from which the watch goes on. 0 before the first watch.
+    /// The revision from which the watch resumes. 0 before the first watch.
     next: i64,
-    /// The watches so far.
+    /// The number of watches that the watcher has created.
     watches: u64,
     state: State,
-    /// When it next creates or cancels a watch.
+    /// When the watcher next creates or cancels a watch.
     acts_at: Duration,
 }
 
@@ -234,7 +235,7 @@ impl WatchClient {
                 if self.is_slow {
                     let pause = Duration::from_millis(draw.below(SLOW_MS));
                     self.time.sleep_until(self.time.now() + pause).await;
-                    // `select` prefers a response, so a client with a backlog would never act.
+                    // Without this check a client with a backlog would never act, because `select` prefers a response.
                     if self.time.now() >= wakes_at {
                         break;
                     }
@@ -319,7 +320,7 @@ impl WatchClient {
         (1..=SMALL_ID_MAX).filter(|id| !is_taken(id) && !stream.compacted.contains(id)).collect()
     }
 
-    /// Whether the server answers requests for progress: it does not while a watch begins in the future.
+    /// Whether the server answers requests for progress. It does not while any watch starts at a future revision.
     fn expects_progress(&self, stream: &Stream) -> bool {
         self.watchers.iter().all(|watcher| watcher.next <= stream.revision + 1)
     }
@@ -374,7 +375,7 @@ impl WatchClient {
         Ok(())
     }
 
-    /// The server has ended the watch.
+    /// Handles a response with which the server has ended the watch.
     fn ended(&mut self, at: usize, response: pb::WatchResponse) {
         let watcher = &mut self.watchers[at];
         let wanted = matches!(watcher.state, State::Cancelled(_)) || is_denied(&response);
@@ -391,7 +392,8 @@ impl WatchClient {
 }
 
 impl Stream {
-    /// Returns a response once it is whole. As etcd's Go client, it loses any other response between two fragments.
+    /// Joins fragments, and returns a response once it is whole. Like etcd's Go client, this loses any other response
+    /// that arrives between two fragments.
     fn join(&mut self, response: pb::WatchResponse) -> Option<pb::WatchResponse> {
         match &mut self.partial {
             None => self.partial = Some(response),

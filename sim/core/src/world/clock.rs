@@ -20,7 +20,7 @@ use super::{
 /// would never let time pass.
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 const MILLION: i64 = 1_000_000;
-/// The slowest rate of a clock: it still advances by one millionth of true time.
+/// The lowest drift of a clock, at which it still advances by one millionth of true time.
 const DRIFT_PPM_MIN: i64 = 1 - MILLION;
 
 /// The distribution of a duration, in microseconds: at least `min_us`, `mean_us` on average, with an exponential tail.
@@ -38,26 +38,28 @@ impl Delay {
         Delay { min_us, mean_us }
     }
 
-    /// Takes exactly one draw, for all parameters.
+    /// Returns a random duration. It always consumes exactly one random number, whatever the parameters.
     pub fn draw(self, rng: &mut impl Rng) -> Duration {
         let tail_ns = u64::from(self.mean_us.saturating_sub(self.min_us)) * 1_000;
         Duration::from_nanos(u64::from(self.min_us) * 1_000 + exponential(tail_ns, rng.next_u64()))
     }
 }
 
-/// -ln(draw) * mean, in integers, because the last bit of a floating-point logarithm differs between platforms.
+/// Computes -ln(draw) * mean in integers, because the last bit of a floating-point logarithm differs between platforms.
 fn exponential(mean: u64, draw: u64) -> u64 {
     let draw = draw | 1;
     let halvings = u64::from(draw.leading_zeros());
-    // draw = 2^-(halvings + 1) * (1 + fraction); log2(1 + f) is f + 0.344 f (1 - f), to within a hundredth.
+    // The random number is 2^-(halvings + 1) * (1 + fraction), and log2(1 + f) is f + 0.344 f (1 - f) to within a
+    // hundredth.
     let fraction = (draw << halvings << 1) >> 48;
     let log2 = fraction + ((fraction * (65_536 - fraction)) >> 16) * 344 / 1_000;
     let halvings = ((halvings + 1) << 16) - log2;
-    // ln 2 = 45,426 / 65,536
+    // The factor 45,426 / 65,536 is ln 2.
     ((u128::from(mean) * u128::from(halvings) * 45_426) >> 32) as u64
 }
 
-/// Returns true with this probability, in parts per million. Takes exactly one draw, for all probabilities.
+/// Returns true with this probability, in parts per million. It always consumes exactly one random number, whatever the
+/// probability.
 pub fn happens(ppm: u32, rng: &mut impl Rng) -> bool {
     (u128::from(rng.next_u64()) * MILLION as u128) >> 64 < u128::from(ppm)
 }
@@ -77,7 +79,7 @@ pub struct SimClock {
 }
 
 struct ClockState {
-    /// When the rate last changed, in true time and in the clock's own time.
+    /// When the rate last changed, in true time. `local_then` is the same moment in the clock's own time.
     changed_at: Duration,
     local_then: Duration,
     /// The clock's own drift: microseconds that it gains in a second of true time, negative if it loses.
@@ -140,7 +142,7 @@ impl SimClock {
         state.jumps += 1;
     }
 
-    /// Wakes a task when this clock has counted so much, however little that is.
+    /// Wakes a task when this clock has advanced by `time`, however short that is.
     pub fn wake_after(&self, time: Duration, task: &Waker) {
         let span = self.state.lock().true_time(time);
         self.time.wake_at(self.time.now().saturating_add(span), task);
@@ -177,7 +179,7 @@ impl ClockState {
         self.local_then + Duration::from_nanos(scaled as u64)
     }
 
-    /// The true time that passes while the clock counts `local`. Rounded up, so that no sleep ends early.
+    /// The true time that passes while the clock counts `local`. It is rounded up, so that no sleep ends early.
     fn true_time(&self, local: Duration) -> Duration {
         let scaled = (local.as_nanos() * MILLION as u128).div_ceil((MILLION + self.drift_ppm()) as u128);
         Duration::from_nanos(u64::try_from(scaled).unwrap_or(u64::MAX))
@@ -319,7 +321,7 @@ mod tests {
             let time = SimTime::current();
             let at = time.now() + Duration::from_micros(37);
             let mut sleep = Box::pin(time.sleep_until(at));
-            // Polled by this task first, then by another one.
+            // The sleep is polled by this task first, and then by another one.
             assert!(futures_poll_once(sleep.as_mut()).await.is_none());
             executor::spawn(sleep).await.unwrap();
             assert!(time.now() >= at && time.now() - at < Duration::from_micros(5));

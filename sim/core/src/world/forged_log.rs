@@ -1,8 +1,8 @@
-//! Writes records of the log that no member would write.
+//! Writes WAL records that no member would write.
 use detcd_core::proto::walpb;
 use prost::Message;
 
-/// A segment of these records, with right checksums.
+/// Builds a WAL segment from these records, with valid checksums.
 pub fn frames(records: Vec<walpb::Record>) -> Vec<u8> {
     let (mut bytes, mut crc) = (Vec::new(), 0);
     for record in records {

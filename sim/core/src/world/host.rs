@@ -21,7 +21,7 @@ use super::{
 /// Wall time at the start of the simulation, since the Unix epoch. It is constant, so that runs can be repeated.
 pub const EPOCH: Duration = Duration::from_secs(1_790_000_000);
 
-/// Made-up figures, because a simulated process has none.
+/// Made-up process statistics, because a simulated process has none.
 const PROCESS_STATS: ProcessStats = ProcessStats {
     resident_bytes: 50 << 20,
     virtual_bytes: 1 << 30,
@@ -65,7 +65,7 @@ impl Machine {
     }
 }
 
-/// Threads beside the node. A computation takes its time, and then happens at once.
+/// Simulates the node's background threads. A computation first waits for its duration, and then happens all at once.
 struct SimThreads {
     clock: SimClock,
     time: Duration,
@@ -88,8 +88,8 @@ struct ObservedProbe {
 }
 
 impl Probe for ObservedProbe {
-    /// Checks each report that a batch is persisted against the disk. All of the log must be durable then, because the
-    /// next start reads every segment that exists. Files that the process has removed do not matter.
+    /// Whenever the node reports a batch as persisted, checks that against the disk. The whole WAL must be durable
+    /// then, because the next start reads every segment that exists. Files that the process has removed do not matter.
     fn note(&self, event: NodeEvent) {
         let Machine { number, disk, observer, .. } = &self.machine;
         if let NodeEvent::Persisted { persist } = event
@@ -105,7 +105,8 @@ impl Probe for ObservedProbe {
     }
 }
 
-/// Ignores the events of a process, except that there are any: a node has none before it has a cluster.
+/// Discards the events of a process, and notes only whether there were any. A node reports none before it has a
+/// cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Unobserved {
     has_cluster: Arc<AtomicBool>,
@@ -117,7 +118,7 @@ impl Unobserved {
         self.has_cluster.load(Relaxed)
     }
 
-    /// For a process on this machine.
+    /// Creates the probe for a process on this machine.
     pub fn probe(self, machine: &Machine) -> Arc<dyn Probe> {
         Arc::new(UnobservedProcess { unobserved: self, machine: machine.clone() })
     }
@@ -160,7 +161,7 @@ impl Clock for ObservedClock {
         self.machine.clock.sleep(time)
     }
 
-    /// As on a machine that gives the thread half of a processor.
+    /// Reports the CPU time of a thread that gets half of a CPU.
     fn thread_time(&self) -> Option<Duration> {
         self.is_measured.then(|| self.now() / 2)
     }

@@ -1,5 +1,5 @@
-//! Machines on a network of their own, beside the cluster. No checker sees what their processes do, so they may start from any
-//! data: a copy of a member's disk, or directories that etcd wrote.
+//! Machines on a network of their own, beside the cluster. No checker sees what their processes do, so they may start
+//! from any data: a copy of a member's disk, or directories that etcd wrote.
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_node::{
@@ -22,7 +22,7 @@ use super::{
     seed::Seed,
 };
 
-/// How often a waiting caller looks at a process.
+/// How often a waiting caller polls a process.
 const LOOK: Duration = Duration::from_millis(1);
 
 pub struct IsolatedNet {
@@ -32,7 +32,7 @@ pub struct IsolatedNet {
     pub client: Arc<dyn Net>,
 }
 
-/// Its process is killed when it is dropped.
+/// A machine on the isolated network. Its process is killed when the machine is dropped.
 pub struct IsolatedMachine {
     machine: Machine,
     starts: u64,
@@ -46,12 +46,12 @@ pub struct IsolatedMachine {
 /// How far the latest process has come.
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
-    /// The event [`NodeEvent::Recovered`].
+    /// The process's [`NodeEvent::Recovered`] event, once it has reported one.
     pub recovered: Option<NodeEvent>,
     pub serves: bool,
-    /// `Ok` if it ended on request, or else its error.
+    /// How the process has ended: `Ok` if it was asked to stop, and otherwise its error.
     pub end: Option<Result<(), String>>,
-    /// It has ended, and its next start repairs it.
+    /// Whether the process has exited in order to be repaired at its next start.
     pub awaits_repair: bool,
 }
 
@@ -61,7 +61,7 @@ struct ProgressProbe {
 }
 
 impl IsolatedNet {
-    /// Must be called within the simulation.
+    /// Creates the network. It must be called within the simulation.
     pub fn new(seed: Seed) -> IsolatedNet {
         let net = SimNet::new(SimTime::current(), NetParams::default(), seed.child("net", 0), Arc::new(()));
         IsolatedNet { client: net.host(client_ip(0)), net, seed }
@@ -92,7 +92,7 @@ impl IsolatedMachine {
         &self.machine.disk
     }
 
-    /// What a new process gets. An earlier one is killed.
+    /// Creates the host for a new process. An earlier process is killed.
     pub fn new_host(&mut self, config: &Config) -> Host {
         self.kill();
         self.starts += 1;
@@ -128,7 +128,7 @@ impl IsolatedMachine {
         });
     }
 
-    /// Waits until the process has come so far, or has ended, or the time is over.
+    /// Waits until the process has made enough progress, or has ended, or the time is over.
     pub async fn wait(&self, time: Duration, is_far_enough: impl Fn(&Progress) -> bool) -> Progress {
         let clock = SimTime::current();
         let until = clock.now() + time;
@@ -142,10 +142,10 @@ impl IsolatedMachine {
         self.progress()
     }
 
-    /// As SIGTERM does.
+    /// Asks the process to stop, as SIGTERM does.
     pub fn ask_to_stop(&mut self) {
         if let Some(stop) = self.stop.take() {
-            let _ = stop.send(()); // the process may have ended
+            let _ = stop.send(()); // The process may have ended.
         }
     }
 

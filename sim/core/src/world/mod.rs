@@ -1,9 +1,9 @@
 //! The simulated world: machines with their disks, clocks and processes, and the network between them.
 //!
-//! It knows no tests: it runs the node's own code, can be made to fail in the ways in which real hardware fails, and
-//! reports what happens to a [`observer::WorldObserver`].
+//! It knows nothing about tests. It runs the node's own code, can be made to fail in the ways in which real hardware
+//! fails, and reports what happens to a [`observer::WorldObserver`].
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 pub mod addresses;
 pub mod clock;
 pub mod cluster;

@@ -1,4 +1,5 @@
-//! What the world reports, as it happens: the processes' lives, their events, and all that passes a process's border.
+//! What the world reports, as it happens: the starts and ends of processes, their events, and everything that enters or
+//! leaves a process.
 use detcd_node::event::NodeEvent;
 
 use super::{
@@ -20,7 +21,7 @@ pub enum ExitKind {
     Stranded,
     /// The disk failed while the process started.
     DiskAtStart,
-    /// The disk of the log failed: an I/O error, or no space.
+    /// The disk failed while the process wrote the WAL, with an I/O error or for lack of space.
     Disk,
     /// A snapshot from the leader could not replace the old one, because the disk failed.
     SnapshotDisk,
@@ -39,10 +40,10 @@ pub trait WorldObserver: NetObserver + DiskObserver {
     /// A process starts on this machine, as the member with this id.
     fn process_started(&self, _node: NodeNumber, _member: u64) {}
 
-    /// A process was killed, alone or with its machine's power.
+    /// A process was killed, possibly by a power loss.
     fn process_killed(&self, _node: NodeNumber, _power_loss: bool) {}
 
-    /// A process is in another cluster than the simulated one.
+    /// A process has formed or opened a cluster that is separate from the simulated one.
     fn own_cluster_opened(&self, _node: NodeNumber) {}
 
     /// A process ended by itself.
@@ -50,8 +51,8 @@ pub trait WorldObserver: NetObserver + DiskObserver {
 
     fn node_event(&self, _node: NodeNumber, _event: NodeEvent) {}
 
-    /// A node reports a batch as persisted, although a power loss could still take a part of its log. Comes right
-    /// before the node's event.
+    /// A node reports a batch as persisted, although a power loss could still destroy a part of its log. This call
+    /// comes right before the node's event.
     fn persisted_unsynced(&self, _node: NodeNumber, _persist: u64, _unsynced: Unsynced) {}
 
     /// A process read one of its clocks, and got this value in nanoseconds.

@@ -1,4 +1,5 @@
-//! Random streams that are derived from one seed by name, so that a new draw in one place changes no other place.
+//! Random streams that are derived from one seed by name, so that taking one more random number in one place changes no
+//! other place.
 //!
 //! Code that needs random numbers gets a [`Seed`] of its own, named after what it decides. It never shares a generator.
 //! Therefore a run that is shrunk by one fault stays the same run otherwise.
@@ -12,20 +13,20 @@ const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 pub struct Seed(pub u64);
 
 impl Seed {
-    /// The seed depends on nothing but the parent, the name and the number. The hash is FNV-1a, which is the same in
-    /// all builds.
+    /// Derives a seed that depends on nothing but the parent, the name and the number. The hash is FNV-1a, which is the
+    /// same in all builds.
     pub fn child(self, name: &str, number: u64) -> Seed {
         let bytes = name.bytes().chain(number.to_le_bytes()).chain(self.0.to_le_bytes());
         Seed(bytes.fold(FNV_OFFSET, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME)))
     }
 
-    /// The generator, at its first value.
+    /// A new random number generator for this seed.
     pub fn rng(self) -> ChaCha8Rng {
         ChaCha8Rng::seed_from_u64(self.0)
     }
 }
 
-/// Draws one random thing after the other.
+/// A source of random numbers and random choices.
 pub struct Draw(ChaCha8Rng);
 
 impl Seed {
@@ -35,12 +36,12 @@ impl Seed {
 }
 
 impl Draw {
-    /// A number less than `bound`.
+    /// A random number less than `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0.next_u64() % bound
     }
 
-    /// A number from `least` to `most`, both included.
+    /// A random number from `least` to `most`, inclusive.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
     }
@@ -53,7 +54,7 @@ impl Draw {
         self.between(1, 100) <= percent
     }
 
-    /// A number from 0 to 1.
+    /// A random number from 0 to 1.
     pub fn unit(&mut self) -> f64 {
         (self.0.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }

@@ -2,11 +2,12 @@
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
 const MILLION: i128 = 1_000_000;
-/// Members read their clocks in whole milliseconds. In nanoseconds.
+/// The resolution of a member's clock, in nanoseconds. Members read their clocks in whole milliseconds.
 pub const RESOLUTION_NS: u64 = 1_000_000;
 
 pub struct Clocks {
-    /// From each of these times on, the drift of each machine in microseconds a second. That of node 1 is at position 0.
+    /// The start of each period, with each machine's drift during it, in microseconds per second. Node 1 is at
+    /// position 0.
     periods: Vec<(Nanos, Vec<i64>)>,
 }
 
@@ -30,12 +31,13 @@ impl Clocks {
         self.count(from, to, |drifts| drifts.get(node.0 - 1).copied())
     }
 
-    /// The most that members can count between two times, if the one with the fastest clock always leads.
+    /// The most nanoseconds that members can count between two times, which they do if the fastest clock is always the
+    /// leader's.
     pub fn longest(&self, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.iter().copied().max())
     }
 
-    /// The least that they can count.
+    /// The fewest nanoseconds that members can count between two times.
     pub fn shortest(&self, from: Nanos, to: Nanos) -> u64 {
         self.count(from, to, |drifts| drifts.iter().copied().min())
     }

@@ -16,24 +16,24 @@ pub trait Checker: Send {
     }
 }
 
-/// What a checker makes of one event: how much it checked, or why it stops.
+/// The result of checking one event: how much the checker checked, or why it stops.
 pub type Finding = Result<Counts, Stop>;
 
-/// How many facts a checker compared with what it expects. A run in which a checker checked nothing proves nothing.
+/// How many facts a checker has verified. A run in which a checker checked nothing proves nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Counts {
     /// Facts that are as expected.
     pub checked: u64,
-    /// Facts that could be right or wrong.
+    /// Facts that the checker could not decide.
     pub undecided: u64,
 }
 
-/// The event has nothing that this checker checks.
+/// The result for an event that contains nothing to check.
 pub const NOTHING: Counts = Counts { checked: 0, undecided: 0 };
-/// One fact is as expected.
+/// The result for one fact that is as expected.
 pub const CHECKED: Counts = Counts { checked: 1, undecided: 0 };
-/// One fact could be right or wrong.
+/// The result for one fact that the checker could not decide.
 pub const UNDECIDED: Counts = Counts { checked: 0, undecided: 1 };
 
 impl Add for Counts {
@@ -59,7 +59,8 @@ pub enum Stop {
 }
 
 impl Stop {
-    /// For a checker that relies on facts that another checker checks: a violation there leaves this one undecided.
+    /// Turns a violation into an undecided result. A checker uses this if it relies on facts that another checker
+    /// verifies.
     pub fn into_undecided(self) -> Stop {
         match self {
             Stop::Violation(violation) => {
@@ -71,27 +72,28 @@ impl Stop {
     }
 }
 
-/// One broken promise. The texts complete the sentence "`subject`: expected `expected`; got `got`".
+/// One broken guarantee. The texts complete the sentence "`subject`: expected `expected`; got `got`".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The event that shows it, by its number in the history. If a checker leaves it out, it is the event at hand.
+    /// The event that shows the violation, by its number in the history. If a checker leaves it out, the current event
+    /// is used.
     pub event: Option<u64>,
     /// The call, the log entry or the watch that went wrong.
     pub subject: String,
     pub expected: String,
     pub got: String,
-    /// The log index and the store's revision that it is about, if there is one.
+    /// The log index and the store's revision that the violation is about, if there is one.
     pub index: Option<u64>,
     pub revision: Option<i64>,
     /// The events that contradict each other, by their numbers in the history.
     pub events: Vec<u64>,
-    /// The member whose term or vote it is about.
+    /// The member whose term or vote the violation is about.
     pub vote_of: Option<NodeNumber>,
-    /// The client's call that it is about.
+    /// The client's call that the violation is about.
     pub call: Option<OpId>,
     /// An earlier call that this one contradicts.
     pub contradicted: Option<OpId>,
-    /// The lease that it is about.
+    /// The lease that the violation is about.
     pub lease: Option<i64>,
 }
 

@@ -1,8 +1,9 @@
-//! The healthy members and their leader: those that are affected by no fault and can all talk to each other.
+//! Tracks the healthy members and their leader. Members are healthy if no fault affects them and they can all talk to
+//! each other.
 //!
-//! After a partition TCP is silent until its next retransmission, or until the member replaces the connection. By default that happens
-//! within [`SETTLED`] election timeouts. With a shorter election timeout it takes more of them, and the member that has come back is healthy
-//! so much later at the most.
+//! After a partition TCP is silent until its next retransmission, or until the member replaces the connection. By
+//! default that happens within [`SETTLED`] election timeouts. With a shorter election timeout it takes more of them,
+//! and the returning member counts as healthy later, by at most that excess.
 use std::collections::BTreeMap;
 
 use detcd_core::event::{NodeEvent, Role};
@@ -10,28 +11,29 @@ use detcd_core::event::{NodeEvent, Role};
 use super::{latest_config::LatestConfig, per_node::PerNode};
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// The election timeouts for which a member must have been healthy before its service is judged.
+/// The number of election timeouts for which a member must have been healthy before its service is checked.
 pub const SETTLED: u64 = 5;
 
-/// Invariant: if any node is healthy, so is a quorum of the voters.
+/// The healthy nodes. Invariant: if any node is healthy, so is a quorum of the voters.
 #[derive(Default)]
 pub struct Healthy {
     /// By how much a member's wait on a silent connection exceeds [`SETTLED`], in simulated nanoseconds.
     excess_silence_ns: u64,
-    /// Until when a connection between two nodes is silent, as far as that exceeds [`SETTLED`].
+    /// For each pair of nodes, until when their connection is silent, counting only the part that exceeds [`SETTLED`].
     silent: BTreeMap<[NodeNumber; 2], Nanos>,
-    /// Since when each node is healthy without interruption. While its connections are silent, that lies ahead.
+    /// Since when each node has been healthy without interruption. The time lies in the future while its connections
+    /// are silent.
     since: PerNode<Option<Nanos>>,
     /// Since when each node is unaffected by faults, except that a partition may divide it from others.
     unaffected_since: PerNode<Option<Nanos>>,
-    /// When an operator last began or ended to change the cluster, and whether one does now.
+    /// When an operator last began or finished a change of the cluster, and whether one is in progress.
     changing: (Nanos, bool),
     /// The latest leader, its term, and since when it leads.
     leader: Option<(u64, NodeNumber, Nanos)>,
 }
 
 impl Healthy {
-    /// `silence_ms`: the longest that a member waits on a silent connection.
+    /// `silence_ms` is the longest that a member waits on a silent connection.
     pub fn new(election_ms: u64, silence_ms: u64) -> Healthy {
         Healthy {
             excess_silence_ns: silence_ms.saturating_sub(SETTLED * election_ms) * 1_000_000,
@@ -54,7 +56,7 @@ impl Healthy {
                 *known = Nanos(until.0.min(event.at.0 + self.excess_silence_ns)).max(*known);
                 self.wait_for_silent_connections(event.at);
             }
-            // Also a member that ended by itself, or that an operator started again, needs time.
+            // A member also needs time to settle if it exited by itself, or if an operator restarted it.
             Event::Started { node, .. } | Event::Killed { node, .. } => self.interrupt(*node, event.at),
             Event::Exited { node, .. } => self.interrupt(*node, event.at),
             Event::Node { node, event: NodeEvent::RoleChanged { role, term, .. } } => match (*role, self.leader) {
@@ -69,8 +71,9 @@ impl Healthy {
         }
     }
 
-    /// Of the two ends, only the one that has come back later waits. The other one must go on with the rest of the cluster. If they came
-    /// back together, a connection counts only for a follower of the other end, or while there is no leader.
+    /// Postpones the time from which a node is healthy while one of its connections is silent. Only the end that came
+    /// back later waits, because the other end must keep working with the rest of the cluster. If both came back
+    /// together, the connection counts only for a follower of the other end, or while there is no leader.
     fn wait_for_silent_connections(&mut self, now: Nanos) {
         self.silent.retain(|_, until| *until > now);
         let leader = self.leader.map(|(_, leader, _)| leader);
@@ -91,7 +94,7 @@ impl Healthy {
         self.leader.take_if(|(_, leader, _)| *leader == node);
     }
 
-    /// Since when this node is healthy, and no operator changes the cluster.
+    /// Since when this node has been healthy while no operator was changing the cluster.
     pub fn since(&self, node: NodeNumber) -> Option<Nanos> {
         let (changed_at, is_changing) = self.changing;
         self.since[node].filter(|_| !is_changing).map(|since| since.max(changed_at))
@@ -112,7 +115,7 @@ impl Healthy {
         self.since.iter().map(|(node, _)| node).filter(|node| self.since(*node).is_some())
     }
 
-    /// The latest leader, and since when it leads and is healthy; `None` if it is not.
+    /// The latest leader, and since when it has been both leader and healthy. `None` if it is not healthy.
     pub fn leader(&self) -> Option<(NodeNumber, Nanos)> {
         let (_, leader, elected_at) = self.leader?;
         Some((leader, self.since(leader)?.max(elected_at)))
@@ -136,7 +139,7 @@ impl Healthy {
     }
 }
 
-/// `nodes` are those of which something is true now. Keeps since when.
+/// Updates since when a condition has held for each node. `nodes` are the nodes for which it holds now.
 fn renew(since: &mut PerNode<Option<Nanos>>, nodes: &[NodeNumber], now: Nanos) {
     let known: Vec<_> = since.iter().map(|(node, _)| node).collect();
     known.into_iter().filter(|node| !nodes.contains(node)).for_each(|node| since[node] = None);
@@ -152,7 +155,8 @@ mod tests {
     const MS: u64 = 1_000_000;
     const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
 
-    /// Since which millisecond each node is healthy. The third comes back after 10 s, and its connection to the first is silent until then.
+    /// Returns the millisecond since which each node is healthy. The third node comes back after 10 s, and its
+    /// connection to the first is silent until `silent_until_ms`.
     fn since(election_ms: u64, silent_until_ms: u64) -> [u64; 3] {
         let healthy =
             |count| Event::Healthy { nodes: NODES[..count].into(), unaffected: NODES.into(), is_changing: false };

@@ -11,23 +11,23 @@ use crate::{describe, history::Text};
 /// The value of a key and its version; `None` if the key does not exist.
 pub type Value = Option<(Text, i64)>;
 
-/// What a call did to the key. If the call got no answer, it did one of several things.
+/// What a call did to the key. If the call got no answer, there are several alternatives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyOp {
-    /// Never empty. Each has the steps in their order.
+    /// The sequences of steps that the call may have taken. There is at least one.
     pub alternatives: Vec<Vec<Step>>,
 }
 
-/// One read or write of the key. What the client did not learn from the answer is `None`.
+/// One read or write of the key. A field is `None` if the client did not learn it from the answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Read(Value),
-    /// A compare found that the key has this value, or does not exist.
+    /// A compare found that the key has this value or, for `None`, that it does not exist.
     Is(Option<Text>),
-    /// A compare found the opposite.
+    /// A compare found that the key does not have this value or, for `None`, that it exists.
     IsNot(Option<Text>),
     Put {
-        /// `None` keeps the value that the key has.
+        /// The new value. `None` keeps the key's current value.
         value: Option<Text>,
         previous: Option<Value>,
     },

@@ -17,9 +17,9 @@ pub struct LatestConfig {
     index: u64,
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// Until when former learners were learners. One that was removed stays one for as long as it runs.
+    /// Until when former learners were learners. A removed learner stays a learner for as long as it runs.
     learner_until: BTreeMap<u64, Nanos>,
-    /// Until when each node's own membership had it as a learner.
+    /// Until when each node was a learner according to its own view of the membership.
     own_learner_until: PerNode<Option<Nanos>>,
     /// When members were removed.
     removed: BTreeMap<u64, Nanos>,
@@ -73,7 +73,8 @@ impl LatestConfig {
     }
 
     /// Whether `error` is how a learner rejects a request, and the node's member was a learner at some time after
-    /// `since`. It also counts as one while it does not know of its promotion, and the network delays its peers' messages.
+    /// `since`. A member also counts as a learner while it has not learned of its promotion and the network delays its
+    /// peers' messages.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);

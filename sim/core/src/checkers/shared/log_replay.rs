@@ -1,7 +1,7 @@
 //! Replays the applied log on the model of the store: at which index each client's write took effect, and its answer.
 //!
 //! A node reports which request it proposes for which call, so a write is found in the log by its request. The first
-//! node that applies an entry, also to a preview, moves the replay on. Whether later nodes apply the same is checked by
+//! node that applies an entry, even as a preview, advances the replay. Whether later nodes apply the same is checked by
 //! `state_machine_safety`.
 use std::collections::BTreeMap;
 
@@ -21,33 +21,33 @@ pub struct LogReplay {
     /// The last index that was replayed.
     index: u64,
     writes: BTreeMap<OpId, Write>,
-    /// The calls behind requests, by the request's id in the log.
+    /// The call behind each request, keyed by the request's id in the log.
     requests: BTreeMap<u64, OpId>,
     /// The users that entries name, by the request's id.
     identities: BTreeMap<u64, Identity>,
 }
 
 struct Write {
-    /// `None` once it is applied.
+    /// The write's request. `None` once it is applied.
     request: Option<Request>,
-    /// Where it was applied; 0 before that.
+    /// The index at which the write was applied, or 0 until then.
     index: u64,
 }
 
-/// An entry that a node applied, and no other node before it.
+/// A log entry that a node has applied before any other node.
 pub struct AppliedEntry {
     pub index: u64,
-    /// The revision of the store before it.
+    /// The revision of the store before the entry.
     pub revision_before: i64,
-    /// `None` if the entry is not a client's write.
+    /// The write in the entry. `None` if the entry is not a client's write.
     pub write: Option<AppliedWrite>,
 }
 
 pub struct AppliedWrite {
     pub op: OpId,
-    /// The user that its entry names.
+    /// The user that the write's log entry names.
     pub identity: Option<Identity>,
-    /// The right answer to it.
+    /// The correct answer to the write.
     pub answer: Result<Body, Refusal>,
 }
 
@@ -70,7 +70,7 @@ impl LogReplay {
                 }
                 Ok(None)
             }
-            // The leader itself writes this one.
+            // The leader itself proposes the revocation of an expired lease.
             Event::Node { event: NodeEvent::LeaseExpired { lease, request }, .. } => {
                 self.add_own(request.0, Request::Revoke(Lease { lease: lease.0 }));
                 Ok(None)
@@ -93,7 +93,7 @@ impl LogReplay {
         }
     }
 
-    /// A write of a member has no call. The id of its request stands for one.
+    /// Adds a write that a member makes by itself. It has no call, so its request id serves as the call's id.
     fn add_own(&mut self, request: u64, write: Request) {
         self.writes.insert(OpId(request), Write { request: Some(write), index: 0 });
         self.requests.insert(request, OpId(request));

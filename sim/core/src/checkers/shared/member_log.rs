@@ -18,13 +18,13 @@ pub struct EntryDigest {
 impl EntryDigest {
     const UNKNOWN: EntryDigest = EntryDigest { term: 0, hash: 0, chain: 0 };
 
-    /// Whether both can be the same entry. The entries before them do not matter.
+    /// Whether the two digests can describe the same entry. The entries before them do not matter.
     pub fn matches(self, other: EntryDigest) -> bool {
         self.term == 0 || other.term == 0 || (self.term, self.hash) == (other.term, other.hash)
     }
 }
 
-/// The chain before the first entry.
+/// The chain hash of an empty log.
 const EMPTY_LOG_CHAIN: u64 = 1;
 
 /// Hashes two numbers into one that is never 0.
@@ -60,7 +60,7 @@ impl RecoveredLog {
         self.before as usize + self.entries.len()
     }
 
-    /// Whether a disk with this content would have been read as this.
+    /// Whether a disk with this log and hard state would give this result when it is read.
     fn matches(&self, log: &[EntryDigest], hard_state: HardState) -> bool {
         let pairs = || log[self.before as usize..].iter().zip(&self.entries);
         let is_same = |(digest, (term, hash)): (&EntryDigest, &(u64, u64))| {
@@ -83,9 +83,9 @@ pub struct MemberLog {
     pending: VecDeque<PendingWrite>,
     /// Whether the member has started before.
     has_started: bool,
-    /// The scenario changed the content of the disk, so that what the member recovers proves nothing.
+    /// Whether the scenario changed the content of the disk. If so, what the member recovers proves nothing.
     is_tampered: bool,
-    /// Index and term of the snapshots with which it has begun a repair since it last recovered.
+    /// The index and term of each snapshot with which the member has begun a repair since it last recovered.
     repairs: Vec<(u64, u64)>,
 }
 
@@ -123,18 +123,18 @@ impl MemberLog {
         self.pending.push_back(PendingWrite::Entry { index, entry });
     }
 
-    /// A snapshot replaces the log up to `index`. Its entries are committed, but not known.
+    /// Replaces the log up to `index` with a snapshot. The entries are committed, but not known.
     pub fn replace_by_snapshot(&mut self, index: u64) {
         self.memory = vec![EntryDigest::UNKNOWN; index as usize];
         self.pending.push_back(PendingWrite::Snapshot { index });
     }
 
-    /// The member hands a batch to its disk.
+    /// Records that the member hands a batch to its disk.
     pub fn persist(&mut self, persist: u64, hard_state: HardState) {
         self.pending.push_back(PendingWrite::BatchEnd { persist, hard_state });
     }
 
-    /// The disk reports this batch durable, and so all batches before it.
+    /// Records that the disk reports this batch as durable, and with it all earlier batches.
     pub fn persisted(&mut self, persist: u64) {
         let is_done =
             |write: &PendingWrite| matches!(write, PendingWrite::BatchEnd { persist: of, .. } if *of <= persist);
@@ -144,8 +144,8 @@ impl MemberLog {
         }
     }
 
-    /// The member restarts and recovers this. Returns false if no crash can have left it: a crash keeps all that was
-    /// durable and any prefix of the pending writes.
+    /// Records the log that the member recovers at a restart. Returns false if no crash can have left this log: a crash
+    /// keeps all that was durable and any prefix of the pending writes.
     pub fn recover(&mut self, recovered: &RecoveredLog) -> bool {
         let survivor = if std::mem::take(&mut self.is_tampered) || !self.has_started {
             Some(vec![EntryDigest::UNKNOWN; recovered.before as usize])
@@ -167,13 +167,13 @@ impl MemberLog {
         is_possible
     }
 
-    /// The member puts a peer's snapshot of this position into use, before it recovers.
+    /// Records that the member installs a peer's snapshot with this index and term, before it recovers.
     pub fn repair(&mut self, index: u64, term: u64) {
         self.repairs.push((index, term));
     }
 
-    /// Whether a repair has let the log go on from its snapshot. It may do so only if that drops no entry which follows the snapshot's
-    /// last one, and it must keep the vote.
+    /// Whether the recovered log continues from the snapshot of a repair. That is allowed only if it drops no entry
+    /// after the snapshot's last one, and keeps the vote.
     fn is_repaired(&self, recovered: &RecoveredLog) -> bool {
         let (old, new) = (self.durable_hard_state, recovered.hard_state);
         let keeps_vote = new.term > old.term || new.term == old.term && [0, new.vote].contains(&old.vote);
@@ -184,7 +184,7 @@ impl MemberLog {
         keeps_vote && recovered.entries.is_empty() && self.repairs.iter().any(may_begin)
     }
 
-    /// The scenario changed the content of the disk.
+    /// Records that the scenario changed the content of the disk.
     pub fn tamper(&mut self) {
         self.is_tampered = true;
     }
@@ -278,14 +278,14 @@ mod tests {
             assert_eq!(log.memory.iter().map(|entry| entry.term).collect::<Vec<_>>(), terms);
         }
         check(SECOND, &[1, 1, 1, 1, 2, 2], true);
-        check(FIRST, &[1, 1, 1, 1, 2, 2], true); // the entries of the batch without its end
+        check(FIRST, &[1, 1, 1, 1, 2, 2], true); // The batch's entries survive, but its end does not.
         check(FIRST, &[1, 1, 1, 1, 2], true);
         check(FIRST, &[1, 1, 1, 1, 1], true);
         check(SECOND, &[1, 1, 1, 1, 2], false);
         check(FIRST, &[1, 1, 1, 1], false);
         check(HardState { term: 2, vote: 0 }, &[1, 1, 1, 1, 2, 2], false);
         check(HardState { term: 0, vote: 0 }, &[], false);
-        // The right length, but another entry.
+        // The log has the right length, but a different entry.
         check(SECOND, &[1, 1, 1, 1, 1, 2], false);
         check(FIRST, &[1, 1, 1, 2, 1], false);
     }

@@ -1,4 +1,4 @@
-//! Where the member on each node stood in Raft, after each event that changed it.
+//! Records the Raft status of the member on each node, after each event that changed it.
 use std::sync::Arc;
 
 use detcd_core::{event::NodeEvent, types::MemberId};
@@ -13,16 +13,16 @@ use crate::{
 pub struct MemberPasts {
     present: PerNode<Member>,
     pasts: PerNode<Vec<Member>>,
-    /// Whether a fault has given the member other data.
+    /// Whether a fault has given the member a different data directory.
     has_other_data: PerNode<bool>,
-    /// The last place at which the node was in a cluster of its own. It had an empty store there.
+    /// The last position in the node's past at which it ran as a separate cluster, with an empty store.
     own_cluster_at: PerNode<Option<usize>>,
-    /// The place after that, once its process has ended.
+    /// The position that follows `own_cluster_at`, once that process has ended.
     own_cluster_end: PerNode<usize>,
 }
 
 impl MemberPasts {
-    /// The place of the present in this node's past.
+    /// The position of the current moment in this node's past.
     pub fn now(&self, node: NodeNumber) -> usize {
         self.pasts[node].len().saturating_sub(1).max(self.own_cluster_end[node])
     }
@@ -31,7 +31,8 @@ impl MemberPasts {
         &self.pasts[node][place..]
     }
 
-    /// Whether this node may run on a copy of that member's directory. It has the member's id until it notices the mistake.
+    /// Whether this node may run on a copy of that member's directory. Such a node uses that member's id until it
+    /// notices the mistake.
     pub fn may_be_copy_of(&self, node: NodeNumber, member: u64) -> bool {
         self.has_other_data[node] && self.present.iter().any(|(other, present)| other != node && present.id == member)
     }
@@ -65,7 +66,7 @@ impl MemberPasts {
     }
 }
 
-/// Returns whether the event is one that changes the member.
+/// Applies the event to the member. Returns whether it is a kind of event that changes the member.
 fn update(member: &mut Member, event: &NodeEvent) -> bool {
     match event {
         NodeEvent::Recovered { term, commit, applied, members, .. } => {

@@ -1,4 +1,4 @@
-//! What several checkers need.
+//! Code that several checkers share.
 pub mod clocks;
 pub mod finding;
 pub mod healthy;

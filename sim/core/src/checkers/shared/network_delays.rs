@@ -1,4 +1,4 @@
-//! Which connections the network delays: it resends bytes that it lost, and all later bytes wait for them.
+//! Tracks which connections the network delays. It retransmits lost bytes, and all later bytes wait for them.
 //!
 //! No store can answer before the bytes arrive, so this time does not count against it. A request goes from its client
 //! to a member, from there to the leader, from the leader to a quorum, and back.
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::{healthy::Healthy, latest_config::LatestConfig};
 use crate::history::{Event, Host, Nanos, NodeNumber, Stamped, WatcherId};
 
-/// For a member that is not healthy.
+/// The end of the delay for a member that is not healthy.
 const NEVER: Nanos = Nanos(u64::MAX);
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ impl NetworkDelays {
         }
     }
 
-    /// When no connection that the request needs is delayed any more, as far as is known now.
+    /// The time at which the last delay ends on the connections that the request needs, as far as is known now.
     pub fn end_for_request(
         &self,
         client: u64,
@@ -43,12 +43,12 @@ impl NetworkDelays {
         }
     }
 
-    /// When the connection between a watcher and its member is not delayed any more.
+    /// The time at which the delay between a watcher and its member ends.
     pub fn end_for_watcher(&self, watcher: WatcherId, node: NodeNumber) -> Nanos {
         self.between(Host::Client(watcher.client()), Host::Node(node))
     }
 
-    /// When no connection between this member and another one is delayed any more.
+    /// The time at which the last delay between this member and its peers ends.
     pub fn end_for_peers(&self, node: NodeNumber) -> Nanos {
         let ends = self.until.iter().filter_map(|(hosts, until)| match hosts {
             (Host::Node(a), Host::Node(b)) if *a == node || *b == node => Some(*until),
@@ -57,7 +57,7 @@ impl NetworkDelays {
         ends.max().unwrap_or_default()
     }
 
-    /// When the leader reaches enough healthy voters for a quorum, itself included.
+    /// The time from which the leader reaches enough healthy voters for a quorum without delay, counting itself.
     pub fn end_for_quorum(&self, leader: NodeNumber, healthy: &Healthy, latest_config: &LatestConfig) -> Nanos {
         let others = latest_config.voters().filter(|voter| *voter != Some(leader));
         let mut ends: Vec<_> = others

@@ -15,7 +15,7 @@ impl Default for NewestAnswer {
 }
 
 impl NewestAnswer {
-    /// `op` returned this revision.
+    /// Records that `op` returned this revision.
     pub fn returned(&mut self, revision: i64, op: OpId) {
         if revision > self.revision {
             *self = NewestAnswer { revision, op };

@@ -1,4 +1,5 @@
-//! What a member knows of its cluster, by its own events: the voters, and as a leader how much the others have acknowledged.
+//! What a member knows of its cluster according to its own events: the voters and, if it leads, how much the others
+//! have acknowledged.
 use std::collections::BTreeMap;
 
 use detcd_core::{
@@ -8,10 +9,10 @@ use detcd_core::{
 
 #[derive(Default)]
 pub struct OwnView {
-    /// As far as it has applied its log.
+    /// The voters, according to the entries that the member has applied.
     pub voters: Vec<MemberId>,
     pub leads_in: Option<u64>,
-    /// The last entry that each member has acknowledged to it in the term in which it leads.
+    /// The last entry that each member has acknowledged to this one during its term as leader.
     acknowledged: BTreeMap<MemberId, u64>,
 }
 
@@ -49,7 +50,7 @@ impl OwnView {
     }
 }
 
-/// `3e 5f`, which reports replace by the names of the nodes.
+/// Formats ids as `3e 5f`. Reports replace them with the names of the nodes.
 pub fn show(members: impl IntoIterator<Item = MemberId>) -> String {
     let ids: Vec<_> = members.into_iter().map(|id| format!("{:x}", id.0)).collect();
     if ids.is_empty() { "none".into() } else { ids.join(" ") }

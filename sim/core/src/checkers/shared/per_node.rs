@@ -6,7 +6,7 @@ use crate::history::NodeNumber;
 /// One value for each node. A node that was not written to has the default value.
 #[derive(Debug)]
 pub struct PerNode<T> {
-    /// The value of node 1 is at position 0.
+    /// The values, with the value of node 1 at position 0.
     values: Vec<T>,
     default: T,
 }
@@ -56,7 +56,7 @@ impl<T: Default> Default for PerMember<T> {
 }
 
 impl<T: Default> PerMember<T> {
-    /// A process of this member starts on the node.
+    /// Records that a process of this member starts on the node.
     pub fn started(&mut self, node: NodeNumber, member: u64) {
         if self.0[node].0 != member {
             self.0[node] = (member, T::default());
@@ -68,7 +68,7 @@ impl<T: Default> PerMember<T> {
         self.0[node].0
     }
 
-    /// Nodes, the ids of their members, and the values.
+    /// Iterates over the nodes, each with its member's id and its value.
     pub fn iter(&self) -> impl Iterator<Item = (NodeNumber, u64, &T)> {
         self.0.iter().map(|(node, (id, value))| (node, *id, value))
     }

@@ -1,4 +1,4 @@
-//! Wrong answers to clients.
+//! Tests that the checkers detect wrong answers to clients.
 use detcd_core::{
     event::NodeEvent,
     types::{Digest, Index, RequestId, Revision, Term, TraceId},
@@ -24,7 +24,7 @@ fn found(history: &mut History, serializable: bool) -> Option<Done> {
     done.find(|done| matches!(&history.answer(done.at).body, Body::Range { kvs, .. } if !kvs.is_empty()))
 }
 
-/// A linearizable read misses a write that had returned before the read was called.
+/// Makes a linearizable read miss a write that had returned before the read was called.
 fn stale_read(history: &mut History) -> bool {
     let all = history.done();
     for read in all.iter().filter(|done| reads_now(&done.request, false) && is_single(&done.request)) {
@@ -97,7 +97,7 @@ fn deny_deletion(history: &mut History) -> bool {
     false
 }
 
-/// An acknowledged write becomes one that certainly failed.
+/// Turns an acknowledged write into one that definitely failed.
 fn fail_what_happened(history: &mut History) -> bool {
     let Some(put) = history.done().into_iter().find(|done| matches!(done.request, Request::Put(_))) else {
         return false;
@@ -106,7 +106,7 @@ fn fail_what_happened(history: &mut History) -> bool {
     true
 }
 
-/// All members apply another entry at an index.
+/// Makes all members apply a different entry at this index.
 fn reapply(history: &mut History, index: u64, change: impl Fn(&mut RequestId, &mut Revision)) {
     for event in &mut history.events {
         if let Event::Node { event: NodeEvent::Applied { index: at, request, revision, .. }, .. } = &mut event.event
@@ -278,8 +278,8 @@ fn a_wrong_answer_breaks_serializable_reads() {
     });
 }
 
-/// The verdict of `key_linearizability` after a change and with these events before the first call of a correct
-/// history.
+/// The verdict of `key_linearizability` on a correct history, after applying `change` and inserting `before` ahead of
+/// the first call.
 fn key_linearizability_after(before: Vec<Event>, change: impl Fn(&mut History) -> bool) -> Verdict {
     let (mut events, states) = cluster::history(0, 3);
     let first = events.iter().position(|event| matches!(event.event, Event::Call { .. })).expect("clients call");

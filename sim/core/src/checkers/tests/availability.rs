@@ -1,4 +1,4 @@
-//! A cluster that stops although a quorum is healthy.
+//! Tests with a cluster that stops although a quorum is healthy.
 use detcd_core::{
     event::{NodeEvent, Role},
     types::{Digest, Index, MemberId, RequestId, Revision, Term},
@@ -14,7 +14,7 @@ fn at(history: &History, time: Nanos) -> usize {
     history.events.iter().position(|event| event.at >= time).expect("the run goes on")
 }
 
-/// Lets the last leader step down near the end. Returns its machine, and the time.
+/// Makes the last leader step down near the end. Returns its machine, and the time.
 fn depose(history: &mut History) -> Option<(NodeNumber, Nanos)> {
     let leads = |event: &NodeEvent| match event {
         NodeEvent::RoleChanged { role: Role::Leader, term, .. } => Some(*term),
@@ -34,7 +34,7 @@ fn a_healthy_leader_that_stops_leading_breaks_availability() {
 
 #[test]
 fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_election_timeout() {
-    // The packets of so many followers are delayed between these times, in election timeouts before it steps down.
+    // The packets of this many followers are delayed between these times, in election timeouts before it steps down.
     let is_violated = |followers: usize, from: f64, to: f64| {
         let mut history = super::correct(1);
         let (leader, deposed_at) = depose(&mut history).expect("it has a leader");

@@ -1,8 +1,8 @@
 //! A small model of a correct cluster. It makes the correct histories.
 //!
 //! The members replicate a log, write it to slow disks, and elect leaders. They are killed, isolated and restarted. All
-//! times and faults are drawn from a seed. Where a protocol would be complicated, the model uses its knowledge of the
-//! whole cluster. The members report the same events as real ones, in the same order.
+//! times and faults are random, and follow from a seed. Where a protocol would be complicated, the model uses its
+//! knowledge of the whole cluster. The members report the same events as real ones, in the same order.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_core::{
@@ -51,11 +51,11 @@ pub struct Member {
     pub log: Vec<Entry>,
     pub commit: usize,
     pub applied: usize,
-    /// The content of its disk: the log, the term, the vote, and the commit index.
+    /// The content of the member's disk: the log, the term, the vote, and the commit index.
     durable: (Vec<Entry>, u64, u64, usize),
     pending: VecDeque<Batch>,
     persists: u64,
-    /// Of a leader: how many entries of its log are durable on each member.
+    /// On a leader, how many entries of its log are durable on each member.
     matched: Vec<usize>,
 }
 
@@ -165,7 +165,7 @@ impl World {
         self.rng.next_u64() % bound
     }
 
-    /// Schedules something after this many milliseconds and a random part of one.
+    /// Schedules something after this many milliseconds plus a random fraction of a millisecond.
     pub fn later(&mut self, ms: u64, act: Act) {
         let at = self.now + ms * MS + self.below(MS);
         self.schedule(at, act);
@@ -296,7 +296,7 @@ impl World {
         }
     }
 
-    /// A follower takes over the leader's log.
+    /// Copies the leader's log to a follower.
     fn sync(&mut self, from: usize, to: usize, term: u64) {
         let leads = self.members[from].up && self.members[from].leads && self.members[from].term == term;
         if !leads || !self.members[to].up || self.is_cut_off(from, to) || self.members[to].term > term {
@@ -343,19 +343,19 @@ impl World {
         }
     }
 
-    /// A message that arrives at once.
+    /// Records a message that arrives at once.
     fn pass(&mut self, from: usize, to: usize, kind: &'static str, index: usize) {
         let term = Term(self.members[to].term);
         let index = Index(index as u64);
         self.note(to, NodeEvent::Received { from: MemberId(id(from)), kind, term, index, rejects: false });
     }
 
-    /// All others confirm the leader for a read at this member.
+    /// Makes all other members confirm the leader for a read at `reader`.
     pub fn confirm(&mut self, leader: usize, reader: usize) {
         let others = (0..self.members.len()).filter(|other| *other != leader);
         let answers = others.map(|other| (other, leader, "heartbeat_response"));
         for (from, to, kind) in answers.chain([(leader, reader, "read_index_response")]) {
-            // Without a term, so that no other checker takes the sender's disk for behind.
+            // The message has no term, so that no other checker concludes that the sender's disk is behind.
             let (term, index, commit) = Default::default();
             self.note(from, NodeEvent::Sent { to: MemberId(id(to)), kind, term, index, commit, rejects: false });
             self.pass(from, to, kind, 0);
@@ -526,7 +526,7 @@ impl World {
     }
 }
 
-/// Writes so many entries of a batch to the disk. The term and the vote are written last.
+/// Writes this many entries of a batch to the disk. The term and the vote are written last.
 fn write(disk: &mut (Vec<Entry>, u64, u64, usize), batch: Batch, entries: usize) {
     let whole = entries >= batch.entries.len();
     if !batch.entries.is_empty() && entries > 0 {

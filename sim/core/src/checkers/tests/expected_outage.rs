@@ -1,4 +1,4 @@
-//! Clusters whose members stop or refuse to start, as the scenario expects or not.
+//! Tests with clusters whose members stop or refuse to start, as the scenario expects or not.
 use detcd_core::{
     event::NodeEvent,
     types::{Index, MemberId},
@@ -13,7 +13,7 @@ use crate::{
     },
 };
 
-/// Three voters start, then the first two exit for this reason.
+/// The events in which three voters start, and then the first two exit for this reason.
 fn ended(kind: ExitKind) -> Vec<Event> {
     let mut events: Vec<_> = (1..=3).map(started).collect();
     let voters = vec![MemberId(10), MemberId(20), MemberId(30)];

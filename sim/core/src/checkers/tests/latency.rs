@@ -1,4 +1,4 @@
-//! What excuses a call that is late or fails.
+//! Tests which circumstances excuse a call that is late or fails.
 use detcd_core::{
     event::{Members, NodeEvent, Role},
     types::{Index, MemberId, RequestId, Revision, Term, TraceId},
@@ -16,7 +16,7 @@ use crate::history::{
 
 const SECOND: u64 = 1_000_000_000;
 
-/// The only member starts, and leads.
+/// The events in which the only member starts and becomes leader.
 fn start() -> Vec<Event> {
     let voters = vec![MemberId(2)];
     let added = NodeEvent::ConfChangeApplied { index: Index(1), voters, learners: Vec::new(), valid: true };
@@ -33,7 +33,7 @@ fn call(op: OpId, request: Request) -> Event {
     Event::Call { op, client: op.client(), node: OTHER, request, token: None }
 }
 
-/// The moments are ten seconds apart.
+/// Whether `bounded_latency` reports a violation for these groups of events, which are ten seconds apart.
 fn is_violated(moments: Vec<Vec<Event>>) -> bool {
     let mut chosen = all(&CONFIG);
     chosen.retain(|(name, _)| *name == "bounded_latency");

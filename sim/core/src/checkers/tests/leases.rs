@@ -1,4 +1,4 @@
-//! Changes that the checker of leases must find.
+//! Changes to a history that the `leases` checker must detect.
 use detcd_core::{
     event::NodeEvent,
     types::{LeaseId, RequestId},
@@ -25,7 +25,8 @@ fn is_revoked(history: &History, lease: i64) -> bool {
 
 #[test]
 fn a_lease_that_expires_too_early_is_found() {
-    // The entry that revokes the lease seems to come from a leader, so the client's revocation has an answer but no entry.
+    // The entry that revokes the lease seems to come from a leader, so the client's revocation has an answer but no
+    // entry.
     let others = ["strict_serializability", "serializable_reads", "key_linearizability"];
     breaks_both("leases", &others, |history| {
         let revoked = history.done().into_iter().find_map(|done| match done.request {

@@ -1,4 +1,4 @@
-//! Wrong memberships.
+//! Tests that the checkers detect wrong memberships.
 use detcd_core::{
     event::{Members, NodeEvent},
     types::{Index, MemberId, TraceId},
@@ -25,7 +25,7 @@ fn at_change(history: &mut History, index: u64, change: impl Fn(&mut Vec<MemberI
 
 #[test]
 fn an_impossible_membership_breaks_membership() {
-    // One member has another membership.
+    // One member has a different membership.
     breaks(MEMBERSHIP, |history| {
         let change = |event: &NodeEvent| match event {
             NodeEvent::ConfChangeApplied { index, .. } if index.0 == 2 => Some(()),
@@ -36,7 +36,7 @@ fn an_impossible_membership_breaks_membership() {
         learners.extend(voters.pop());
         true
     });
-    // One member installs a snapshot with another membership.
+    // One member installs a snapshot with a different membership.
     breaks_both(MEMBERSHIP, &[DURABILITY, "quorums"], |history| {
         change_second_apply(history, |event| {
             let NodeEvent::Applied { index, term, revision, digest, .. } = *event else { unreachable!() };
@@ -167,7 +167,7 @@ fn a_learner_that_stands_for_election_breaks_membership() {
             voters.retain(|voter| *voter != leader);
             learners.push(leader);
         });
-        // Only for the last member this is a single change.
+        // This is a single change only for the last member.
         leader == MemberId(id(2))
     });
 }
@@ -182,7 +182,7 @@ fn a_wrong_answer_to_an_operator_breaks_membership() {
         history.events.push(event);
     };
     let peer = |at: usize| Peer { member: id(at), name: "".into(), urls: vec!["x".into()], learner: false };
-    // This answer is right.
+    // This answer is correct.
     let correct = |history: &mut History| {
         told(history, OperatorRequest::Update { member: id(0), urls: vec!["x".into()] }, (0..3).map(peer).collect());
     };

@@ -57,7 +57,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
 /// How many correct histories each change is tried on.
 const SEEDS: u64 = 5;
 
-/// They take longer to make than to check.
+/// The correct histories. They are shared, because they take longer to make than to check.
 static CORRECT: LazyLock<Vec<History>> = LazyLock::new(|| {
     let correct = (0..SEEDS).map(|seed| cluster::history(seed, 3));
     correct.map(|(events, states)| History { events, states }).collect()

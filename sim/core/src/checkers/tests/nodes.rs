@@ -1,4 +1,4 @@
-//! Wrong reports of the nodes about their logs, disks and elections.
+//! Tests that the checkers detect wrong reports of the nodes about their logs, disks and elections.
 use detcd_core::{
     event::{Members, NodeEvent, Role},
     types::{Digest, Index, MemberId, PersistId, RequestId, Revision, Term},
@@ -25,7 +25,7 @@ impl History {
         }
     }
 
-    /// What a member recovers at a restart, if there is a restart as wanted.
+    /// The `Recovered` event of the first restart that `wanted` accepts, if there is one.
     pub fn recovered(&mut self, wanted: impl Fn(&NodeEvent) -> bool) -> Option<&mut NodeEvent> {
         let recovered = |event: &NodeEvent| matches!(event, NodeEvent::Recovered { .. }).then(|| wanted(event));
         let (at, ..) = self.nodes(recovered).skip(3).find(|(.., wanted)| *wanted)?;
@@ -95,7 +95,7 @@ fn a_loss_in_a_restart_breaks_durability() {
         *entries = entries[..3].into();
         true
     });
-    // The log has the same length, but another entry.
+    // The log has the same length, but a different entry.
     breaks_both(DURABILITY, &[LOGS], |history| {
         let Some(NodeEvent::Recovered { entries, .. }) = history.recovered(|_| true) else { return false };
         let middle = entries.len() / 2;
@@ -119,7 +119,7 @@ fn a_loss_in_a_restart_breaks_durability() {
         *commit = Index(last.0 + 1);
         true
     });
-    // A later leader has another entry at the index of an acknowledged write.
+    // A later leader has a different entry at the index of an acknowledged write.
     breaks_both(DURABILITY, &[LOGS], |history| {
         let leads =
             |event: &NodeEvent| matches!(event, NodeEvent::RoleChanged { role: Role::Leader, .. }).then_some(());
@@ -210,7 +210,7 @@ fn members_that_differ_break_state_machine_safety() {
             term.0 += 1;
         })
     });
-    // A snapshot has another state than the members had at its index.
+    // A snapshot has a different state than the members had at its index.
     breaks(STATE, |history| {
         change_second_apply(history, |event| {
             let NodeEvent::Applied { index, term, revision, digest, .. } = *event else { unreachable!() };
@@ -252,7 +252,7 @@ fn two_leaders_in_a_term_break_election_safety() {
         history.insert(end(history), Event::Node { node: NodeNumber(other + 1), event });
         true
     });
-    // A member follows another leader.
+    // A member follows a different leader.
     breaks(ELECTION, |history| {
         let (node, term) = history.last_leader();
         let other = node.0 % 3;
@@ -324,7 +324,7 @@ fn logs_that_differ_break_log_matching() {
         *hash += 1;
         true
     });
-    // The same entries, but after another one.
+    // The entries are the same, but they follow a different entry.
     breaks_both(LOGS, &[DURABILITY], move |history| {
         let at = leaders_entry(history);
         let NodeEvent::Appended { term, .. } = history.node_event(at) else { unreachable!() };
@@ -338,7 +338,7 @@ fn logs_that_differ_break_log_matching() {
     });
 }
 
-/// At the end of the run, a member appends another entry at the index of its last one.
+/// Makes a member append, at the end of the run, a different entry at the index of its last one.
 fn append_at_end(history: &mut History, node: NodeNumber, change: impl Fn(&mut Term, &mut u64)) -> bool {
     let appended = |event: &NodeEvent| match event {
         NodeEvent::Appended { index, term, hash } => Some((*index, *term, *hash)),
@@ -415,7 +415,7 @@ fn logs_that_change_break_log_matching() {
     });
 }
 
-/// After some entry, the leader applies a conf change to these voters.
+/// Makes the leader apply, after some entry, a conf change to these voters.
 fn change_voters(history: &mut History, voters: impl IntoIterator<Item = u64>) -> bool {
     let applied = |event: &NodeEvent| match event {
         NodeEvent::Applied { index, .. } if index.0 == 20 => Some(*index),
@@ -434,7 +434,7 @@ fn a_quorum_is_one_of_the_current_voters() {
     breaks_both(DURABILITY, &[MEMBERSHIP, AVAILABILITY, "raft_rules", "quorums"], |history| {
         change_voters(history, [1, 2, 3, 4, 5].map(|id| id << 32))
     });
-    // A fourth voter joins, so that two are no quorum any more.
+    // A fourth voter joins, so that two are no longer a quorum.
     breaks_both(DURABILITY, &["raft_rules", "quorums"], |history| {
         change_voters(history, [id(0), id(1), id(2), 1 << 32])
     });
@@ -455,7 +455,7 @@ fn a_changed_entry_after_a_restart_breaks_log_matching() {
     });
 }
 
-/// A leader in term 5 commits a write, which the third member lacks. Then these nodes do this.
+/// A leader in term 5 commits a write, which the third member lacks. Then the nodes report the events in `then`.
 fn after_a_commit(then: &[(usize, NodeEvent)]) -> Verdict {
     let voters: Vec<_> = (1..=3).map(MemberId).collect();
     let configured = NodeEvent::ConfChangeApplied { index: Index(0), voters, learners: Vec::new(), valid: true };
@@ -502,7 +502,7 @@ fn a_committed_entry_counts_without_an_acknowledgement_and_without_a_leader() {
     assert!(matches!(after_a_commit(&[(2, appended), (2, committed)]), Verdict::Violated(_)));
 }
 
-/// Its votes may arrive late. Such a leader cannot commit anything.
+/// A leader's votes may arrive late. Such a leader cannot commit anything.
 #[test]
 fn a_leader_of_a_past_term_may_lack_later_writes() {
     assert!(matches!(elected_late(4), Verdict::Holds { .. }), "{:?}", elected_late(4));

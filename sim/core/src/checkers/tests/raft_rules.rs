@@ -1,4 +1,4 @@
-//! Members that break a rule of Raft before any data is lost.
+//! Tests with members that break a rule of Raft before any data is lost.
 use detcd_core::{
     event::{Members, NodeEvent, Role},
     types::{Digest, Index, MemberId, PersistId, RequestId, Revision, Term},
@@ -13,14 +13,14 @@ use crate::{
 const OWN: u64 = 11;
 const OTHER: u64 = 12;
 
-/// A member with two entries of term 1, which it knows to be committed, does this. The last event breaks a rule if
-/// `message` is not empty.
+/// Checks these events of a member that has two entries of term 1 and knows them to be committed. If `message` is not
+/// empty, the last event must break a rule.
 #[track_caller]
 fn after_start(events: &[NodeEvent], message: &str) {
     after(&[], events, message);
 }
 
-/// The same, after another member has done this.
+/// Like `after_start`, but another member first reports the events in `others`.
 #[track_caller]
 fn after(others: &[NodeEvent], events: &[NodeEvent], message: &str) {
     let recovered = NodeEvent::Recovered {
@@ -132,11 +132,11 @@ fn conf_changes_come_one_after_another() {
     let both = [&[leads(2)][..], &change(3), &change(4)].concat();
     after_start(&both, "conf change 3 to be committed before");
     after_start(&[&[leads(2)][..], &change(3), &[committed(3)], &change(4)].concat(), "");
-    // A follower may receive two at once, but must write the commit index between them.
+    // A follower may receive two conf changes at once, but must write the commit index between them.
     let followed = |batches: &[NodeEvent]| [&change(3)[..], &change(4), batches].concat();
     after_start(&followed(&[written(1, 2, 0, 3, 4)]), "at most one conf change");
     after_start(&followed(&[written(1, 2, 0, 3, 3), written(2, 2, 0, 3, 4)]), "");
-    // Nobody may learn that a conf change is committed while this is not durable.
+    // No member or caller may learn that a conf change is committed while this is not durable.
     let term = [written(1, 2, 0, 2, 0), durable(1)];
     let heartbeat = || sent("heartbeat", 2, 0, 3);
     let told = "its disk to know that conf change 3 is committed";
@@ -156,7 +156,7 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     after_start(&votes, "");
     let hears = [&[written(0, 1, 0, 2, 0), received("heartbeat", 13, 1)][..], &votes].concat();
     after_start(&hears, "no vote");
-    // The leader wants a successor.
+    // The leader transfers its leadership.
     after(&[received("timeout_now", 13, 1)], &hears, "");
     after(&[received("timeout_now", 13, 0)], &hears, "no vote");
     // The successor's request and its next one arrive together.
@@ -189,7 +189,7 @@ fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
     for kind in ["pre_vote", "pre_vote_response"] {
         after_these(&[received(kind, 14, 2)], "no vote");
     }
-    // It has ignored the request, and still answers in its term.
+    // The member has ignored the request, and still answers in its term.
     after_these(&[received("vote", 14, 2), sent("heartbeat_response", 1, 0, 0)], "no vote");
 }
 

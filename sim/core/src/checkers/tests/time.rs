@@ -1,4 +1,4 @@
-//! Histories in which something happens too late or never.
+//! Tests with histories in which something happens too late or never.
 use detcd_core::{
     event::{NodeEvent, Role},
     types::{Index, MemberId},
@@ -193,14 +193,15 @@ impl Parties {
 fn delays_of_the_network_do_not_count() {
     let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds { checked: 1.., undecided: 0 });
     let violated = |verdict: &Verdict| matches!(verdict, Verdict::Violated(_));
-    // From the client, to the client, and between the leader and every quorum.
+    // A delay excuses the call if it is from the client, to the client, or between the leader and every quorum.
     let verdicts = late_with_delays(100, |hosts| vec![(hosts.client, hosts.member)]);
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
     let verdicts = late_with_delays(100, |hosts| vec![(hosts.member, hosts.client)]);
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
     let verdicts = late_with_delays(100, |hosts| hosts.followers.iter().map(|other| (*other, hosts.leader)).collect());
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
-    // Too short; the connection of another client; the connection to a follower that the quorum does not need.
+    // A delay is no excuse if it is too short, affects another client, or affects a follower that the quorum does not
+    // need.
     let verdicts = late_with_delays(20, |hosts| vec![(hosts.client, hosts.member)]);
     assert!(verdicts.iter().all(violated), "{verdicts:?}");
     let verdicts = late_with_delays(100, |hosts| vec![(Host::Client(99), hosts.member)]);

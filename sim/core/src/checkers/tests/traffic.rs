@@ -13,11 +13,11 @@ use crate::history::{
 };
 
 const CANCELLED: &str = "cancelled";
-/// No member has been healthy for long before this time.
+/// The time before which no member counts as having been healthy for long.
 const SETTLED_MS: u64 = 2_000;
 /// A client gives up a call after this many milliseconds.
 const TIMEOUT_MS: u64 = 1_000;
-/// In seconds: longer than a history. No lease expires.
+/// The TTL of leases, in seconds. It is longer than a history, so no lease expires.
 pub const LEASE_TTL: i64 = 1_000;
 
 /// A store as simple as possible: its current keys and nothing else.
@@ -25,17 +25,17 @@ pub const LEASE_TTL: i64 = 1_000;
 pub struct State {
     pub revision: i64,
     pub keys: BTreeMap<Text, KeyValue>,
-    /// No key is attached to them.
+    /// The existing leases. No key is attached to them.
     pub leases: BTreeSet<i64>,
 }
 
 pub struct Op {
     client: u64,
-    /// The member that it was sent to, and the member's incarnation; 0 before the call arrives.
+    /// The member that the call was sent to, and the member's incarnation; 0 before the call arrives.
     pub at: usize,
     incarnation: u64,
     request: Request,
-    /// Its id in the log.
+    /// The request's id in the log.
     id: u64,
     done: bool,
 }
@@ -44,7 +44,7 @@ pub struct Watcher {
     keys: Keys,
     previous: bool,
     at: usize,
-    /// Counts its watches, so that responses to an older one are ignored.
+    /// Counts the watcher's watches, so that responses to an older one are ignored.
     epoch: u64,
     next: i64,
     /// The next revision that the member sends; 0 while the watch is not created.
@@ -238,7 +238,7 @@ impl World {
                 let request = RequestId(self.requests);
                 self.ops.get_mut(&number).expect("it was called").id = request.0;
                 self.note(at, NodeEvent::Proposed { trace: TraceId(number), request });
-                // Once a member has been healthy for some time, it may reject no request.
+                // Once a member has been healthy for some time, it must not reject any request.
                 if self.below(5) == 0 && self.now < SETTLED_MS * MS {
                     self.note(at, NodeEvent::Rejected { request, definite: true });
                     return self.hop(Act::Return { op: number, outcome: Outcome::Failed("too many requests".into()) });
@@ -319,7 +319,7 @@ impl World {
         self.later(pause, Act::Next { client });
     }
 
-    /// The connections to a killed member break.
+    /// Breaks the connections to a killed member.
     pub fn broken(&mut self, at: usize) {
         let lost = self.ops.iter().filter(|(_, op)| op.at == at && !op.done && op.incarnation > 0);
         for op in lost.map(|(number, _)| *number).collect::<Vec<_>>() {

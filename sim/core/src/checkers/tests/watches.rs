@@ -1,4 +1,4 @@
-//! Watches with missing, repeated, wrong or late events.
+//! Tests with watches that have missing, repeated, wrong or late events.
 use detcd_core::{
     event::{NodeEvent, Role},
     types::{Digest, Index, MemberId, Revision, Term},
@@ -262,7 +262,7 @@ fn a_watch_may_end_while_the_network_delays_its_connection() {
     let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds { .. });
     let verdicts = ended(NO_ANSWER, late(0, 60_000));
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
-    // The connection of another watcher; a delay that is over; another reason.
+    // These are no excuse: a delay of another watcher's connection, a delay that is over, and a different reason.
     for verdicts in
         [ended(NO_ANSWER, late(1, 60_000)), ended(NO_ANSWER, late(0, 1)), ended("the stream ended", late(0, 60_000))]
     {

@@ -1,4 +1,4 @@
-//! What a node's services do with a call: check it, give it to the replica, and make the answer.
+//! Imitates what a node's services do with a call: validate it, pass it to the replica, and build the answer.
 use detcd_core::{
     error::RequestError,
     limits::TXN_OPS_MAX,
@@ -21,7 +21,7 @@ use crate::{
     workload::{convert, failure},
 };
 
-/// The command of a request to the keys or to the leases, if it is valid.
+/// Converts a key or lease request into a command, if it is valid.
 fn command(request: &Request) -> Result<Command, RequestError> {
     Ok(match request {
         Request::Put(put) => {

@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub struct Clients {
-    /// No call begins after it.
+    /// No call begins after this time.
     pub end: Duration,
     all: Vec<Client>,
     open: BTreeMap<OpId, OpenCall>,
@@ -30,9 +30,9 @@ struct OpenCall {
     request: Rc<Request>,
     node: NodeNumber,
     deadline: Duration,
-    /// Whether it has reached a process, which has not answered.
+    /// Whether the call has reached a process that has not answered it yet.
     is_served: bool,
-    /// That of the member when the call arrived.
+    /// The member's revision when the call arrived.
     revision: Revision,
 }
 
@@ -44,7 +44,7 @@ impl Clients {
         Clients { end: Duration::MAX, all, open: BTreeMap::new(), known: Known::default() }
     }
 
-    /// `None` if its client has given up.
+    /// The request of an open call. `None` if its client has given up.
     pub fn request(&self, op: OpId) -> Option<Rc<Request>> {
         self.open.get(&op).map(|call| call.request.clone())
     }
@@ -76,7 +76,7 @@ impl World {
         }
     }
 
-    /// `number` is that of a client, or the place of a planned call.
+    /// Makes the next call. `number` is the number of a client, or the position of a planned call.
     pub(super) fn next_call(&mut self, number: u64) {
         if let Some(calls) = &self.scenario.calls {
             let call = &calls[number as usize];
@@ -92,7 +92,7 @@ impl World {
         client.open += 1;
         let (op, own) = (OpId::new(number, client.calls), client.node);
         let request = draw_request(self.seed.child("call", op.0), format!("c{number}-{}", op.call()), options, known);
-        // No member passes these on here, so the client asks the leader itself.
+        // Members do not forward these requests in the fast world, so the client asks the leader itself.
         let is_for_leader = matches!(request, Request::Renew(_) | Request::TimeToLive(_));
         let leader = is_for_leader.then(|| self.node_of(self.status(own)?.leader)).flatten();
         self.call(op, leader.unwrap_or(own), request);
@@ -146,7 +146,7 @@ impl World {
         self.end_calls(|call| call.deadline <= now, NO_ANSWER);
     }
 
-    /// The process of this node has ended.
+    /// Fails the calls that this node was serving, because its process has ended.
     pub(super) fn break_calls(&mut self, node: NodeNumber) {
         self.end_calls(|call| call.node == node && call.is_served, "Unavailable: the connection broke");
     }

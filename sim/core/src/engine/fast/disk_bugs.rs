@@ -1,4 +1,5 @@
-//! The injected bugs of storage, for disks without files: a member starts from something else than it has made durable.
+//! Injected storage bugs for disks without files. With these bugs a member restarts from something other than what it
+//! made durable.
 use detcd_core::{
     consensus::Entry,
     format::wal::HardState,
@@ -14,7 +15,7 @@ use crate::{
     injected_bugs::{InjectedBug, with_other_value},
 };
 
-/// As in the full world.
+/// The bug skips one in this many fsyncs, as it does in the full world.
 const SKIPPED_ONE_IN: u64 = 20;
 
 pub struct DiskBug {
@@ -23,7 +24,7 @@ pub struct DiskBug {
     syncs: u64,
     /// What is really on the disk, if that is less than the member was told.
     really: Option<Recovered>,
-    /// The snapshot that a power loss brings back.
+    /// The older snapshot that a power loss brings back.
     earlier_snapshot: Option<Snapshot>,
 }
 
@@ -32,12 +33,12 @@ impl DiskBug {
         DiskBug { bug, node, syncs: 0, really: None, earlier_snapshot: None }
     }
 
-    /// The disk is replaced by an empty one.
+    /// Resets the bug, because the disk is replaced by an empty one.
     pub fn wipe(&mut self) {
         *self = DiskBug::new(self.bug, self.node);
     }
 
-    /// See [`BatchDisk::complete`].
+    /// Like [`BatchDisk::complete`], but with the bug applied.
     pub fn sync(&mut self, disk: &mut BatchDisk, batch: PersistId) {
         self.syncs += 1;
         let is_ignored = match self.bug {
@@ -67,7 +68,7 @@ impl DiskBug {
         }
     }
 
-    /// See [`BatchDisk::checkpoint`].
+    /// Like [`BatchDisk::checkpoint`], but with the bug applied.
     pub fn checkpoint(&mut self, disk: &mut BatchDisk, snapshot: &Snapshot, kept: u64) -> bool {
         let is_at_risk = matches!(self.bug, Some(InjectedBug::UnsyncedSnapshot | InjectedBug::UnsyncedRename));
         let before = is_at_risk.then(|| disk.durable.snapshot.clone());
@@ -82,7 +83,7 @@ impl DiskBug {
         if let Some(really) = self.really.take() {
             *durable = really;
         }
-        // The log after the earlier snapshot was removed, so no entry follows it.
+        // The log entries after the earlier snapshot have been removed, so no entry follows it.
         if let Some(snapshot) = self.earlier_snapshot.take() {
             let before = (snapshot.0.applied(), snapshot.0.applied_term());
             let hard_state = HardState { commit: before.0, ..durable.hard_state };

@@ -22,14 +22,14 @@ use crate::{
 pub struct Faults {
     planned: Vec<PlannedFault>,
     stats: FaultStatsMap,
-    /// By their places in `planned`.
+    /// The active faults, by their positions in `planned`.
     active: BTreeMap<usize, Active>,
 }
 
 struct Active {
     name: Text,
     targets: Vec<NodeNumber>,
-    /// The messages of the targets that were disturbed before it.
+    /// How many of the targets' messages had been lost or delayed before the fault began.
     disturbed: u64,
 }
 
@@ -43,7 +43,7 @@ impl Faults {
         count(self.stats.lock().get_mut(&self.planned[fault].id.name).expect("every planned fault is counted"));
     }
 
-    /// Each that is on, with its targets.
+    /// Iterates over the active faults, each with its targets.
     fn on(&self) -> impl Iterator<Item = (&PlannedFault, &[NodeNumber])> {
         self.active.iter().map(|(fault, active)| (&self.planned[*fault], &active.targets[..]))
     }
@@ -114,7 +114,8 @@ impl World {
         self.record_healthy();
     }
 
-    /// A partition may cut links between other nodes, so all count.
+    /// Counts the lost or delayed messages of the targets. For a partition all nodes count, because it may cut links
+    /// between other nodes too.
     fn disturbed(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> u64 {
         let is_divided = planned.fault.cut().is_some();
         self.nodes()
@@ -173,7 +174,7 @@ impl World {
         Candidates { running, leader: self.recorder.leader(), learners, spares: Vec::new() }
     }
 
-    /// A voter without a machine is node 0.
+    /// The nodes of the voters. A voter without a machine appears as node 0.
     fn voters(&self) -> Vec<NodeNumber> {
         match self.recorder.members().voters {
             ids if ids.is_empty() => self.nodes().take(self.scenario.cluster.nodes).collect(),

@@ -1,4 +1,4 @@
-//! A machine with its disk and its process, which gives the inputs to a replica and starts the outputs.
+//! A machine with its disk and its process. The process feeds inputs to a replica and executes its outputs.
 use std::{
     collections::{BTreeMap, VecDeque},
     mem::take,
@@ -26,9 +26,9 @@ use crate::{
     },
 };
 
-/// What an entry is taken to add to a log on disk.
+/// The assumed size of an entry in the WAL.
 const ENTRY_BYTES: u64 = 100;
-/// A checkpoint leaves fewer of its entries in the log.
+/// A checkpoint leaves fewer than this many of the entries that it covers in the log.
 const KEPT_ENTRIES_BOUND: u64 = 4;
 const MILLION: i64 = 1_000_000;
 
@@ -38,13 +38,14 @@ pub struct Machine {
     disk_bug: DiskBug,
     pub process: Option<Running>,
     starts: u64,
-    /// The faults that keep its process from starting, from running, and its disk from ending an fsync.
+    /// The number of faults that keep the process from starting. `pauses` counts those that keep it from running, and
+    /// `stalls` those that keep its disk from completing an fsync.
     pub start_blocks: u32,
     pub pauses: u32,
     pub stalls: u32,
-    /// What faults add to each fsync.
+    /// The delay that faults add to each fsync.
     pub sync_delay: Duration,
-    /// The microseconds that its clock gains in a second.
+    /// The microseconds that the machine's clock gains each second.
     pub drift_ppm: i64,
 }
 
@@ -54,14 +55,14 @@ pub struct Running {
     inbox: VecDeque<Work>,
     outputs: Vec<Output>,
     busy_until: Duration,
-    /// Whether a [`Due::Turn`] is in the queue, and a [`Due::Synced`].
+    /// Whether a [`Due::Turn`] is in the queue. `is_syncing` says the same of a [`Due::Synced`].
     has_turn: bool,
     is_syncing: bool,
-    /// The time on its clock, as of this true time.
+    /// The time on the process's clock, and the true time at which it had that value.
     clock: (Duration, Duration),
     /// Snapshots from a leader that are neither installed nor dropped.
     pub received: BTreeMap<Index, Snapshot>,
-    /// One that waits until the disk knows its entries to be committed.
+    /// A checkpoint that is waiting until the disk knows its entries to be committed.
     checkpoint: Option<Snapshot>,
 }
 
@@ -94,7 +95,7 @@ impl Machine {
         (1..=members.len() + scenario.cluster.spares).map(NodeNumber).map(machine).collect()
     }
 
-    /// Gives it to a new member, or to none. No process may run on it.
+    /// Erases the disk, and gives the machine to a new member or to none. No process may be running on it.
     pub fn wipe(&mut self, member: MemberId) {
         (self.member, self.disk) = (member, BatchDisk::new(Recovered::default()));
         self.disk_bug.wipe();
@@ -104,12 +105,13 @@ impl Machine {
         self.process.is_some() && self.pauses == 0
     }
 
-    /// Drifts add up. A tick is planned only once, so a clock that almost stood still would not tick again.
+    /// The rate of the machine's clock, which is at least half speed. Drifts add up, and a tick is scheduled only once,
+    /// so a clock that almost stood still would never tick again.
     fn rate_ppm(&self) -> i64 {
         (MILLION + self.drift_ppm).max(MILLION / 2)
     }
 
-    /// Its clock's part of this true time.
+    /// How much the machine's clock advances in this much true time.
     fn local(&self, time: Duration) -> Duration {
         Duration::from_nanos((time.as_nanos() as i128 * i128::from(self.rate_ppm()) / i128::from(MILLION)) as u64)
     }
@@ -188,7 +190,7 @@ impl World {
         self.iterate(process);
     }
 
-    /// `is_torn`: whether the disk may keep some of what is not durable.
+    /// Kills the process. `is_torn` says whether the disk may keep some of the data that is not durable.
     pub(super) fn kill(&mut self, node: NodeNumber, power_loss: bool, is_torn: bool) {
         if self.process(node).is_some() {
             let kept = if is_torn { self.draw_survivors(node) } else { Survivors::default() };
@@ -206,7 +208,7 @@ impl World {
         outcomes[self.below(outcomes.len() as u64) as usize]
     }
 
-    /// The power may fail right afterwards.
+    /// Ends a process that exits by itself. The power may fail right afterwards.
     fn exit(&mut self, node: NodeNumber, kind: ExitKind, reason: String) {
         self.note(node, NodeEvent::Stopped { reason: reason.clone() });
         self.recorder.record(Event::Exited { node, kind });
@@ -271,7 +273,7 @@ impl World {
         self.iterate(process);
     }
 
-    /// Handles all that is in the inbox. What arrives meanwhile waits for the next turn.
+    /// Handles everything in the inbox. What arrives meanwhile waits for the next turn.
     fn iterate(&mut self, process: Process) {
         if self.machine(process.node).pauses > 0 {
             return;
@@ -304,7 +306,7 @@ impl World {
         Millis(local.as_millis() as u64)
     }
 
-    /// The time so far still counts at the old rate.
+    /// Changes the clock's drift. The time until now still counts at the old rate.
     pub(super) fn add_drift(&mut self, node: NodeNumber, ppm: i64) {
         if let Some(process) = self.process(node) {
             self.clock(process);
@@ -323,7 +325,7 @@ impl World {
         self.step(process, Input::Tick { now });
     }
 
-    /// Ends the checkpoint that has begun, or begins one if the log is long.
+    /// Completes the pending checkpoint, or begins one if the log is long.
     fn checkpoint(&mut self, process: Process) {
         let entries_max = self.scenario.cluster.checkpoint_bytes / ENTRY_BYTES;
         let kept = self.below(KEPT_ENTRIES_BOUND);
@@ -394,7 +396,7 @@ impl World {
         disk.begin(batch, snapshot);
     }
 
-    /// One fsync covers all batches that have gathered.
+    /// Starts one fsync that covers all waiting batches.
     pub(super) fn begin_sync(&mut self, process: Process) {
         let Machine { disk, process: Some(running), sync_delay, stalls: 0, .. } = self.machine(process.node) else {
             return;

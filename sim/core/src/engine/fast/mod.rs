@@ -1,10 +1,10 @@
 //! The fast world: the core alone, driven by one queue of events. It has no tasks, no bytes on a wire and no files.
 //!
-//! It runs the scenarios that say `world = "fast"`, with the plans, the history and the checkers of the full world. Each message between
-//! members takes a time of its own, so they overtake each other, and some arrive twice.
+//! It runs the scenarios that say `world = "fast"`, with the plans, the history and the checkers of the full world.
+//! Each message between members has its own latency, so messages overtake each other. Some arrive twice.
 //!
-//! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` what its services do.
-//! `contract/` checks each step of a replica.
+//! Each file adds one part to [`World`]: `machine.rs` does what a node's driver does, and `api.rs` what its services
+//! do. `contract/` checks each step of a replica.
 mod api;
 mod clients;
 mod contract;
@@ -52,23 +52,23 @@ pub struct Setup {
     pub scenario: Arc<Scenario>,
     pub schedule: Schedule,
     pub seed: Seed,
-    /// Decides how long everything takes.
+    /// The seed that decides how long everything takes.
     pub timing: Seed,
-    /// From this moment on, this seed decides it.
+    /// The time at which the run forks, and the seed that decides the timing from then on.
     pub fork: Option<(Duration, Seed)>,
     pub recorder: Recorder,
     pub wrap: Wrap,
-    /// `wrap` injects it if it is one of the core.
+    /// The injected bug. If it is a bug of the core, `wrap` injects it.
     pub bug: Option<InjectedBug>,
     pub fault_stats: FaultStatsMap,
 }
 
-/// What has gone wrong apart from the checkers.
+/// The failures of a run other than violations that checkers report.
 #[derive(Default)]
 pub struct Troubles {
     pub exits: Vec<(NodeNumber, String)>,
     pub incomplete: Vec<NodeNumber>,
-    /// The first time that a replica has broken its contract.
+    /// The first breach of a replica's contract.
     pub breach: Option<String>,
 }
 
@@ -93,7 +93,7 @@ struct World {
     troubles: Troubles,
 }
 
-/// One process of a machine. What is due for an earlier one is dropped.
+/// One process of a machine. Events that are due for an earlier process are dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Process {
     node: NodeNumber,
@@ -108,25 +108,25 @@ enum Due {
     Applied(Process, Box<LongCommand>),
     Input(Process, Box<Input>),
     Message(Box<Message>),
-    /// With the sender that waits for the result. A second copy has none.
+    /// A snapshot arrives. It comes with the sender that waits for the result, unless it is a duplicate.
     Snapshot(Option<Process>, Box<(Message, Snapshot)>),
     NextCall(u64),
     Arrives(OpId),
     Returns(OpId, Box<Outcome>),
-    /// Clients give up calls that take too long, watchers act, and the operator goes on.
+    /// A periodic round, in which clients give up slow calls, watchers act, and the operator takes its next step.
     Round,
     Fork(Seed),
     Reinstall(NodeNumber, MemberId),
-    /// With the mean time until the next one, and the end of all.
+    /// A random operator request, with the mean time until the next one and the time at which these requests end.
     RandomRequest(Box<(Duration, Duration)>),
     Join(NodeNumber),
     Retire(MemberId),
-    /// By its place in the schedule.
+    /// The fault at this position in the schedule begins.
     FaultBegins(usize),
     FaultEnds(usize),
 }
 
-/// The whole run.
+/// Executes a whole run.
 pub fn simulate(setup: Setup) -> Troubles {
     let mut world = World::new(setup);
     let Scenario { run_ms, recovery_phase_ms, .. } = *world.scenario;

@@ -1,4 +1,4 @@
-//! Carries messages and snapshots between members. Nothing that is lost is sent again.
+//! Carries messages and snapshots between members. Lost messages are not retransmitted.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{
@@ -15,15 +15,15 @@ use crate::{
     world::clock::{Delay, happens},
 };
 
-/// The second copy of a message is late by up to so many election timeouts.
+/// A duplicate message is late by up to this many election timeouts.
 const COPY_ELECTIONS_MAX: u32 = 3;
-/// The sender learns of one in so many lost messages, as if its connection was reset.
+/// The sender learns of one in this many lost messages, as if its connection was reset.
 const NOTICED_ONE_IN: u64 = 4;
 
 /// What faults do to the links. Nodes are counted from 1.
 #[derive(Default)]
 pub struct Network {
-    /// By sender and receiver: the number of faults that cut the link.
+    /// The number of faults that cut each link, by sender and receiver.
     pub cuts: BTreeMap<(NodeNumber, NodeNumber), u32>,
     pub latency: [Duration; NODES_MAX + 1],
     pub loss_ppm: [u32; NODES_MAX + 1],
@@ -46,7 +46,7 @@ impl World {
         (!is_lost).then_some(latency + extra)
     }
 
-    /// How much later a second copy arrives, if there is one.
+    /// How much later a duplicate of the message arrives, if there is one.
     fn draw_copy(&mut self) -> Option<Duration> {
         happens(self.scenario.network.doubled_ppm, &mut self.random)
             .then(|| self.up_to(COPY_ELECTIONS_MAX * self.election))
@@ -88,7 +88,8 @@ impl World {
         self.after(takes, Due::Snapshot(Some(sender), Box::new((message, snapshot))));
     }
 
-    /// If the answer is lost, the sender gives up after an election timeout.
+    /// Tells the sender whether its snapshot has arrived. If the answer is lost, the sender gives up after an election
+    /// timeout.
     fn report_snapshot(&mut self, sender: Process, to: MemberId, has_arrived: bool) {
         let takes = self.node_of(to).and_then(|to| self.travel(to, sender.node));
         let report = Input::SnapshotSent { to, delivered: has_arrived && takes.is_some() };

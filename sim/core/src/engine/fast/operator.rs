@@ -24,12 +24,12 @@ pub struct Operator {
 }
 
 struct Job {
-    /// The place of its fault in the schedule.
+    /// The position of the job's fault in the schedule.
     fault: usize,
     target: NodeNumber,
-    /// A conf change is repeated until it is done. A transfer is tried once.
+    /// The remaining steps. A conf change is retried until it succeeds, and a transfer is tried once.
     steps: VecDeque<Step>,
-    /// Set while a call is open.
+    /// The deadline of the open call, if there is one.
     waits_until: Option<Duration>,
 }
 
@@ -40,7 +40,7 @@ pub enum Step {
 }
 
 impl Operator {
-    /// The machine that it is busy with.
+    /// The machine that the operator is working on.
     pub fn target(&self) -> Option<NodeNumber> {
         self.job.as_ref().map(|job| job.target)
     }
@@ -48,7 +48,7 @@ impl Operator {
 
 impl World {
     pub(super) fn begin_transfer(&mut self, fault: usize, target: NodeNumber) {
-        // If the target leads, the next machine is to take over.
+        // If the target is the leader, the next machine takes over instead.
         let leads = self.recorder.leader() == Some(target);
         let to = if leads { NodeNumber(target.0 % self.machines.len() + 1) } else { target };
         let steps = [Step::Transfer(self.machine(to).member)].into();
@@ -97,7 +97,7 @@ impl World {
         self.give(process, input);
     }
 
-    /// That of the last call.
+    /// The ticket of the operator's last call.
     fn ticket(&self) -> Ticket {
         Ticket(CHANGE_TRACE | self.operator.calls)
     }
@@ -119,7 +119,7 @@ impl World {
         let Some(job) = self.operator.job.as_mut().filter(|job| is_last && job.waits_until.is_some()) else { return };
         job.waits_until = None;
         self.recorder.record(returned(ticket, &result));
-        // A transfer is tried once. The errors of the conf changes say that an earlier attempt has succeeded.
+        // A transfer is tried once. For a conf change, these errors mean that an earlier attempt has succeeded.
         let is_done = matches!(
             (&job.steps[0], result),
             (_, Ok(_))
@@ -138,7 +138,7 @@ impl World {
         }
     }
 
-    /// Gives the machine an empty disk, and this member or none.
+    /// Gives the machine an empty disk, and assigns it to this member or to none.
     pub(super) fn reinstall(&mut self, node: NodeNumber, member: MemberId) {
         self.kill(node, false, true);
         self.machine(node).wipe(member);

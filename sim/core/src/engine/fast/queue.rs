@@ -1,4 +1,4 @@
-//! Things in the order of their times. Those of one time keep the order in which they came.
+//! A queue ordered by time. Items with the same time keep the order in which they were added.
 use std::{cmp::Ordering, collections::BinaryHeap, time::Duration};
 
 pub struct Queue<T> {
@@ -7,7 +7,7 @@ pub struct Queue<T> {
 }
 
 struct Waiting<T> {
-    /// The time in nanoseconds, and how many came before.
+    /// The time in nanoseconds, and the number of items that were added before this one.
     place: (u64, u64),
     thing: T,
 }
@@ -24,14 +24,14 @@ impl<T> Queue<T> {
         self.pushed += 1;
     }
 
-    /// The first one, unless it is after `end`.
+    /// Removes the earliest item, unless its time is after `end`.
     pub fn pop_until(&mut self, end: Duration) -> Option<(Duration, T)> {
         let at = Some(Duration::from_nanos(self.waiting.peek()?.place.0)).filter(|at| *at <= end)?;
         self.waiting.pop().map(|first| (at, first.thing))
     }
 }
 
-/// The first is the greatest.
+/// The order is reversed, so that the earliest item is at the top of the heap.
 impl<T> Ord for Waiting<T> {
     fn cmp(&self, other: &Waiting<T>) -> Ordering {
         other.place.cmp(&self.place)

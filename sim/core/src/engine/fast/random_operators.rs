@@ -1,6 +1,7 @@
 //! The operators of the fault `random_operators`. They ask any member for any change, and wait for no answer.
 //!
-//! Also after the fault they start each member that was added, and wipe each one of whose removal they are told.
+//! Even after the fault has ended, they start each member that was added, and wipe each member whose removal they learn
+//! of.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{
@@ -22,9 +23,9 @@ use crate::history::NodeNumber;
 
 #[derive(Default)]
 pub struct RandomOperators {
-    /// The requests that succeeded.
+    /// The number of requests that succeeded.
     pub changes: u64,
-    /// Whether they have made a request.
+    /// Whether the operators have made any request.
     have_begun: bool,
     open: BTreeMap<Ticket, Step>,
     /// The member that each empty machine gets if it is added.
@@ -77,7 +78,7 @@ impl World {
         Some(Step::Change(change))
     }
 
-    /// A member may be wrong about its connections.
+    /// Picks at random which peers the member believes to be connected, because a member may be wrong about that.
     fn draw_peers(&mut self, node: NodeNumber) -> Peers {
         let others = self.nodes().filter(|other| *other != node).map(|other| self.machines[other.0 - 1].member);
         let mut connected: Vec<_> = others.collect();
@@ -95,7 +96,7 @@ impl World {
         }
     }
 
-    /// A member has applied a conf change.
+    /// Installs the members that have been added. Called when a member has applied a conf change.
     pub(super) fn install_newcomers(&mut self) {
         let members = self.recorder.members();
         let is_added = |new: &Member| members.voters.contains(&new.id.0) || members.learners.contains(&new.id.0);
@@ -107,7 +108,7 @@ impl World {
         }
     }
 
-    /// The answer to a removal may be lost. So they also ask the leader for the members.
+    /// Asks the leader for the member list, because the answer to a removal may be lost.
     pub(super) fn look_for_removed_members(&mut self) {
         let Some(leader) = self.recorder.leader().filter(|_| self.random_operators.have_begun) else { return };
         let Some(running) = &self.machine(leader).process else { return };
@@ -118,7 +119,7 @@ impl World {
         }
     }
 
-    /// Until then the removed member runs, and may start again.
+    /// Schedules the wipe of a removed member. Until then the member keeps running, and may restart.
     pub(super) fn plan_retirement(&mut self, member: MemberId) {
         if self.random_operators.have_begun && self.node_of(member).is_some() {
             let delay = self.up_to(4 * self.election);

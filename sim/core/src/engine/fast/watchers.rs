@@ -1,4 +1,5 @@
-//! The watchers, each with a stream of its own. When its watch ends, a watcher creates the next one where that one has stopped.
+//! The watchers, each with a stream of its own. When its watch ends, a watcher creates a new watch that resumes where
+//! the old one stopped.
 use detcd_core::{
     replica::Input,
     types::{Revision, StreamId, WatchId},
@@ -12,17 +13,17 @@ use crate::{
     world::seed::Seed,
 };
 
-/// In each round a watcher with a watch does one of so many things: it cancels it, changes to another node, or asks for progress. All
-/// others are nothing.
+/// The number of outcomes of a watcher's random choice in each round. Three of them are to cancel the watch, to move to
+/// another node, and to ask for progress. The others do nothing.
 const CHOICES: u64 = 24;
 
 pub struct Watcher {
     id: WatcherId,
     keys: Keys,
-    /// The revision from which it goes on. 0 before the first watch.
+    /// The revision from which the watcher resumes. 0 before the first watch.
     next: i64,
     streams: u64,
-    /// Where its stream is open.
+    /// The process to which the watcher's stream is open.
     process: Option<Process>,
     state: State,
     /// The events of a revision that is not complete.
@@ -128,7 +129,7 @@ impl World {
         self.record_watched(at, Watched::Ended { reason: reason.into(), wanted, compacted });
     }
 
-    /// The process of this node has ended.
+    /// Closes the watch streams to this node, because its process has ended.
     pub(super) fn break_watches(&mut self, node: NodeNumber) {
         for at in 0..self.watchers.len() {
             if self.watchers[at].process.is_some_and(|process| process.node == node) {

@@ -1,4 +1,4 @@
-//! An operator prepares the way back to etcd 3.5, and then changes their mind.
+//! An operator prepares a downgrade to etcd 3.5, and then cancels it.
 use tonic::async_trait;
 
 use super::{
@@ -31,10 +31,10 @@ impl Fault for Downgrade {
         HARMLESS
     }
 
-    /// Returns 1 if the version went down and up again.
+    /// Returns 1 if the cluster version was lowered and raised again.
     ///
-    /// After a request without an answer nothing is known, because its entry may be applied at any later time. So each of these
-    /// faults begins only if the one before it has come to its end.
+    /// After a request without an answer nothing is known, because its entry may be applied at any later time. So each
+    /// of these faults begins only if the one before it has run to completion.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let state = &injection.context.state;
         if std::mem::replace(&mut state.lock().may_be_downgrading, true) {
@@ -43,7 +43,7 @@ impl Fault for Downgrade {
         let may_begin = refuse_mistakes(injection).await.is_some();
         let is_done = may_begin && go_down_and_up(injection).await.is_some();
         if may_begin && !is_done {
-            // The cluster is left as it was, if it can be reached.
+            // This leaves the cluster as it was, if the cluster can be reached.
             let url = client_url(injection.target());
             let timeout = CANCEL_ELECTIONS * injection.context.election;
             request("CANCEL", "").make(injection.context.operator.net(), &url, timeout).await;
@@ -53,7 +53,7 @@ impl Fault for Downgrade {
     }
 }
 
-/// Changes nothing.
+/// Validates and cancels a downgrade, and asks for an invalid one. None of this changes the cluster.
 async fn refuse_mistakes(injection: &Injection<'_>) -> Option<()> {
     wait_for_version(injection, "3.6.0").await?;
     ask(injection, "VALIDATE", "3.5", &[r#"200 …"version":"3.6"}"#]).await?;

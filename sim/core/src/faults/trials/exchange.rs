@@ -19,26 +19,27 @@ use crate::{workload::Channel, world::executor};
 
 /// The trace id of all these requests. Without one, a write would look like one that the member makes by itself.
 const TRACE: u64 = 1 << 62;
-/// How a connection of HTTP/2 begins, with empty settings.
+/// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// A connection counts as left open after a silence of this part of the timeout.
+/// A connection counts as left open once it has been silent for the timeout divided by this number.
 const QUIET_DIVISOR: u32 = 5;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Exchange {
-    /// `POST /v3/kv/range` over HTTP/1, `GRPC /etcdserverpb.KV/Range`, `FRAMES` of HTTP/2 after its preface, or bare
-    /// `BYTES`. The last two are followed by a description.
+    /// What to send: `POST /v3/kv/range` over HTTP/1, `GRPC /etcdserverpb.KV/Range`, HTTP/2 `FRAMES` after the preface,
+    /// or raw `BYTES`. The last two are followed by a description.
     pub send: String,
     pub headers: BTreeMap<String, String>,
-    /// The body is these bytes, then `body`, then so many spaces. Spaces within `hex` mean nothing.
+    /// The first bytes of the body, in hexadecimal with optional spaces. They are followed by `body`, and then by
+    /// `spaces` spaces.
     pub hex: String,
     pub body: String,
     pub spaces: usize,
-    /// `$NAME` in `hex` or `body` stands for so many of this text, with commas between them. The text may have later names. After that, each `####`
-    /// stands for the next number, from 0000 on.
+    /// Repeated texts. `$NAME` in `hex` or `body` stands for the given number of copies of the text, separated by
+    /// commas. The text may contain later names. After that, each `####` stands for the next number, from 0000 on.
     pub lists: BTreeMap<String, (usize, String)>,
-    /// Whether the body is to be sent as one compressed message of gRPC.
+    /// Whether to send the body as one compressed gRPC message.
     pub gzip: bool,
     /// How many lines of an endless answer are read.
     pub lines: Option<usize>,
@@ -46,7 +47,7 @@ pub struct Exchange {
     pub bytes: Option<usize>,
 }
 
-/// A status, then the headers that matter, then the body.
+/// The response to an exchange. Its text has the status, then the headers that matter, then the body.
 pub struct Told {
     pub text: String,
     pub headers: HeaderMap,
@@ -62,12 +63,12 @@ impl Exchange {
         Exchange { send: format!("GET {path}"), ..Exchange::default() }
     }
 
-    /// Whether the end of the connection is an answer. If so, a fault can forge one.
+    /// Whether a closed connection counts as an answer. If so, a fault can forge that answer.
     pub fn is_bare(&self) -> bool {
         self.send.starts_with("BYTES") || self.send.starts_with("FRAMES")
     }
 
-    /// `None` if no whole answer came in time.
+    /// Sends the request. Returns `None` if no complete answer came in time.
     pub async fn make(&self, net: &dyn Net, url: &str, timeout: Duration) -> Option<Told> {
         let (method, path) = self.send.split_once(' ').expect("a method and a path");
         let answer = async {
@@ -107,7 +108,8 @@ impl Exchange {
         Some(Told { text, headers: head.headers })
     }
 
-    /// The text is the status and the bytes of all messages, or only those of the first if the stream is endless.
+    /// Makes a gRPC call. The resulting text has the status and the bytes of all messages, or only of the first message
+    /// if the stream is endless.
     async fn call(&self, net: &dyn Net, url: &str, path: &str) -> Option<Told> {
         let channel = Channel::connect_to(net, url).await.ok()?;
         let request = self.head("POST", &format!("{url}{path}")).header("content-type", "application/grpc");
@@ -129,10 +131,11 @@ impl Exchange {
         Some(Told { text, headers: head.headers })
     }
 
-    /// The text is `closed` or `open`, and what has arrived until then.
+    /// Sends raw bytes. The resulting text is `closed` or `open`, followed by what has arrived until then.
     async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8], quiet: Duration) -> Option<Told> {
         let mut io = net.connect(ConnectionKind::Client, url).await.ok()?;
-        let _ = io.write_all(&[first, &self.bytes()].concat()).await; // the member may close the connection before it has read everything
+        // The member may close the connection before it has read everything.
+        let _ = io.write_all(&[first, &self.bytes()].concat()).await;
         let mut received = Vec::new();
         let end = loop {
             match executor::timeout(quiet, io.read_buf(&mut received)).await {
@@ -188,13 +191,14 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Ignores everything but digits.
+/// Decodes hexadecimal digits, and ignores all other characters.
 pub fn unhex(text: &str) -> Vec<u8> {
     let digits: Vec<_> = text.chars().filter_map(|digit| digit.to_digit(16)).collect();
     digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect()
 }
 
-/// Whether this is what a member answers that cannot serve now. The checkers of the clients' calls judge when it may.
+/// Whether this answer means that the member cannot serve at the moment. The checkers of the clients' calls decide when
+/// that is allowed.
 pub fn is_excuse(answer: &str) -> bool {
     const EXCUSES: [&str; 11] = [
         "etcdserver: no leader",

@@ -1,5 +1,5 @@
-//! Trials: faults that must not harm the cluster, and whose right outcome follows from their input alone. Each records what it
-//! expects and what it got, and the checker `trials` compares the two.
+//! Trials: faults that must not harm the cluster, and whose correct outcome follows from their input alone. Each
+//! records what it expects and what it got, and the checker `trials` compares the two.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -35,7 +35,7 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
 const HARMLESS: Properties = Properties { targets: Targets::OneNode, is_harmless: true, ..Properties::NONE };
 
 impl Injection<'_> {
-    /// See [`Event::Trial`].
+    /// Records an [`Event::Trial`].
     fn record_trial(&self, subject: &str, expected: &[impl AsRef<str>], got: &str) {
         let expected = expected.iter().map(|pattern| Text::from(pattern.as_ref())).collect();
         self.context.recorder.record(Event::Trial { subject: subject.into(), expected, got: got.into() });

@@ -1,4 +1,5 @@
-//! Clients and peers that send what no library would. A member must answer as `odd_requests.toml` says, and go on.
+//! Clients and peers that send what no library would. A member must answer as `odd_requests.toml` says, and keep
+//! running.
 use std::sync::LazyLock;
 
 use serde::Deserialize;
@@ -25,7 +26,7 @@ static TABLE: LazyLock<Vec<Row>> = LazyLock::new(|| {
     toml::from_str::<File>(include_str!("odd_requests.toml")).expect("the table is valid").rows
 });
 
-/// The head of `odd_requests.toml` describes the fields.
+/// One request with its expected answer. The comment at the top of `odd_requests.toml` describes the fields.
 #[derive(Deserialize)]
 struct Row {
     #[serde(default)]
@@ -42,7 +43,7 @@ enum Port {
     Clients,
     Peers,
     Metrics,
-    /// That of clients, if the member limits what browsers may do.
+    /// The client port, if the member limits what browsers may do.
     Browsers,
 }
 
@@ -94,7 +95,7 @@ impl Fault for OddRequests {
 /// What each `$NAME` in the table stands for.
 type Names = Vec<(&'static str, String)>;
 
-/// `None` if the target does not tell its cluster.
+/// Looks up the values of the names. Returns `None` if the target does not report its cluster id.
 async fn names(injection: &Injection<'_>) -> Option<Names> {
     let Told { headers, .. } = make(injection, &Exchange::get("/version"), Port::Peers).await?;
     let cluster = headers.get("x-etcd-cluster-id")?.to_str().ok()?.to_owned();
@@ -109,7 +110,7 @@ async fn names(injection: &Injection<'_>) -> Option<Names> {
     ])
 }
 
-/// `None` if there is no answer to judge.
+/// Sends the request of one row, and records the answer. Returns `None` if there is no answer to judge.
 async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<()> {
     let fill = |text: &str| names.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value));
     let exchange = Exchange {
@@ -120,7 +121,7 @@ async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<
     };
     let before = Surroundings::of(injection);
     let mut answer = make(injection, &exchange, row.to).await.map(|told| told.text);
-    // Only a member that is healthy now owes an answer.
+    // Only a member that is healthy now has to answer.
     if answer.is_none() {
         make(injection, &Exchange::get("/health"), Port::Clients).await.filter(|told| told.text.starts_with("200"))?;
         answer = make(injection, &exchange, row.to).await.map(|told| told.text);
@@ -138,10 +139,10 @@ async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<
     Some(())
 }
 
-/// What could explain that a connection breaks or stays silent.
+/// The circumstances that could explain why a connection breaks or stays silent.
 #[derive(PartialEq, Eq)]
 struct Surroundings {
-    /// No other fault is on, and there is time for a whole request.
+    /// Whether no other fault is active, and there is time for a whole request.
     is_calm: bool,
     faults: usize,
     lost_segments: u64,

@@ -1,4 +1,4 @@
-//! What the nodes' events tell about the cluster: its leader, its members, and what each node has on its disk.
+//! What the nodes' events reveal about the cluster: its leader, its members, and what each node has on its disk.
 use std::collections::{BTreeSet, VecDeque};
 
 use detcd_core::{
@@ -12,7 +12,7 @@ use crate::history::NodeNumber;
 pub struct ClusterView {
     /// The highest term that had a leader, and that leader.
     latest_leader: Option<(u64, NodeNumber)>,
-    /// By node number. The first element is unused.
+    /// The nodes, indexed by node number. The first element is unused.
     nodes: Vec<Node>,
     /// The index of the latest configuration that any node has applied, and its members.
     latest_config: (u64, Members),
@@ -36,7 +36,7 @@ struct Node {
     durable: u64,
     /// Batches that are being written to disk, each with the log's last index at its start.
     writing: VecDeque<(u64, u64)>,
-    /// The members whose present runs have opened a stream to this node, which it has not lost since.
+    /// The members whose current process has opened a stream to this node that has not been lost since.
     peers: BTreeSet<u64>,
 }
 

@@ -44,7 +44,7 @@ use crate::{
 /// The history's initial capacity. Memory that is reserved but not touched costs nothing; growing copies the history.
 const HISTORY_EVENTS: usize = 2_000_000;
 
-/// Clones share one record.
+/// A handle to the record of a run. Clones share one record.
 #[derive(Clone)]
 pub struct Recorder(Arc<Mutex<Record>>);
 
@@ -53,17 +53,17 @@ pub struct Record {
     hash: RunHash,
     cluster_view: ClusterView,
     triggers: Triggers,
-    /// For log lines.
+    /// The short names that log lines use.
     names: Names,
-    /// The run is over. What the shutdown of the simulation causes is not part of the run.
+    /// Whether the run is over. What the shutdown of the simulation causes is not part of the run.
     closed: bool,
-    /// The history is not kept, and no checker runs.
+    /// Whether the history is discarded. No checker runs then.
     without_history: bool,
-    /// Events that go into the history once their moment has passed.
+    /// Events that are added to the history once simulated time has moved past them.
     postponed: Vec<(Nanos, Event)>,
     pub history: Vec<Stamped>,
     pub checkers: Checkers,
-    /// Too many for the history. They show where a second run begins to differ.
+    /// The system calls of guests, which are too many for the history. They show where a second run begins to differ.
     pub guest_calls: Vec<GuestCall>,
 }
 
@@ -82,12 +82,12 @@ impl fmt::Display for GuestCall {
 }
 
 impl Recorder {
-    /// `trace` gets a line for every event that goes into the hash.
+    /// Creates a recorder. `trace` gets a line for every event that goes into the hash.
     pub fn new(time: SimTime, checkers: Checkers, trace: Option<File>) -> Recorder {
         Recorder::with_history(time, checkers, trace, Some(Vec::with_capacity(HISTORY_EVENTS)))
     }
 
-    /// For runs whose history would not fit into memory.
+    /// Creates a recorder for runs whose history would not fit into memory.
     pub fn without_history(time: SimTime) -> Recorder {
         Recorder::with_history(time, Checkers::new(Vec::new()), None, None)
     }
@@ -126,7 +126,7 @@ impl Recorder {
         self.0.lock().now()
     }
 
-    /// A system call of the guest with this number and name has returned.
+    /// Records that a system call has returned in the guest with this number and name.
     pub fn system_call(&self, number: u64, guest: &Text, call: SystemCall) {
         let mut record = self.0.lock();
         record.add("system_call", number, &call);
@@ -185,7 +185,7 @@ impl Recorder {
         f(&mut self.0.lock())
     }
 
-    /// As `with`, but returns none if another thread holds the record for longer than `timeout`.
+    /// Like `with`, but returns `None` if another thread holds the record for longer than `timeout`.
     pub fn try_with<R>(&self, timeout: Duration, f: impl FnOnce(&mut Record) -> R) -> Option<R> {
         Some(f(&mut *self.0.try_lock_for(timeout)?))
     }
@@ -257,7 +257,7 @@ impl Record {
             Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
             Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
             Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
-            // These follow from the faults, and from what the nodes send and receive.
+            // These events follow from the faults, and from what the nodes send and receive.
             Event::Healthy { .. }
             | Event::Silent { .. }
             | Event::Drift { .. }
@@ -322,7 +322,7 @@ impl WorldObserver for Recorder {
         self.record(Event::Unsynced { node, persist, what: unsynced.to_string().into() });
     }
 
-    /// The hash covers what a node reads off its clocks, because that is an input of the node.
+    /// The hash covers what a node reads from its clocks, because that is an input of the node.
     fn clock_read(&self, node: NodeNumber, nanos: u64) {
         self.0.lock().add("time", node.0 as u64, &nanos);
     }

@@ -1,10 +1,11 @@
 //! The run's hash: two runs with the same hash did the same, in the same order and at the same simulated times.
 //!
-//! Each event goes into a rolling hash, with its time. At regular intervals a draw of the executor's random generator
-//! goes in, too. The executor draws whenever it chooses the next task, so this covers the order in which tasks ran.
+//! Each event goes into a rolling hash, with its time. At regular intervals a number from the executor's random
+//! generator goes in, too. The executor uses that generator whenever it chooses the next task, so this covers the order
+//! in which tasks ran.
 //!
-//! Hashes of different versions of the simulator cannot be compared. Of an event's kind only the length and the first letter
-//! count.
+//! Hashes of different versions of the simulator cannot be compared. Only the length and the first letter of an event's
+//! kind are hashed.
 use std::{
     fmt::{Debug, Write as _},
     fs::File,
@@ -14,14 +15,14 @@ use std::{
 
 use crate::{history::Nanos, world::executor};
 
-/// Events between two draws of the executor's generator.
+/// The number of events between two samples of the executor's random generator.
 const DRAW_EVENTS: u64 = 1_000;
 
 pub struct RunHash {
     hash: RollingHash,
     events: u64,
     next_draw: u64,
-    /// Gets a line for each event.
+    /// The trace file, which gets a line for each event.
     trace: Option<BufWriter<File>>,
 }
 
@@ -43,7 +44,7 @@ impl RunHash {
         what.hash(&mut self.hash);
         if let Some(trace) = &mut self.trace {
             let mut line = String::new();
-            let _ = write!(line, "{now} {kind} {number} {what:?}"); // writing to a String cannot fail
+            let _ = write!(line, "{now} {kind} {number} {what:?}"); // Writing to a `String` cannot fail.
             writeln!(trace, "{line}").expect("the trace file can be written");
         }
         if self.events == self.next_draw {

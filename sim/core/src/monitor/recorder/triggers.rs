@@ -18,8 +18,8 @@ pub struct Triggers(Vec<Waiter>);
 struct Waiter {
     trigger: Trigger,
     target: Target,
-    /// How often each node has reached the trigger's point. A node has no count until it has reached the point behind
-    /// the trigger's `after`.
+    /// How often each node has reached the trigger's point. A node has no count until it has reached the trigger's
+    /// `after` point.
     counts: BTreeMap<NodeNumber, u64>,
     sender: oneshot::Sender<NodeNumber>,
 }
@@ -32,14 +32,14 @@ impl Triggers {
         receiver
     }
 
-    /// A node's process has started, so its counts begin anew.
+    /// Resets a node's counts, because its process has started.
     pub fn started(&mut self, node: NodeNumber) {
         self.0.iter_mut().for_each(|waiter| {
             waiter.counts.remove(&node);
         });
     }
 
-    /// A node has reached a point: resolves the waiters for which this completes their trigger.
+    /// Records that a node has reached a point, and resolves the waiters whose trigger this completes.
     pub fn reached(&mut self, node: NodeNumber, point: Point, cluster_view: &ClusterView) {
         if self.0.is_empty() {
             return;
@@ -50,7 +50,7 @@ impl Triggers {
             waiter.target.matches(node, leader, is_learner) && waiter.reached(node, point) == Some(waiter.trigger.count)
         };
         for waiter in Vec::from_iter(self.0.extract_if(.., completes)) {
-            let _ = waiter.sender.send(node); // the receiver may have been dropped just now
+            let _ = waiter.sender.send(node); // The receiver may have been dropped just now.
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The messages between members that were sent and have not arrived, as far as a run's events tell.
 //!
-//! Messages of one sender to one receiver arrive in their order. So when one arrives, those before it are lost.
+//! Messages from one sender to one receiver arrive in order. So when one arrives, any earlier ones that are still
+//! outstanding have been lost.
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use detcd_core::event::NodeEvent;
@@ -9,9 +10,10 @@ use crate::history::Nanos;
 
 #[derive(Default)]
 pub struct InFlight {
-    /// By the ids of the sender and the receiver.
+    /// The messages in flight, by the ids of the sender and the receiver.
     links: BTreeMap<(u64, u64), VecDeque<Message>>,
-    /// Links with a new stream on which nothing has arrived. What was sent without a stream is lost, and may look the same.
+    /// The links with a new stream on which nothing has arrived yet. A message that was sent without a stream is lost,
+    /// but may look the same as one that arrives.
     new: BTreeSet<(u64, u64)>,
 }
 
@@ -21,7 +23,7 @@ pub struct Message {
     pub term: u64,
     pub index: u64,
     pub sent_at: Nanos,
-    /// The number of the event with which it was sent.
+    /// The number of the event with which the message was sent.
     pub sent_by: u64,
 }
 
@@ -48,7 +50,7 @@ impl InFlight {
         None
     }
 
-    /// The member's process has ended, and with it the streams on which it receives.
+    /// Drops the messages to this member, because its process has ended and its incoming streams with it.
     pub fn ended(&mut self, member: u64) {
         self.links.retain(|(_, to), _| *to != member);
     }

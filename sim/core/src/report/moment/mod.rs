@@ -45,7 +45,7 @@ pub struct Node {
     process: String,
     pub role: &'static str,
     pub term: u64,
-    /// 0 if the member knows none.
+    /// The id of the leader, or 0 if the member knows none.
     leader: u64,
     /// The log in memory holds the entries after `before` up to `last`.
     before: u64,
@@ -222,7 +222,7 @@ impl Node {
         self.applied.0
     }
 
-    /// What the member does, and what its log, store and disk have: a name and a text for each.
+    /// Describes the member's role, log, store and disk, as rows with a name and a text.
     pub fn rows(&self) -> Vec<(&'static str, String)> {
         let Node { role, term, leader, before, last, commit, applied, durable, process, .. } = self;
         if *role == DOWN {
@@ -273,7 +273,7 @@ fn describe_messages(((from, to), open): ((u64, u64), &VecDeque<Message>)) -> Ve
     lines
 }
 
-/// The id of a member, as [`Names`](crate::describe::names::Names) replaces it.
+/// Formats a member's id so that [`Names`](crate::describe::names::Names) can replace it.
 struct Id(u64);
 
 impl fmt::Display for Id {

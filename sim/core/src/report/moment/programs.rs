@@ -13,7 +13,7 @@ pub struct Programs(BTreeMap<Text, Program>);
 struct Program {
     process: String,
     inside: BTreeSet<Text>,
-    /// The last token with which it has written, by check.
+    /// The last token with which the program has written, for each check.
     tokens: BTreeMap<Text, i64>,
     /// Requests without an answer, by the number of their call.
     calls: BTreeMap<u64, String>,

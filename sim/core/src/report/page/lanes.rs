@@ -1,4 +1,5 @@
-//! The lanes of a user's programs on the page. Events are named by their places in the timeline, and an end of 0 never comes.
+//! The lanes of a user's programs on the page. Events are identified by their positions in the timeline. An end of 0
+//! means that there is no end.
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -10,18 +11,18 @@ pub struct Lane {
     name: Text,
     /// Each process, with its start and its end.
     processes: Vec<[usize; 2]>,
-    /// Each request with its answer, and the outcome: 0 if it was answered, 1 if it failed, 2 if neither. A further answer on a
-    /// stream is a call without length.
+    /// Each request with its answer, and the outcome: 0 if it was answered, 1 if it failed, 2 if neither. A further
+    /// answer on a stream is a call without length.
     calls: Vec<[usize; 3]>,
     holds: Vec<Hold>,
     printed: Vec<usize>,
     disconnected: Vec<usize>,
-    /// The place in `calls` of the last request with each number that has no answer.
+    /// For each call number, the position in `calls` of its last unanswered request.
     #[serde(skip)]
     open: BTreeMap<u64, usize>,
 }
 
-/// A stay in an exclusive check, or the time in which the program's token is the newest of a fenced one.
+/// A stay in an exclusive section, or a period in which the program's token is the newest one of a fenced check.
 #[derive(Serialize)]
 struct Hold {
     check: Text,
@@ -30,7 +31,8 @@ struct Hold {
     end: usize,
 }
 
-/// In the order of their names. Members that run as guests have their own lanes.
+/// Returns the programs' lanes, sorted by name. Members that run as guests are left out, because they have their own
+/// lanes.
 pub fn of_programs(events: &[&Stamped]) -> Vec<Lane> {
     let mut lanes: BTreeMap<Text, Lane> = BTreeMap::new();
     let mut members = Vec::new();

@@ -1,7 +1,7 @@
 //! The page of a run: one HTML file that shows every event, and the state of the cluster at any moment.
 //!
-//! The page's program is `sim/page`. It is built into `sim/page/dist/page.html`, which has a place for the data of a run.
-//! This module writes the data: columns of numbers, compressed. `sim/page/src/run.ts` reads them.
+//! The page's program is `sim/page`. It is built into `sim/page/dist/page.html`, which has a place for the data of a
+//! run. This module writes the data: columns of numbers, compressed. `sim/page/src/run.ts` reads them.
 mod lanes;
 mod texts;
 
@@ -28,11 +28,11 @@ use crate::{
     history::{Event, NodeNumber, Outcome, Stamped},
 };
 
-/// The built page.
+/// The page as it was built from `sim/page`.
 const PAGE: &str = include_str!("../../../../page/dist/page.html");
-/// Where the data goes.
+/// The placeholder that is replaced with the data.
 const DATA: &str = "{{run}}";
-/// With more events, heartbeats are left out, so that the file has less than 5 MB.
+/// If a run has more events than this, heartbeats are left out, so that the file stays under 5 MB.
 const EVENTS_MAX: usize = 1_000_000;
 
 /// The run as the page reads it.
@@ -45,37 +45,39 @@ struct Data<'a> {
     /// The report on the terminal.
     report: &'a str,
     violations: Vec<Violation>,
-    /// `n1 is 3ebc01aec68d6d70`, and so on.
+    /// The legend of member ids, such as `n1 is 3ebc01aec68d6d70`.
     members: String,
-    /// The violation at which the page opens: the one that convinces most.
+    /// The violation at which the page opens, which is the most convincing one.
     headline: usize,
     /// Whether heartbeats are left out.
     is_cut: bool,
     timeline: Timeline,
     programs: Vec<Lane>,
-    /// The run is about its programs, and no member has broken a guarantee.
+    /// Whether the members' lanes start out folded, because the run is about its programs and no member has broken a
+    /// guarantee.
     folds_members: bool,
 }
 
 #[derive(Default, Serialize)]
 struct Violation {
     checker: String,
-    /// The event that shows it.
+    /// The event that shows the violation.
     event: usize,
     subject: String,
     expected: String,
     got: String,
-    /// Of a panic: the functions that were on the stack, a line for each.
+    /// For a panic, the functions that were on the stack, one on each line.
     backtrace: String,
-    /// The events that led to it.
+    /// The events that led to the violation.
     story: Vec<usize>,
-    /// The events with which the calls that it is about begin and return. If there are several calls, they contradict each other.
+    /// The call and return events of the calls that the violation is about. If there are several calls, they contradict
+    /// each other.
     calls: Vec<usize>,
 }
 
 #[derive(Serialize)]
 struct Fault {
-    /// The events with which it begins and ends; 0 if it does not end.
+    /// The event with which the fault begins. `end` is the event with which it ends, or 0 if it does not end.
     begin: usize,
     end: usize,
     text: String,
@@ -92,7 +94,8 @@ enum Kind {
     Read,
 }
 
-/// Events are named by their places in the timeline. Every list of numbers has the differences between neighbours.
+/// The events of a run, in columns. Events are identified by their positions in the timeline. Every list of numbers
+/// stores the differences between neighbours.
 #[derive(Default, Serialize)]
 struct Timeline {
     /// The number of each event in `events.txt`.
@@ -106,18 +109,18 @@ struct Timeline {
     /// The [`Kind`] of each event.
     kind: Numbers,
     faults: Vec<Fault>,
-    /// For each change: the event, the number of the node, and the index up to which it has applied the log.
+    /// For each change of an applied index, this has the event, the number of the node, and the new index.
     applied: [Numbers; 3],
     /// For each call: the events with which it begins and ends (0 if it does not end), and its outcome.
     calls: [Numbers; 3],
     /// For each message that arrives: the events with which it is sent and received.
     messages: [Numbers; 2],
     roles: Vec<&'static str>,
-    /// For each change: the event, the number of the node, the role and the term.
+    /// For each change of a role, this has the event, the number of the node, the role and the term.
     role: [Numbers; 4],
     rows: Vec<&'static str>,
-    /// For each change of a member's state: the event, the number of the node, the row, and the row's new text. The text
-    /// is empty if the row is gone.
+    /// For each change of a member's state, this has the event, the number of the node, the row, and the row's new
+    /// text. The text is empty if the row is gone.
     state: [Numbers; 3],
     state_text: Texts,
 }
@@ -142,7 +145,7 @@ fn push<const COLUMNS: usize>(columns: &mut [Numbers; COLUMNS], numbers: [usize;
     columns.iter_mut().zip(numbers).for_each(|(column, number)| column.push(number as i64));
 }
 
-/// The place of a text in a list, to which it is added if it is new.
+/// The position of an item in a list, to which it is added if it is new.
 fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
     list.iter().position(|other| *other == item).unwrap_or_else(|| {
         list.push(item);
@@ -150,7 +153,7 @@ fn place<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
     })
 }
 
-/// The file. `report` is the report on the terminal.
+/// Renders the HTML file. `report` is the report on the terminal.
 pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Result<String> {
     let names = Names::new(&run.history);
     let is_cut = run.history.len() > EVENTS_MAX;
@@ -175,7 +178,7 @@ pub fn render(summary: &Summary, report: &str, claim: &str, run: &Run) -> io::Re
     Ok([before, &BASE64_STANDARD.encode(compressed.finish()?), after].concat())
 }
 
-/// The place of the last of these events that is not after this one.
+/// The position of the last event whose sequence number is at most `sequence`.
 fn place_of(events: &[&Stamped], sequence: u64) -> usize {
     events.partition_point(|event| event.sequence <= sequence).saturating_sub(1)
 }
@@ -255,7 +258,7 @@ impl Timeline {
         timeline
     }
 
-    /// The fault begins or ends.
+    /// Records that a fault begins or ends.
     fn add_fault(&mut self, at: usize, text: &str, on: bool, stats: &[FaultStats]) {
         if !on {
             let begun = self.faults.iter_mut().rev().find(|fault| fault.text == text);
@@ -302,7 +305,7 @@ fn kind(event: &Event) -> Kind {
     }
 }
 
-/// The node whose state may be another one after this event.
+/// The node whose state this event may change.
 fn changed_node(event: &Event) -> Option<NodeNumber> {
     use detcd_core::event::NodeEvent::{Received, Sent};
     match event {

@@ -1,12 +1,14 @@
-//! Many texts in little space. Most texts of a run differ from others only in their numbers, and most numbers only a
-//! little from the one before. So a text becomes the number of its template and the differences of its numbers.
+//! Stores many texts in little space. Most texts of a run differ from others only in their numbers, and most numbers
+//! only a little from the one before. So a text becomes the number of its template and the differences of its numbers.
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// Stands for a number in a template. In texts it is replaced, because those of users may have it.
+/// The placeholder for a number in a template. It is replaced wherever it occurs in a text, because a user's texts may
+/// contain it.
 const PLACE: char = '\u{1}';
-/// JavaScript has no greater integers, minus a digit for leading zeros.
+/// The most digits of a number. JavaScript's exact integers have 15 digits, and one of them is needed to mark leading
+/// zeros.
 const DIGITS_MAX: usize = 14;
 
 #[derive(Default, Serialize)]
@@ -14,8 +16,8 @@ pub struct Texts {
     templates: Vec<String>,
     /// The template of each text.
     of: Vec<usize>,
-    /// For each template and each of its numbers: the difference to the same number in the text before with this
-    /// template. A number with leading zeros is negative, and a 1 stands before its digits.
+    /// For each template and each of its numbers: the difference from the same number in the previous text with this
+    /// template. A number with leading zeros is stored as a negative number, with a 1 before its digits.
     numbers: Vec<Vec<Vec<i64>>>,
     #[serde(skip)]
     places: BTreeMap<String, usize>,

@@ -1,10 +1,12 @@
-//! What led to a violation:
+//! Selects the events that led to a violation, which are called its story:
 //!
-//! - If it is about a log entry: who appended it, wrote it, confirmed it and lost it.
+//! - If it is about a log entry: which members appended it, wrote it, confirmed it and lost it.
 //! - If it is about a member: what the member wrote of its term and vote.
-//! - If it is about calls that contradict each other, or about a lease: these calls, and the last leaders.
+//! - If it is about calls that contradict each other, or about a lease: these calls, and the events of the last
+//!   leaders.
 //!
-//! `programs.rs` tells what led to the failure of a user's program. `touched.rs` adds the faults that struck meanwhile, and the leases that were granted and revoked.
+//! `programs.rs` tells what led to the failure of a user's program. `touched.rs` adds the faults that struck meanwhile,
+//! and the leases that were granted and revoked.
 mod programs;
 mod touched;
 
@@ -37,7 +39,7 @@ pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'
         (None, None, None) => return of_calls(before, &violation.events, violation.lease),
     };
     let mut numbers: BTreeSet<_> = story.iter().map(|event| event.sequence).collect();
-    // An entry that no member has yet, for example.
+    // The story is empty, for example because no member has the entry yet.
     let Some(begin) = numbers.first().copied() else { return of_calls(before, violation.event.as_slice(), None) };
     let members = story.iter().filter_map(|event| match describe::event(&event.event) {
         (Subject::Node(node), _) => Some(node),
@@ -48,7 +50,7 @@ pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// The numbers of the events with which the calls begin and return that contradict each other.
+/// The numbers of the call and return events of the calls that contradict each other.
 pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
     let is_part = |stamped: &&Stamped| match stamped.event {
         Event::Call { op, .. } | Event::Return { op, .. } => {
@@ -59,7 +61,7 @@ pub fn contradiction(history: &[Stamped], violation: &Violation) -> Vec<u64> {
     history.iter().filter(is_part).map(|stamped| stamped.sequence).collect()
 }
 
-/// The numbers of the events of a call: at its client, and what members say of its request.
+/// The numbers of a call's events: those at its client, and those that members report about its request.
 fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
     let mut own = None;
     let is_own = |stamped: &&Stamped| match &stamped.event {
@@ -79,7 +81,7 @@ fn events_of_call(history: &[Stamped], call: OpId) -> Vec<u64> {
     history.iter().filter(is_own).map(|stamped| stamped.sequence).collect()
 }
 
-/// These events, and what was going on: the leases of their keys, the faults and the last leaders.
+/// Returns these events together with their context: the leases of their keys, the faults and the last leaders.
 fn of_calls<'a>(history: &'a [Stamped], events: &[u64], lease: Option<i64>) -> Vec<&'a Stamped> {
     let mut numbers: BTreeSet<_> = events.iter().copied().collect();
     numbers.extend(touched::leases(history, &numbers, lease, true));
@@ -92,7 +94,7 @@ fn of_calls<'a>(history: &'a [Stamped], events: &[u64], lease: Option<i64>) -> V
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// When this member wrote a term and a vote, and what it did with them.
+/// The events in which this member wrote a term and a vote, and what it did with them.
 fn of_vote(history: &[Stamped], node: NodeNumber) -> Vec<&Stamped> {
     let (mut written, mut writing) = (None, None);
     let mut tells = |event: &Event| match event {
@@ -128,9 +130,9 @@ struct Story {
     members: BTreeMap<NodeNumber, Member>,
     /// The call of each request.
     calls: BTreeMap<RequestId, u64>,
-    /// The call that the entry belongs to, between the acknowledgement and the answer.
+    /// The call that the entry belongs to. It is set between the acknowledgement and the answer.
     waiting: Option<u64>,
-    /// A member has appended the entry.
+    /// Whether any member has appended the entry.
     has_begun: bool,
 }
 
@@ -170,7 +172,7 @@ impl Story {
         let index = Index(self.index);
         let member = self.members.entry(node).or_default();
         match event {
-            // An entry before it removes it, because the log ends there now.
+            // An entry at an earlier index removes this one, because the log now ends there.
             NodeEvent::Appended { index: at, .. } | NodeEvent::LogRestarted { index: at, .. } if *at <= index => {
                 let changes = *at == index || member.has_it;
                 *member = Member { has_it: *at == index, ..Member::default() };

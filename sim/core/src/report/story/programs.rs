@@ -1,4 +1,5 @@
-//! What led to the failure of a program: who held what, which faults struck, and what the program said and did last.
+//! What led to the failure of a program: which program held what, which faults struck, and what the program said and
+//! did last.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::event::NodeEvent;
@@ -8,13 +9,13 @@ use crate::{
     programs::MARK,
 };
 
-/// How many of the last turning points are shown, and how many of the failed program's last other events.
+/// How many of the last turning points are shown. `OWN_SHOWN` is how many other events of the failed program are.
 const TURNS_SHOWN: usize = 10;
 const OWN_SHOWN: usize = 5;
-/// How many of the last lines are shown of each program that the failure names.
+/// How many lines are shown for each program that the failure names.
 const PRINTED_SHOWN: usize = 3;
 
-/// Empty if no program has done anything.
+/// The story of the programs' failure. Empty if no program has done anything.
 pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     let before = &history[..failure(history).map_or(history.len(), |(at, _)| at)];
     let failed = failed_program(history);
@@ -33,7 +34,7 @@ pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// If the last event applies something, the events that have applied it.
+/// If the last event applies something, returns all events that have applied the same thing.
 fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
     fn applied(stamped: &Stamped) -> Option<&ProgramEvent> {
         match &stamped.event {
@@ -45,7 +46,8 @@ fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
     before.iter().filter(move |stamped| last.is_some() && applied(stamped) == last)
 }
 
-/// What the programs that the failure names have printed since they last passed a check. Marks have events of their own.
+/// The lines that the programs named in the failure have printed since they last passed a check. Marks are left out,
+/// because they have events of their own.
 fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterator<Item = &'a Stamped> {
     let why = match history.get(before.len()).map(|stamped| &stamped.event) {
         Some(Event::Program { what: ProgramEvent::Failed { why }, .. }) => &**why,
@@ -68,7 +70,7 @@ fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterato
     })
 }
 
-/// The place of the event with which the run fails, and whose it is.
+/// The position of the event with which the run fails, and the program that it belongs to.
 fn failure(history: &[Stamped]) -> Option<(usize, &Text)> {
     history.iter().enumerate().find_map(|(at, stamped)| match &stamped.event {
         Event::Program { program, what: ProgramEvent::Failed { .. } } => Some((at, program)),
@@ -76,7 +78,7 @@ fn failure(history: &[Stamped]) -> Option<(usize, &Text)> {
     })
 }
 
-/// `None` if no machine is to blame, but a check of them all.
+/// The program that has failed. `None` if no single machine is to blame, because a check of all of them failed.
 pub fn failed_program(history: &[Stamped]) -> Option<&Text> {
     let (at, failed) = failure(history)?;
     let has_started = |stamped: &Stamped| matches!(&stamped.event, Event::Program { program, what: ProgramEvent::Started } if program == failed);

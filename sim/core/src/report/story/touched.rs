@@ -1,4 +1,4 @@
-//! What touched the subject of a story beside the events that it begins with:
+//! Finds further events that affected the subject of a story:
 //!
 //! - the leases that its requests name, and those that were revoked meanwhile and had its keys,
 //! - the faults that struck its members meanwhile.
@@ -15,7 +15,7 @@ use crate::{
 #[derive(Default)]
 struct About<'a> {
     ops: BTreeSet<OpId>,
-    /// Their ids in the log.
+    /// The ids of the requests in the log.
     requests: BTreeSet<u64>,
     keys: Vec<&'a Keys>,
     written: BTreeSet<&'a Text>,
@@ -100,8 +100,9 @@ impl<'a> About<'a> {
     }
 }
 
-/// The numbers of the events that grant, renew or revoke leases of the story: those that its requests name, and `lease` if it is
-/// about one. If it is about the content of the store, also those that end meanwhile and have its keys.
+/// The numbers of the events that grant, renew or revoke the leases of a story. These are `lease` and the leases that
+/// the story's requests name. If the story is about the content of the store, they also include leases that have its
+/// keys and end during it.
 pub fn leases(history: &[Stamped], story: &BTreeSet<u64>, lease: Option<i64>, is_about_store: bool) -> Vec<u64> {
     let mut about = About::new(history, story);
     about.leases.extend(lease);
@@ -130,8 +131,8 @@ pub fn leases(history: &[Stamped], story: &BTreeSet<u64>, lease: Option<i64>, is
     calls.chain(revocations).collect()
 }
 
-/// The events in which a leader revokes an expired lease, and in which the first member applies a revocation; each with
-/// its lease.
+/// The events, each with its lease, in which a leader revokes an expired lease or the first member applies a
+/// revocation.
 fn revocations(history: &[Stamped]) -> Vec<(u64, i64)> {
     let (mut calls, mut requests, mut found) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
     for Stamped { sequence, event, .. } in history {
@@ -155,8 +156,8 @@ fn revocations(history: &[Stamped]) -> Vec<(u64, i64)> {
     found
 }
 
-/// The numbers of the events with which faults begin that are on at any time from the event `begin` on. With `members` only
-/// the faults of these.
+/// The numbers of the start events of the faults that are active at any time from the event `begin` on. If `members` is
+/// given, only faults of these members count.
 pub fn faults(history: &[Stamped], begin: u64, members: Option<&BTreeSet<NodeNumber>>) -> Vec<u64> {
     let (mut active, mut over) = (BTreeMap::new(), Vec::new());
     for Stamped { sequence, event, .. } in history {

@@ -1,5 +1,6 @@
-//! Runs in which the leader fails just when a member is back that has missed writes. Those that remain are a bare quorum, so the
-//! election needs the vote of a member that cannot win it. Random faults leave such a member time to catch up.
+//! Runs in which the leader fails just after a member that has missed writes comes back. The remaining members are a
+//! bare quorum, so the election needs the vote of a member that cannot win it. Random faults would give such a member
+//! time to catch up.
 use super::{Election, bursts::frame, fault_list};
 use crate::world::seed::Seed;
 
@@ -10,7 +11,7 @@ pub fn draw(seed: u64) -> String {
     let election = Election(100);
     let Election(ms) = election;
     let away_ms = draw.between(ms / 2, 3 * ms);
-    // Longer than the checkers allow for an election.
+    // This is longer than the checkers allow for an election.
     let leaderless_ms = 12 * ms;
     let round_ms = away_ms + leaderless_ms + 4 * ms;
     let starts = Vec::from_iter((0..ROUNDS).map(|round| 5 * ms + round * round_ms));

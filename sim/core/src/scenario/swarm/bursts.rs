@@ -1,12 +1,12 @@
-//! Runs whose load comes in bursts, with a fault at a chosen moment of each. A steady, moderate load hides two kinds of bugs: few calls
-//! meet a short window, and the next call heals a stall.
+//! Runs whose load comes in bursts, with a fault at a chosen moment of each. A steady, moderate load hides two kinds of
+//! bugs: few calls fall into a short window, and the next call heals a stall.
 use super::{
     Election, fault_list, scaled,
     settings::{LOG_TAILS, limits, member_options},
 };
 use crate::world::seed::{Draw, Seed};
 
-/// Each lets the messages get lost that are on their way when the load ends.
+/// Faults that lose the messages that are in flight when the load ends.
 const LOSING: [&str; 5] = [
     "kind = 'reset_connections', period_ms = [1, 3]",
     "kind = 'reset_connections', period_ms = [1, 3]",
@@ -15,7 +15,7 @@ const LOSING: [&str; 5] = [
     "kind = 'kill'",
 ];
 
-/// Members are stopped during hundreds of calls a second, and no call may fail.
+/// A run in which members are stopped during hundreds of calls a second, and no call may fail.
 pub fn orderly(seed: u64) -> String {
     let mut draw = Seed(seed).child("orderly", 0).draws();
     let election = Election(draw.one_of(&[100, 200]));
@@ -25,7 +25,7 @@ pub fn orderly(seed: u64) -> String {
     let bursts = 7;
     let starts = (1..bursts).map(|burst| burst * cycle_ms + draw.between(20, load_ms - 50)).collect::<Vec<_>>();
     let on = draw.one_of(&["leader", "rolling"]);
-    // A client that is told to log in by many calls at once would seem to be locked out.
+    // A client whose many concurrent calls are all told to log in would seem to be locked out.
     let clients = if draw.chance(25) { "clients = 30, users = 2" } else { "clients = 10, calls_at_once = 20" };
     let lines = [
         frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5]),
@@ -42,8 +42,8 @@ pub fn orderly(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// The last messages of a few calls are lost, and then no call comes for longer than members may take to agree. There are no leases, because
-/// their ends would be further writes.
+/// A run in which the last messages of a few calls are lost, and then no call comes for longer than members may take to
+/// agree. There are no leases, because their expiry would be further writes.
 pub fn quiet(seed: u64) -> String {
     let mut draw = Seed(seed).child("quiet", 0).draws();
     let election = Election(100);
@@ -66,7 +66,8 @@ pub fn quiet(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// The times, the members and their links. No limit is small, because a burst would then take longer than a call may.
+/// The settings for the times, the members and their links. No limit is small, because a burst would then take longer
+/// than a call may.
 pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);

@@ -1,8 +1,9 @@
-//! Runs that are all about scripts. Beside a single idle member these take little time, so a run can have many of them.
+//! Runs that consist almost entirely of scripts. Beside a single idle member, scripts take little time, so a run can
+//! have many of them.
 use super::fault_list;
 use crate::world::seed::Seed;
 
-/// Each with the milliseconds that it may take.
+/// The drills, each with the milliseconds that it may take.
 const DRILLS: [(&str, u64); 5] = [
     ("kind = 'rehearsal', scripts = 60", 150_000),
     ("kind = 'rehearsal', scripts = 60", 150_000),

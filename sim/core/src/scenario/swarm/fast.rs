@@ -93,7 +93,7 @@ fn workload(draw: &mut Draw, ms: u64, run_ms: u64) -> String {
     format!("workload = {{ {} }}", fields.join(", "))
 }
 
-/// The first one ends terms, so that the bugs strike that wait for a second election.
+/// Picks the faults. The first one ends terms, in order to trigger the bugs that wait for a second election.
 fn faults(draw: &mut Draw, ms: u64) -> String {
     let count = draw.between(1, 5);
     let fault = |number: u64| {

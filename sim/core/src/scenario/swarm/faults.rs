@@ -1,8 +1,8 @@
-//! Any faults that a cluster must survive together.
+//! Picks any combination of faults that a cluster must survive.
 use super::{Election, scaled};
 use crate::world::seed::Draw;
 
-/// Faults that neither stop nodes nor destroy their data. They are drawn together with all others. `5E` stands for five
+/// Faults that neither stop nodes nor destroy their data. They are combined with all others. `5E` stands for five
 /// election timeouts.
 pub const MILD: [&str; 8] = [
     "kind = 'latency', extra_ms = [1, 1E]",
@@ -59,7 +59,7 @@ pub const ADDING: [&str; 6] = [
     "kind = 'add_without_start', learner = true",
     "kind = 'add_with_flags_of_new_cluster'",
 ];
-/// Faults that destroy data. They are not drawn together with faults that stop nodes, nor with changes by an operator.
+/// Faults that destroy data. They are not combined with faults that stop nodes, nor with changes by an operator.
 pub const DESTRUCTIVE: [&str; 8] = [
     "kind = 'bit_rot', files = 'all', sectors = [1, 3]",
     "kind = 'bit_rot', files = 'snapshots', sectors = [1, 9]",
@@ -70,7 +70,7 @@ pub const DESTRUCTIVE: [&str; 8] = [
     "kind = 'foreign_directory'",
     "kind = 'misdirected_write'",
 ];
-/// Kinds that take effect in nearly every run for which they are drawn. Others may find nothing to do in a whole run, such as a
+/// Kinds that take effect in nearly every run that has them. Others may find nothing to do in a whole run, such as a
 /// snapshot to damage or a member to remove.
 pub const SURE: [&str; 9] = [
     "'power_loss'",
@@ -84,7 +84,7 @@ pub const SURE: [&str; 9] = [
     "'reprovision'",
 ];
 
-/// Whether the fault is of such a kind, and waits for no event.
+/// Whether the fault's kind is in `SURE`, and the fault waits for no event.
 pub fn is_sure(fault: &str) -> bool {
     SURE.iter().any(|kind| fault.contains(kind)) && !fault.contains("when = ")
 }
@@ -115,7 +115,7 @@ pub const TRIGGERS: [&str; 12] = [
 
 pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<String> {
     let mut faults: Vec<String> = Vec::new();
-    // The fault lasts up to `most` election timeouts each time, with at least `pause` more between two of them.
+    // The fault lasts up to `most` election timeouts each time, with at least `pause` more between two.
     let timed = |draw: &mut Draw, fault: &str, on: &str, most: u64, pause: u64| {
         let every = (most + pause + draw.between(1, 5)) * election.0;
         let fault = scaled(fault, election);
@@ -132,14 +132,14 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         let fault = draw.one_of(&DESTRUCTIVE);
         let on = draw.one_of(&["any", "follower"]);
         let most = draw.between(12, 16);
-        // A leader gets no old disk that it cannot recognise, because the other members may not have all of its data.
+        // A leader gets no old disk that it cannot recognise, because the others may not have all of its data.
         let on = if fault.ends_with("'disk_rollback'") { "follower" } else { on };
         faults.push(timed(draw, fault, on, most, 0));
     } else {
         let stopping = draw.between(1, 3);
         let longest = if nodes < 3 { 35 / (1 + stopping) } else { 15 };
         for _ in 0..stopping {
-            // Some last so long that the others must have gone on without the target.
+            // Some faults last so long that the others must have moved on without the target.
             let fault = draw.one_of(&STOPPING);
             let on = target(draw, nodes);
             let most = draw.one_of(&[1, 2, 3, 4, 6, 15]);
@@ -150,7 +150,7 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
                 fault
             };
             let fault = if nodes < 3 { format!("{fault}, keep_quorum = false") } else { fault.to_owned() };
-            // A small cluster serves no client meanwhile, so all of these together leave it half of the time.
+            // A small cluster serves no client during these faults, so they take at most half of the time.
             let most = most.min(longest);
             faults.push(timed(draw, &fault, on, most, if nodes < 3 { stopping * most } else { 0 }));
         }
@@ -191,8 +191,8 @@ fn target(draw: &mut Draw, nodes: u64) -> &'static str {
     }
 }
 
-/// None or one. In a quick scenario, long requests would delay other calls beyond its bound. With users, trials would be
-/// denied, because they do not log in.
+/// Picks at most one trial. A quick scenario has none, because long requests would delay other calls beyond its bound.
+/// A run with users has none either, because trials do not log in and would be denied.
 pub fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_left_out: bool) -> Vec<String> {
     if is_left_out || !draw.chance(40) {
         return Vec::new();
@@ -203,7 +203,7 @@ pub fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_left_out: 
     vec![format!("{fault}, on = 'any', at_ms = [{at_ms}], duration_ms = {duration_ms}")]
 }
 
-/// How often these faults come in a run, without those that wait for an event.
+/// How often these faults occur in a run, not counting those that wait for an event.
 pub fn occurrences(faults: &[String], run_ms: u64) -> u64 {
     let every_ms = |fault: &String| fault.split_once("every_ms = ")?.1.split(',').next()?.parse::<u64>().ok();
     faults.iter().filter_map(every_ms).map(|every_ms| run_ms / every_ms).sum()

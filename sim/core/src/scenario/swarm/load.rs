@@ -1,8 +1,8 @@
-//! What the clients of a mixed run do. A feature that is on is used often, so that its rare cases come, too.
+//! What the clients of a mixed run do. A feature that is enabled is used often, so that its rare cases occur too.
 use super::Election;
 use crate::world::seed::Draw;
 
-/// Access control is off in most runs.
+/// The access control settings of a run. It is off in most runs.
 #[derive(Clone, Copy, Default)]
 pub struct Users {
     pub count: u64,
@@ -16,29 +16,29 @@ impl Users {
         if is_quick || !draw.chance(25) {
             return Users::default();
         }
-        // Each change makes all JWTs old, so that log-ins could take the place of all other calls.
+        // Each change makes all JWTs outdated, so logins could crowd out all other calls.
         let has_jwts = draw.chance(30);
         Users { count: draw.between(1, 3), has_jwts, weight: if has_jwts { 6 } else { draw.one_of(&[6, 20, 60]) } }
     }
 }
 
-/// What the rest of the scenario means for its load.
+/// The properties of the rest of the scenario that its load depends on.
 pub struct Load {
     pub election: Election,
     pub run_ms: u64,
     pub nodes: u64,
     pub users: Users,
     pub is_quick: bool,
-    /// There are so many faults that some come while the clients do not rest.
+    /// Whether clients may rest. They may if there are so many faults that some occur outside the rests.
     pub may_rest: bool,
-    /// The data must be small.
+    /// Whether there is a quota, so that the data must stay small.
     pub has_quota: bool,
-    /// Many clients on few keys give up soon, so that each side of a partition has some.
+    /// Whether many clients work on few keys and time out quickly, so that each side of a partition has some of them.
     pub is_busy: bool,
 }
 
 impl Load {
-    /// The calls that a client may have open.
+    /// Picks how many calls a client may have open.
     pub fn draw_calls_at_once(&self, draw: &mut Draw) -> u64 {
         if self.is_quick { 1 } else { draw.one_of(if self.is_busy { &[20] } else { &[1, 1, 4, 20] }) }
     }
@@ -53,9 +53,10 @@ impl Load {
             (false, true) => draw.one_of(&[4, 7, 10, 16]),
             (false, false) => draw.one_of(&[1, 3, 6, 10, 50]),
         };
-        // A run with a focus, as one with users, has the most calls, so that enough are left for the other checkers.
+        // A run with a focus, like one with users, has the most calls, so that enough are left for the other checkers.
         let has_focus = draw.chance(35);
-        // So does a small cluster whose clients rest, because it is down for half of the other time.
+        // A small cluster whose clients rest also has the most calls, because it is down for half of the remaining
+        // time.
         let calls =
             if has_focus || is_busy || users.count > 0 || rests && nodes < 3 { 1_000 } else { draw.between(400, 600) };
         let often: &[&str] = if users.count > 0 {
@@ -66,15 +67,16 @@ impl Load {
             &[]
         };
         vec![
-            // So many that some of them use another member than one that a fault affects to the end.
+            // There are enough clients that some avoid a member that a fault affects until the end.
             format!("clients = {}", if is_busy { 14 } else { draw.between(5, 10) }),
-            // Beside few members, a single watcher may try only spare machines.
+            // With few members, a single watcher might try only spare machines.
             format!("watchers = {}", draw.between(if nodes < 3 { 3 } else { 1 }, 4)),
             format!("watches = {}", draw.between(1, 4)),
             format!("keys = {keys}, edges = {has_edges}"),
             // Short runs have more calls a second, so that all runs have some hundreds of them.
             format!("ops_per_second = {}", calls * 1_000 / run_ms),
-            // Most clusters have recovered by then. Small ones need these calls, because they may have been down for long.
+            // Most clusters have recovered by the time at which this rate applies. Small ones need the full rate,
+            // because they may have been down for a long time.
             format!("late_rate_percent = {}", if nodes < 3 { 100 } else { 20 }),
             format!("calls_at_once = {at_once}"),
             // In half of the other runs the clients wait long enough to hear why a member cannot serve them.
@@ -82,7 +84,7 @@ impl Load {
             format!("keep_alive_ms = {}", 10 * ms),
             format!("rest_ms = {}", if rests && may_rest { draw.between(1, 5) * ms } else { 0 }),
             format!("value_bytes_max = {bytes}"),
-            // With fewer, faults and denials may leave none of them to check.
+            // With a lower share, faults and denials may leave no serializable read to check.
             format!("serializable_percent = {}", draw.between(25, 50)),
             format!("gateway_percent = {}", draw.one_of(&[0, 0, 0, 0, 10, 50])),
             format!("require_leader_percent = {}", draw.one_of(&[0, 0, 20])),
@@ -93,8 +95,8 @@ impl Load {
     }
 }
 
-/// Weights beside those of the common requests, which are about 100 together: the usual ones of each kind, and the one in a
-/// run with its focus.
+/// The weights of further kinds of requests, on top of the common ones, which add up to about 100. Each row has the
+/// kind, its usual weights, and its weight in a run that focuses on it.
 const MIX: [(&str, [u64; 3], u64); 8] = [
     ("txn", [10, 20, 40], 300),
     ("delete", [5, 5, 15], 60),
@@ -102,14 +104,16 @@ const MIX: [(&str, [u64; 3], u64); 8] = [
     ("compact", [1, 1, 4], 300),
     ("contest", [0, 0, 40], 300),
     ("maintenance", [4, 8, 16], 300),
-    // Calls that disarm come on top. With more, an alarm would refuse nearly every write, and the run would prove nothing.
+    // Calls that disarm an alarm come on top of these. With a higher weight, an alarm would refuse nearly every write,
+    // and the run would prove nothing.
     ("alarm", [0, 0, 2], 20),
     ("rare", [4, 8, 20], 300),
 ];
-/// Rights to the keys of a lease, of a transaction and of a deletion have rules of their own.
+/// The kinds of requests that runs with users make often, because permissions have special rules for leases,
+/// transactions and deletions.
 const WITH_USERS: [&str; 4] = ["txn", "delete", "lease", "rare"];
 
-/// The kinds in `often` get their highest usual weight.
+/// Picks the weight of each kind of request. The kinds in `often` get their highest usual weight.
 fn mix(draw: &mut Draw, has_focus: bool, often: &[&str]) -> Vec<String> {
     let (focus, ..) = draw.one_of(&MIX);
     let weigh = |(kind, usual, focused): (&str, [u64; 3], u64)| match kind {

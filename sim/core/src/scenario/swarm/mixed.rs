@@ -8,14 +8,14 @@ use super::{
 };
 use crate::world::seed::{Draw, Seed};
 
-/// Without a theme it has any faults.
+/// Generates the scenario. Without a theme it may have any faults.
 pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let draws = |what| Seed(seed).child(what, 0).draws();
     let mut draw = draws("cluster");
     let nodes = draw.one_of(theme.map_or(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7], |theme| theme.nodes));
     let spares = theme.map_or_else(|| draw.between(0, 2), |theme| theme.spares).min(7 - nodes);
-    // In a quick scenario only the heartbeats are slow. A task that nothing woke waits for the next one, which exceeds the
-    // latency bound.
+    // In a quick scenario only the heartbeats are slow. A task that misses a wake-up waits for the next heartbeat,
+    // which exceeds the latency bound.
     let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 });
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
     let run_ms = draw.between(40, 80) * election.0;
@@ -56,7 +56,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         speeds(&mut draws("speeds"), election, is_quick),
         format!("workload = {{ {} }}", load.draw(&mut workload, at_once).join(", ")),
         fault_list(&faults),
-        // How much is acknowledged under such faults is unknown, but it is something if the cluster can spare a node.
+        // It is unknown how many calls are acknowledged under such faults, but there must be some if the cluster can
+        // spare a node.
         format!(
             "expect = {{ acknowledged_min = 100, under_fault_min = {}, must_take_effect = [] }}\n",
             u8::from(nodes >= 3)
@@ -69,7 +70,7 @@ fn raft_options(draw: &mut Draw) -> String {
     format!("pre_vote = {}, learners_max = {}", !draw.chance(10), draw.one_of(&[1, 1, 2]))
 }
 
-/// Those of the network and of the disks.
+/// Picks the speeds of the network and of the disks.
 fn speeds(draw: &mut Draw, election: Election, is_quick: bool) -> String {
     let retransmissions = retransmissions(draw, election).join(", ");
     let latency = if is_quick { 400 } else { draw.one_of(&[400, 1_000, 5_000]).min(election.0 * 10) };

@@ -1,10 +1,10 @@
-//! The swarm: a scenario of which only the claim is fixed. Everything else is drawn from the seed.
+//! The swarm: a scenario of which only the claim is fixed. Everything else is generated at random from the seed.
 //!
-//! The drawn scenario is text in the format of scenario files, and is read like one. `cargo sim run
-//! scenarios/mixed/swarm.toml --seed N --dry-run` prints it. Faults that destroy data are not drawn together with
-//! faults that stop nodes, because no cluster survives both.
+//! The generated scenario is text in the format of scenario files, and is read like one.
+//! `cargo sim run scenarios/mixed/swarm.toml --seed N --dry-run` prints it. Faults that destroy data are not combined
+//! with faults that stop nodes, because no cluster survives both.
 //!
-//! | file | what it draws |
+//! | file | what it generates |
 //! |---|---|
 //! | `mixed.rs` | most runs: any settings and any load, with any `faults.rs` or those of one of the `themes.rs` |
 //! | `storm.rs` | one election after another |
@@ -27,8 +27,8 @@ mod themes;
 use super::World;
 use crate::world::seed::Seed;
 
-/// The election timeout, in milliseconds. Most other times are drawn in proportion to it, so that elections and faults are
-/// as frequent as the cluster can bear.
+/// The election timeout, in milliseconds. Most other times are chosen in proportion to it, so that elections and faults
+/// are as frequent as the cluster can bear.
 #[derive(Clone, Copy)]
 struct Election(u64);
 
@@ -53,13 +53,13 @@ fn draw(seed: u64) -> String {
     }
 }
 
-/// Replaces `5E` by five election timeouts in milliseconds, and so on up to `30E`.
+/// Replaces `5E` with five election timeouts in milliseconds, and so on up to `30E`.
 fn scaled(fault: &str, election: Election) -> String {
     let counts = (1..=30).rev();
     counts.fold(fault.to_owned(), |text, count| text.replace(&format!("{count}E"), &(count * election.0).to_string()))
 }
 
-/// The line `faults = [...]`. The faults get the names `f1`, `f2` and so on.
+/// Formats the line `faults = [...]`. The faults get the names `f1`, `f2` and so on.
 fn fault_list(faults: &[String]) -> String {
     let lines = (1..).zip(faults).map(|(number, fault)| format!("  {{ name = 'f{number}', {fault} }},\n"));
     format!("faults = [\n{}]", lines.collect::<String>())
@@ -81,7 +81,7 @@ mod tests {
             if let Err(error) = Scenario::parse("swarm", &text) {
                 panic!("seed {seed}: {error}\n{text}");
             }
-            // A run of drills draws its scripts when it runs.
+            // A run of drills picks its scripts only when it runs.
             let has_drills = text.contains("cluster.nodes = 1\n");
             assert!(has_drills || texts.insert(text), "seed {seed} draws the scenario of another seed");
         }
@@ -107,7 +107,7 @@ mod tests {
                 let kind = format!("kind = {}", fault["kind"]).replace('"', "'");
                 fault.get("keep_quorum").is_some() && STOPPING.iter().any(|fault| fault.starts_with(&kind))
             };
-            // In thousandths of the time, on average.
+            // The average downtime, in thousandths of the run.
             let down = faults.clone().filter(stops).map(|fault| {
                 let duration = fault["duration_ms"].as_array().expect("a range").iter().map(number).sum::<i64>() / 2;
                 1_000 * duration / number(&fault["every_ms"])
@@ -152,7 +152,7 @@ mod tests {
                 ["'latency'", "'pause'"].iter().any(|kind| fault.contains(kind))
                     && occurrences(&[fault.to_owned()], run_ms) >= 100
             };
-            // Bursts, bare quorums and drills are made for their faults.
+            // Runs with bursts, bare quorums or drills are designed around their faults.
             let is_planned = |fault: &str| fault.contains("name = 'f1'") && fault.contains("at_ms");
             let mut faults = text.lines().filter(|line| line.contains("name = 'f"));
             assert!(faults.any(|fault| is_sure(fault) || is_of_storm(fault) || is_planned(fault)), "{text}");
@@ -171,10 +171,10 @@ mod tests {
     fn every_listed_fault_is_drawn() {
         let all: String = (0..3_000).map(draw).collect();
         for fault in MILD.iter().chain(&STOPPING).chain(&OPERATOR).chain(&ADDING).chain(&DESTRUCTIVE) {
-            // The text up to a drawn value, or all of it.
+            // This is the fault's text up to its first random value, or all of it.
             let end = |start: &str| format!("{start}, on = ");
             let start = fault.split_once(" = [").map_or_else(|| end(fault), |(start, _)| format!("{start} = ["));
-            // Small clusters have `keep_quorum` between the fault and its target.
+            // In small clusters, `keep_quorum` is written between the fault and its target.
             let is_drawn =
                 |line: &str| line.contains("every_ms") && line.replace(", keep_quorum = false", "").contains(&start);
             assert!(all.lines().any(is_drawn), "{fault} is never drawn");

@@ -2,7 +2,8 @@
 use super::Election;
 use crate::world::seed::Draw;
 
-/// Lost bytes are soon sent again, as usual. After that connections are as patient as those of Linux, or give up within the run.
+/// Picks the retransmission settings. The first retransmission comes soon, as usual. After that, connections either
+/// retry as long as Linux does, or give up within the run.
 pub fn retransmissions(draw: &mut Draw, Election(ms): Election) -> Vec<String> {
     let (retries, connect_retries) = draw.one_of(&[(15, 6), (15, 6), (7, 1)]);
     vec![
@@ -20,7 +21,7 @@ pub struct MemberOptions {
     pub computation_us: u64,
 }
 
-/// Files are small, so that they change often.
+/// Picks the members' options. Files are small, so that they are replaced often.
 pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     let turn_us = draw.one_of(&[0, 20, 100, 1_000]);
     let computation_us = draw.one_of(&[0, 100, 1_000, 10_000]);
@@ -39,8 +40,8 @@ pub fn member_options(draw: &mut Draw, is_quick: bool) -> MemberOptions {
     MemberOptions { fields, computation_us }
 }
 
-/// Each of [`SMALL_LIMITS`] is small with this probability, so that little data reaches it. The timeouts are in the same proportion to the
-/// election timeout as by default.
+/// Picks the limits. Each of [`SMALL_LIMITS`] is small with the probability `small_percent`, so that little data
+/// reaches it. The timeouts are in the same proportion to the election timeout as by default.
 pub fn limits(
     draw: &mut Draw,
     Election(ms): Election,
@@ -68,12 +69,14 @@ pub fn limits(
     ];
     for (name, small) in SMALL_LIMITS {
         let value = draw.one_of(&small);
-        // A snapshot may take the answer of a large write, and the next one waits for it. No bound applies to that,
-        // so this limit is small only with the longest log tail, where snapshots are rare.
+        // A snapshot may swallow the answer to a large write, and the next write waits for that answer. No bound
+        // applies to that, so this limit is small only with the longest log tail, where snapshots are rare.
         let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
-        // These let one write pass in a round trip. A hundred writes at once would take longer than the bound, with no fault of the store.
+        // These limits let only one write pass in each round trip. A hundred writes at once would take longer than the
+        // bound, through no fault of the store.
         let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
-        // A leader pauses for two ticks after a long write during which a tick has passed. If that is common, ten writes exceed the bound.
+        // A leader pauses for two ticks after a long write during which a tick has passed. If that is common, ten
+        // writes exceed the bound.
         let is_too_slow = name == "parallel_write_work_max" && computation_us > 1_000;
         if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow {
             limits.push(format!("{name} = {value}"));
@@ -84,17 +87,18 @@ pub fn limits(
 
 pub const LOG_TAILS: [u64; 4] = [64, 1_024, 8_192, 1_048_576];
 
-/// Limits with small values. Left out are those at which a healthy member drops messages, or rejects all writes for long.
+/// Limits, each with some small values. A limit is left out if it would make a healthy member drop messages, or reject
+/// all writes for a long time.
 pub const SMALL_LIMITS: [(&str, [u64; 3]); 16] = [
     ("step_work_max", [1, 3, 16]),
     ("parallel_write_work_max", [1, 3, 16]),
     ("pending_proposals_max", [8, 16, 64]),
     ("pending_reads_max", [8, 16, 64]),
-    // With less, a new member would need longer to catch up than faults give it.
+    // With a lower limit, a new member would need longer to catch up than faults give it.
     ("append_bytes_max", [300, 1_000, 10_000]),
     ("appends_in_flight_max", [1, 2, 8]),
     ("uncommitted_bytes_max", [1, 100, 1_000]),
-    // With less, a follower would take one entry in each heartbeat interval, and the load would be too much.
+    // With a lower limit, a follower would take one entry in each heartbeat interval, and the load would be too much.
     ("pending_writes_bytes_max", [200, 500, 2_000]),
     ("pending_read_index_max", [1, 2, 4]),
     ("watch_stream_bytes_max", [1, 200, 2_000]),
@@ -106,7 +110,8 @@ pub const SMALL_LIMITS: [(&str, [u64; 3]); 16] = [
     ("checkpoint_backlog_max", [1, 10, 100]),
 ];
 
-/// With a quota the leader compacts, because nothing else would end its alarm.
+/// Picks the upkeep settings. With a quota the leader always compacts, because nothing else would end the NOSPACE
+/// alarm.
 pub fn upkeep(draw: &mut Draw, Election(ms): Election, has_quota: bool) -> Vec<String> {
     let draw_time = |name| {
         (draw.chance(30) || has_quota && name == "retention_ms")

@@ -1,16 +1,17 @@
 //! Storms: runs of the swarm in which one election follows another, and short faults hit each of them.
 //!
-//! Their clients do little, so that the time goes into elections. The checkers of time can judge only once the storm is over.
+//! Their clients do little, so that the time goes into elections. The timing checkers can judge only once the storm is
+//! over.
 use super::{
     Election, scaled,
     settings::{LOG_TAILS, limits, member_options, retransmissions},
 };
 use crate::world::seed::Seed;
 
-/// Faults that end a leader's term. Each comes once in two election timeouts.
+/// Faults that end a leader's term. Each occurs once in two election timeouts.
 const DEPOSING: [&str; 4] =
     ["kind = 'kill'", "kind = 'power_loss'", "kind = 'power_loss', torn = false", "kind = 'stop'"];
-/// Each comes once in an election timeout.
+/// Short faults. Each occurs once in an election timeout.
 const SHORT: [&str; 6] = [
     "kind = 'latency', extra_ms = [1, 1E]",
     "kind = 'slow_fsync', extra_ms = [1, 1E]",

@@ -1,4 +1,5 @@
-//! Faults that belong together. Some code matters only if two or three of them meet, which random faults seldom do.
+//! Themes, which are faults that belong together. Some code matters only if two or three of them coincide, which random
+//! faults seldom do.
 use super::{Election, scaled, settings::LOG_TAILS};
 use crate::world::seed::Draw;
 
@@ -8,15 +9,15 @@ pub struct Theme {
     pub log_tails: &'static [u64],
     /// See [`Load::is_busy`](super::load::Load::is_busy).
     pub is_busy: bool,
-    /// In place of a random one.
+    /// The trial to use in place of a random one.
     pub trial: Option<&'static str>,
-    /// A run has one fault of each group, or none for an empty text.
+    /// Groups of faults. A run has one fault from each group, and an empty text stands for no fault.
     groups: &'static [&'static [&'static str]],
 }
 
 pub const ALL: [&Theme; 7] = [&MINORITIES, &MINORITIES, &SNAPSHOTS, &SNAPSHOTS, &CHANGES, &CHANGES, &WRONG_DISKS];
 
-/// Several members that still talk to each other, and are no quorum.
+/// Several members still talk to each other, but are not a quorum.
 const MINORITIES: Theme = Theme {
     nodes: &[4, 4, 5, 5, 5, 7],
     spares: 0,
@@ -74,7 +75,7 @@ const SNAPSHOTS: Theme = Theme {
     ],
 };
 
-/// The members change all the time, and fail at the worst moments of that.
+/// The membership changes all the time, and members fail at the worst moments of these changes.
 const CHANGES: Theme = Theme {
     nodes: &[3, 3, 3, 4, 5],
     spares: 1,

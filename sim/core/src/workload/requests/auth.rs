@@ -1,4 +1,4 @@
-//! Draws requests about users and roles. More is granted than revoked, and access control is mostly enabled.
+//! Generates random requests about users and roles. More is granted than revoked, and access control is mostly enabled.
 use super::Drawing;
 use crate::{
     history::{Auth, Keys, Permission, ROOT},

@@ -1,4 +1,5 @@
-//! Draws requests about one lock and one election. Their keys come before those that other requests write.
+//! Generates random requests about one lock and one election. Their keys sort before the keys that other requests
+//! write.
 use super::Drawing;
 use crate::history::{Contender, Contest, Request};
 
@@ -6,7 +7,8 @@ pub(super) const LOCK: &str = "job";
 pub(super) const ELECTION: &str = "boss";
 
 impl Drawing<'_> {
-    /// Any client may end the turn that another one has got. Some turns end only with their lease.
+    /// Generates a lock or election request. Any client may release a lock or a leadership that another one holds. Some
+    /// are released only when their lease ends.
     pub(super) fn contest(&mut self) -> Request {
         let Some(lease) = self.lease() else { return self.lease_request() };
         let is_lock = self.draw.chance(40);

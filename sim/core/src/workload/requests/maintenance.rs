@@ -1,8 +1,8 @@
-//! Draws the requests of operators and their monitoring.
+//! Generates random requests of operators and their monitoring.
 use super::Drawing;
 use crate::history::{Alarm, AlarmKind, Maintenance, Page};
 
-/// While an alarm is raised, so many of all calls try to end it.
+/// The share of all calls that try to disarm an alarm while one is raised.
 const DISARMING_PERCENT: u64 = 25;
 
 impl Drawing<'_> {
@@ -22,7 +22,7 @@ impl Drawing<'_> {
         }
     }
 
-    /// An alarm may name any member, also one that does not exist.
+    /// Generates an alarm request. It may name any member, even one that does not exist.
     pub(super) fn alarm(&mut self) -> Maintenance {
         let kind = self.draw.one_of(&[AlarmKind::NoSpace, AlarmKind::NoSpace, AlarmKind::Corrupt]);
         let alarm = Alarm { kind, member: self.draw.one_of(&[1, -2]) };
@@ -30,7 +30,7 @@ impl Drawing<'_> {
         if self.draw.chance(percent) { Maintenance::Raise(alarm) } else { Maintenance::Disarm(alarm) }
     }
 
-    /// The next step of an operator who has noticed an alarm, if this call is one.
+    /// If this call is to disarm an alarm, returns the next step of an operator who has noticed the alarm.
     pub(super) fn disarming(&mut self) -> Option<Maintenance> {
         if !self.known.is_alarmed || !self.draw.chance(DISARMING_PERCENT) {
             return None;

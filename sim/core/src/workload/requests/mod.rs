@@ -1,4 +1,4 @@
-//! Draws the requests of clients.
+//! Generates the clients' random requests.
 //!
 //! Each request comes from a seed of its own. Everything else that it depends on is what clients have learned: the last
 //! revision and the last values that they have seen.
@@ -16,18 +16,18 @@ use crate::{
     world::seed::{Draw, Seed},
 };
 
-/// One value in so many is long.
+/// One value in this many is long.
 const LONG_VALUES: u64 = 12;
-/// So many requests name no key, and so many transactions put a key twice. Stores reject them.
+/// The share of requests that name no key, and of transactions that put a key twice. Stores reject them.
 const INVALID_PERCENT: u64 = 2;
-/// The most compares, and operations of a branch, in a transaction.
+/// The most compares in a transaction, and the most operations in one of its branches.
 const TXN_OPERATIONS: u64 = 3;
-/// A compaction leaves up to so many revisions.
+/// A compaction leaves up to this many revisions.
 const KEPT_REVISIONS: u64 = 200;
-/// The times to live of leases, in seconds. Most runs see leases expire.
+/// The TTLs of leases, in seconds. Most runs see leases expire.
 const LEASE_TTLS: [i64; 4] = [1, 2, 3, 5];
 
-/// Draws one request. `name` is unique, and marks the values that the request writes.
+/// Generates one random request. `name` is unique, and marks the values that the request writes.
 pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: &Known) -> Request {
     let mut drawing = Drawing { draw: seed.draws(), name, options, known, values: 0 };
     if let Some(request) = drawing.disarming() {
@@ -110,7 +110,7 @@ enum Kind {
     Auth,
 }
 
-/// A request that is being drawn.
+/// The state while one request is being generated.
 struct Drawing<'a> {
     draw: Draw,
     name: String,
@@ -125,12 +125,12 @@ impl Drawing<'_> {
         self.options.key(self.draw.below(self.options.keys))
     }
 
-    /// True with this probability, if the scenario has edges.
+    /// Returns true with this probability if the scenario asks for edge cases, and false otherwise.
     fn is_at_edge(&mut self, percent: u64) -> bool {
         self.options.has_edges && self.draw.chance(percent)
     }
 
-    /// Several keys, or by chance none.
+    /// A random range of keys, which may happen to be empty.
     fn span(&mut self) -> Keys {
         if self.is_at_edge(80) {
             return edges::span(&mut self.draw, self.options.keys, |number| self.options.key(number));
@@ -144,7 +144,8 @@ impl Drawing<'_> {
         Keys { start, end: Some(end) }
     }
 
-    /// A value that no other write has, unless it is one of the edges. Most are short; some are longer, up to the scenario's limit.
+    /// A value that no other write has, unless it is an edge case. Most are short; some are longer, up to the
+    /// scenario's limit.
     fn value(&mut self) -> Text {
         if self.is_at_edge(60) {
             return self.draw.one_of(&edges::VALUES).into();
@@ -158,8 +159,8 @@ impl Drawing<'_> {
         value.into()
     }
 
-    /// The value that the key may have: the last one that any client has seen, or none. It is often wrong, so that many
-    /// compares fail.
+    /// Guesses the key's value, which is the last one that any client has seen, or none. It is often wrong, so that
+    /// many compares fail.
     fn guess(&mut self, key: &Text) -> Option<Text> {
         let known = self.known.values.get(key).cloned();
         if self.draw.below(8) == 0 { None } else { known }
@@ -171,13 +172,13 @@ impl Drawing<'_> {
         Request::Put(Put { key, value, lease, keeps_lease: false, previous: self.draw.chance(25) })
     }
 
-    /// A lease that was granted lately, if there is one.
+    /// A random one of the recently granted leases, if there is one.
     fn lease(&mut self) -> Option<i64> {
         let count = self.known.leases.len() as u64;
         (count > 0).then(|| self.known.leases[self.draw.below(count) as usize])
     }
 
-    /// Most leases are renewed a few times, and then expire.
+    /// Generates a lease request. Most leases are renewed a few times, and then expire.
     fn lease_request(&mut self) -> Request {
         match (self.draw.below(8), self.lease()) {
             (0..4, Some(lease)) => Request::Renew(Lease { lease }),
@@ -192,12 +193,12 @@ impl Drawing<'_> {
         }
     }
 
-    /// Some reads ask for an old revision, and some for one that may not exist yet.
+    /// Generates a range request. Some ask for an old revision, and some for one that may not exist yet.
     fn range(&mut self, keys: Keys) -> Range {
         let newest = self.known.revision.max(1);
         let revision = match self.draw.below(16) {
             0 => 1 + self.draw.below(newest as u64) as i64,
-            // Not far back, as earlier revisions may be compacted.
+            // The revision is a recent one, because earlier revisions may be compacted.
             1..3 => (newest - self.draw.below(KEPT_REVISIONS / 4) as i64).max(1),
             3 => newest + 1 + self.draw.below(4) as i64,
             _ => 0,
@@ -245,7 +246,8 @@ impl Drawing<'_> {
         keys
     }
 
-    /// A transaction that writes only to `free`, and removes from it what it may write. It has up to `depth` levels.
+    /// Generates a transaction with up to `depth` levels. It writes only to keys in `free`, and removes the keys that
+    /// it may write from that list.
     fn txn(&mut self, free: &mut Vec<Text>, depth: u64) -> Request {
         let compares = (0..self.draw.below(TXN_OPERATIONS + 1)).map(|_| self.compare()).collect();
         let mut free_after_success = free.clone();
@@ -266,7 +268,8 @@ impl Drawing<'_> {
                     if self.draw.chance(75) {
                         self.put(key)
                     } else {
-                        // Of several keys, some may be written by the transaction, too, so that it is rejected.
+                        // A range may include keys that the transaction also puts, and then the transaction is
+                        // rejected.
                         let keys =
                             if self.draw.chance(25) || self.is_at_edge(40) { self.span() } else { Keys::one(key) };
                         Request::Delete(Delete { keys, previous: self.draw.chance(50) })
@@ -299,7 +302,7 @@ impl Drawing<'_> {
         Compare { keys, relation: self.draw.one_of(&relations), field }
     }
 
-    /// What the key had when it was last read, or nearly that.
+    /// An operand that equals, or nearly equals, what the key had when it was last read.
     fn operand_at_edge(&mut self, key: &Text) -> Field {
         let known = self.known.versions.get(key).cloned().unwrap_or_default();
         match self.draw.below(6) {

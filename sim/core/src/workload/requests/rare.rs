@@ -1,11 +1,11 @@
-//! Draws requests with fields that few clients set, and with values at the edges.
+//! Generates random requests with fields that few clients set, and with edge-case values.
 use super::Drawing;
 use crate::{
     history::{Compact, Compare, Field, Grant, Keys, Lease, Put, Range, Request, TimeToLive, Txn},
     model::{TTL_MAX, validity::OPERATIONS_MAX},
 };
 
-/// These leases never expire. They are granted and revoked again and again.
+/// The ids of leases that never expire. They are granted and revoked again and again.
 const LASTING_LEASES: [i64; 2] = [7, -7];
 
 impl Drawing<'_> {
@@ -41,7 +41,7 @@ impl Drawing<'_> {
         }
     }
 
-    /// 0 or less, or a revision near the current or the compacted one, or between them.
+    /// An edge-case revision: 0 or less, near the current or the compacted revision, or between the two.
     pub(super) fn edge_revision(&mut self) -> i64 {
         let near = self.draw.one_of(&[-1, 0, 0, 1]);
         let kept = (self.known.revision - self.known.compacted).max(0);
@@ -53,7 +53,7 @@ impl Drawing<'_> {
         }
     }
 
-    /// Together with the one inside, it has as many compares as a transaction may have, or one more.
+    /// A transaction that, together with its nested one, has as many compares as are allowed, or one more.
     fn longest_txn(&mut self) -> Request {
         let compare = Compare { field: Field::Version(1), ..self.compare() };
         let outer = self.draw.between(1, OPERATIONS_MAX as u64) as usize;

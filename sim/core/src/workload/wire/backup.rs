@@ -27,7 +27,7 @@ pub fn read(parts: &[SnapshotResponse]) -> Result<Body, Box<dyn Error>> {
     })
 }
 
-/// Each part says how many bytes follow. The last one is the checksum of the others.
+/// Joins the parts of a backup. Each part says how many bytes follow, and the last one is the checksum of the others.
 fn join(parts: &[SnapshotResponse]) -> Result<Bytes, String> {
     let (checksum, parts) = parts.split_last().ok_or("the backup is empty")?;
     let size: usize = parts.iter().map(|part| part.blob.len()).sum();
@@ -66,7 +66,7 @@ fn restore(file: &Bytes) -> Result<StateMachine, Box<dyn Error>> {
     }
 }
 
-/// What `etcdutl snapshot status` says must be true of the restored store.
+/// Checks that what `etcdutl snapshot status` reports is true of the restored store.
 fn check_status(status: &Status, store: &Store, rows: u64) -> Result<(), String> {
     let keys = store.live(&KeyRange { start: Bytes::new(), end: RangeEnd::Unbounded }).count() as u64;
     let is_right = (status.live_keys, status.rows) == (keys, rows) && status.revision <= store.revision();

@@ -57,7 +57,7 @@ pub async fn send(wire: &Wire, request: &Contest) -> Result<Answer, Status> {
     }
 }
 
-/// Collects the leaders that are told within `time`.
+/// Collects the leaders that the member reports within `time`.
 async fn observe(wire: &Wire, name: &Text, time: Duration) -> Result<Answer, Status> {
     let request = wire.marked(election::LeaderRequest { name: bytes(name) });
     let mut responses = wire.client(ElectionClient::with_origin).observe(request).await?.into_inner();

@@ -12,7 +12,8 @@ use tower::ServiceExt;
 use super::{Wire, answer, backup, sorted, without_header};
 use crate::history::{Alarm, AlarmKind, Answer, Body, Maintenance, Page, REVISION_METRIC, RaftStatus};
 
-/// A page with one of these says that the member cannot read. That is a failed call, as any read that fails.
+/// Texts with which a page says that the member cannot read. Such a page counts as a failed call, like any other read
+/// that fails.
 const CANNOT_READ: [&str; 3] = ["RAFT NO LEADER", "RANGE ERROR", "_read failed"];
 
 pub async fn send(wire: &Wire, request: Maintenance) -> Result<Answer, Status> {

@@ -17,12 +17,12 @@ use crate::{
     model::is_refusal,
 };
 
-/// The way of one call to its member.
+/// The connection and the metadata with which one call is sent to its member.
 pub struct Wire {
     pub channel: Channel,
     pub origin: Uri,
     pub op: OpId,
-    /// Whether a member that knows no leader is to reject the call at once.
+    /// Whether a member that knows no leader must reject the call at once.
     pub requires_leader: bool,
 }
 
@@ -58,7 +58,7 @@ impl Wire {
                 let request = pb::CompactionRequest { revision, physical };
                 answer(kv().compact(self.marked(request)).await?.into_inner().header, Body::Compact)
             }
-            // These are boxed, because the future of each call has room for the largest one.
+            // These futures are boxed, because the future of each call has room for the largest one.
             Request::Contest(request) => Box::pin(contest::send(self, request)).await,
             Request::Maintenance(request) => Box::pin(maintenance::send(self, *request)).await,
             Request::Auth(request) => Box::pin(auth::send(self, request)).await,
@@ -66,7 +66,7 @@ impl Wire {
         }
     }
 
-    /// The messages are merged as protobuf does it.
+    /// Reads a range with `RangeStream`, and merges its messages by protobuf's rules.
     async fn stream_range(&self, range: &Range) -> Result<Answer, Status> {
         let request = self.marked(convert::range(range));
         let mut parts = self.client(KvClient::with_origin).range_stream(request).await?.into_inner();
@@ -118,11 +118,11 @@ impl Wire {
         with_origin(self.channel.clone(), self.origin.clone())
     }
 
-    /// The request with the number of the call as its trace id.
+    /// Wraps a message in a request whose trace id is the number of the call.
     fn marked<T>(&self, message: T) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         let mut trace = MetadataValue::from(self.op.0);
-        trace.set_sensitive(true); // each value is sent once, so that HPACK need not store it
+        trace.set_sensitive(true); // Each value is sent only once, so HPACK need not store it.
         request.metadata_mut().insert(TRACE_KEY, trace);
         if self.requires_leader {
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
@@ -153,7 +153,7 @@ pub fn unanswered(request: &Request, why: String) -> Outcome {
 
 pub fn failure(request: &Request, status: &Status) -> Outcome {
     if let Some(at) = status.message().find(NO_CONNECTION) {
-        return Outcome::Failed(status.message()[at..].to_owned()); // nothing was sent
+        return Outcome::Failed(status.message()[at..].to_owned()); // Nothing was sent.
     }
     if status.message().starts_with(UNREADABLE) {
         return Outcome::Ok(without_header(Body::Malformed(status.message().to_owned())));

@@ -1,7 +1,7 @@
-//! Work takes time: after each turn of its event loop a process does nothing for a while.
+//! Makes work take time: after each turn of its event loop, a process does nothing for a while.
 //!
 //! Without this a simulated node would handle each input at the moment at which it arrives. On a real machine several
-//! wait, and are handled in one turn.
+//! inputs queue up, and are handled in one turn.
 use std::{
     sync::Arc,
     task::{Wake, Waker},
@@ -27,11 +27,11 @@ pub struct Turns {
     time: SimTime,
     delay: Delay,
     rng: ChaCha8Rng,
-    /// Counts the turns of all processes of the machine.
+    /// The number of the current turn, which is unique among all processes of the machine.
     turn: u64,
 }
 
-/// Ends one turn, when its time is over.
+/// A waker that ends one turn when its time is over.
 struct EndOfTurn {
     state: Arc<Mutex<ProcessState>>,
     process: Process,
@@ -45,7 +45,7 @@ struct Busy {
 }
 
 impl Turns {
-    /// Must be called within the process.
+    /// Creates the turns of a process. It must be called within that process.
     pub fn new(machine: &Machine, incarnation: u64, state: &Arc<Mutex<ProcessState>>, delay: Delay) -> Turns {
         let (state, rng) = (state.clone(), machine.seed.child("turns", incarnation).rng());
         Turns { state, process: Process::current(), time: SimTime::current(), delay, rng, turn: incarnation << 40 }
@@ -55,7 +55,7 @@ impl Turns {
         if self.delay == Delay::ZERO { replica } else { Box::new(Busy { replica, turns: self }) }
     }
 
-    /// The process has done its work of this turn, which takes some time.
+    /// Pauses the process for as long as the work of this turn takes.
     fn end_turn(&mut self) {
         self.turn += 1;
         self.state.lock().turn = Some(self.turn);

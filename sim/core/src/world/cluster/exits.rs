@@ -1,4 +1,4 @@
-//! How a node's run has ended, in the terms of the world.
+//! Converts the way in which a node has exited to the simulated world's exit kinds.
 use detcd_node::error::{ExitReason, Failure};
 
 use crate::world::observer::ExitKind;

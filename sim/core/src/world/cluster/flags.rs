@@ -8,12 +8,12 @@ use sha2::{Digest, Sha256};
 use super::ClusterOptions;
 use crate::world::addresses::{NodeNumber, client_url, metrics_url, node_ip, peer_url};
 
-/// The least that bcrypt allows.
+/// The lowest cost that bcrypt allows.
 pub const BCRYPT_COST: u32 = 4;
-/// No token expires in a run, however far a clock jumps.
+/// The TTL of tokens. It is so long that no token expires in a run, however far a clock jumps.
 const TOKEN_TTL: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// Signs with a plain hash, because no client of a run forges signatures.
+/// A signing key that uses a plain hash, because no client of a run forges signatures.
 #[derive(Debug)]
 struct HashKey;
 

@@ -35,7 +35,7 @@ use super::{
 #[derive(Debug, Clone)]
 pub struct ClusterOptions {
     pub nodes: usize,
-    /// Machines on which no member runs at first.
+    /// The number of machines on which no member runs at first.
     pub spares: usize,
     pub net: NetParams,
     pub disk: DiskTiming,
@@ -49,7 +49,8 @@ pub struct ClusterOptions {
     pub long_reads: usize,
     pub watch_progress_ms: u64,
     pub upkeep: Upkeep,
-    /// Whether members have a port for metrics and more of these, limit what browsers may do, and count entries for checkpoints.
+    /// Whether members serve additional metrics on a separate port, limit what browsers may do, and trigger checkpoints
+    /// by the number of entries.
     pub is_monitored: bool,
     /// Whether tokens are JWTs.
     pub signs_tokens: bool,
@@ -70,7 +71,7 @@ pub struct Upkeep {
     pub retention: Option<Retention>,
     pub corruption_checks: CorruptionChecks,
     pub auto_repair: bool,
-    /// `None` for the default, which no run reaches.
+    /// The space quota. `None` means the default, which no run reaches.
     pub quota_bytes: Option<u64>,
 }
 
@@ -105,17 +106,17 @@ struct ProcessState {
     config: Config,
     /// The id of the member on this machine, or 0.
     member: u64,
-    /// Set if the process has the flags of a new cluster, although there is one already. See
+    /// Set if the process has the flags of a new cluster, although a cluster exists already. See
     /// [`Cluster::start_new_cluster`].
     apart: Option<Unobserved>,
     /// See [`Cluster::never_ask_others`].
     asks_nobody: bool,
     /// See [`Cluster::alternate_with`].
     other_version: Option<OtherVersion>,
-    /// Counts the processes of this machine.
+    /// The number of the current process among all processes of this machine.
     incarnation: u64,
     running: bool,
-    /// Asks the process to stop. `None` before its start, and once it was asked.
+    /// Asks the process to stop. `None` before the process has started, and after it has been asked.
     stop: Option<oneshot::Sender<()>>,
     /// The pauses that are in force. The process continues when the last one ends.
     pauses: Vec<PauseId>,
@@ -152,7 +153,8 @@ pub struct Peer {
 }
 
 impl Cluster {
-    /// Creates the machines, and starts a process on each that is no spare. Must be called within the simulation.
+    /// Creates the machines, and starts a process on each one that is not a spare. Must be called within the
+    /// simulation.
     pub fn start(options: &ClusterOptions, seed: Seed, observer: Arc<dyn WorldObserver>, wrap: Wrap) -> Cluster {
         let time = SimTime::current();
         let net = SimNet::new(time.clone(), options.net, seed.child("net", 0), observer.clone());
@@ -223,7 +225,7 @@ impl Cluster {
         self.node(number).state.lock().exit.clone()
     }
 
-    /// From now on a fault may make the process end in one of these ways. Each call needs one of
+    /// From now on a fault may make the process end in one of these ways. Each call must be paired with a call of
     /// [`Cluster::forbid_exit`].
     pub fn allow_exit(&self, number: NodeNumber, kinds: &'static [ExitKind]) {
         self.node(number).state.lock().allowed_exits.push(kinds);
@@ -282,14 +284,15 @@ impl Cluster {
         create_root(&node.machine);
     }
 
-    /// Starts a process that joins the cluster as this member. Like an operator, it is given the names and URLs of all
-    /// `members`.
+    /// Starts a process that joins the cluster as this member. As an operator would do, the process is given the names
+    /// and URLs of all `members`.
     pub fn join(&self, number: NodeNumber, member: u64, members: &[Peer]) {
         self.start_with(number, member, members, ClusterState::Existing);
     }
 
-    /// As [`Cluster::join`], but with the flags of a new cluster. If the process cannot ask the others, it creates one.
-    /// Checkers would take its entries for those of this cluster, so they do not see what the process does.
+    /// Like [`Cluster::join`], but with the flags of a new cluster. If the process cannot ask the others, it creates a
+    /// separate cluster. Checkers would mistake its entries for those of this cluster, so they do not see what the
+    /// process does.
     pub fn start_new_cluster(&self, number: NodeNumber, member: u64, members: &[Peer]) {
         self.start_with(number, member, members, ClusterState::New);
     }
@@ -299,12 +302,12 @@ impl Cluster {
         self.node(number).state.lock().apart.as_ref().is_some_and(Unobserved::has_cluster)
     }
 
-    /// From now on a process with the flags of a new cluster does not ask the others whether there is one.
+    /// From now on a process with the flags of a new cluster does not ask the others whether a cluster exists.
     pub fn never_ask_others(&self) {
         self.nodes.iter().for_each(|node| node.state.lock().asks_nobody = true);
     }
 
-    /// From now on every second process of each machine is of this version.
+    /// From now on every second process of each machine runs this other version.
     pub fn alternate_with(&self, other: OtherVersion) {
         self.nodes.iter().for_each(|node| node.state.lock().other_version = Some(other.clone()));
     }
@@ -348,7 +351,7 @@ impl Cluster {
     /// Asks the process to stop, as SIGTERM does. It ends by itself, with [`ExitKind::Stopped`].
     pub fn ask_to_stop(&self, number: NodeNumber) {
         if let Some(stop) = self.node(number).state.lock().stop.take() {
-            let _ = stop.send(()); // the process may have ended
+            let _ = stop.send(()); // The process may have ended.
         }
     }
 
@@ -390,7 +393,8 @@ impl Cluster {
         true
     }
 
-    /// Prevents each start of a process on this machine. Each call needs one of [`Cluster::unblock_start`].
+    /// Prevents each start of a process on this machine. Each call must be paired with a call of
+    /// [`Cluster::unblock_start`].
     pub fn block_start(&self, number: NodeNumber) {
         self.node(number).state.lock().start_blocks += 1;
     }
@@ -418,7 +422,7 @@ impl Cluster {
         self.observer.process_started(node.machine.number, member);
     }
 
-    /// Pauses the process until [`Cluster::resume`] is called with the returned id. Returns none if there is no
+    /// Pauses the process until [`Cluster::resume`] is called with the returned id. Returns `None` if there is no
     /// process.
     pub fn pause(&self, number: NodeNumber) -> Option<PauseId> {
         let node = self.node(number);
@@ -448,7 +452,7 @@ impl Cluster {
     }
 }
 
-/// A drift between -max and +max, chosen by the machine's seed.
+/// Creates the root directory on the machine's empty disk.
 fn create_root(machine: &Machine) {
     machine.disk.prepare_dir(std::path::Path::new("/")).expect("an empty disk has space");
 }
@@ -523,7 +527,7 @@ async fn run_process(node: Node) {
         let allowed = state.allowed_exits.iter().any(|kinds| kinds.contains(&kind));
         state.exit = Some(Exit { kind, reason, allowed });
     } else if state.running {
-        // As the daemon, which replaces its process by a new one.
+        // This imitates the daemon, which replaces its process with a new one.
         let member = state.member;
         state.turn = None;
         drop(state);

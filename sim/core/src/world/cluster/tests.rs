@@ -27,7 +27,7 @@ const NODE: NodeNumber = NodeNumber(1);
 /// A cluster of one node, whose process also runs a task that nothing waits for.
 struct TestCluster {
     cluster: Cluster,
-    /// The task increments it every 10 ms.
+    /// A counter that the task increments every 10 ms.
     count: Arc<AtomicU64>,
 }
 
@@ -149,7 +149,7 @@ fn a_machine_starts_no_process_until_the_last_block_ends() {
     });
 }
 
-/// The answer has 12 MB, which is more than a client's HTTP/2 library takes before the client reads.
+/// The answer has 12 MB, which is more than a client's HTTP/2 library buffers before the client reads.
 #[test]
 fn a_client_that_does_not_read_its_answer_loses_the_connection() {
     simulate(|test| async move {

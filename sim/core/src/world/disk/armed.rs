@@ -1,4 +1,5 @@
-//! The faults that are armed on a disk, and the operations that each waits for. `faults` arms them and carries them out.
+//! The faults that are armed on a disk, and the operations that each waits for. `faults` arms them and carries them
+//! out.
 use std::{path::Path, sync::Arc, time::Duration};
 
 use super::DiskStats;
@@ -29,13 +30,12 @@ impl Paths {
     }
 }
 
-/// The operations to which a fault applies. The time at which an operation takes effect counts, not the time of its
-/// call.
+/// The operations to which a fault applies. What counts is when an operation takes effect, not when it is called.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FaultSpan {
-    /// The next so many matching operations.
+    /// This many of the next matching operations.
     Next(u64),
-    /// One matching operation, after so many that succeed.
+    /// One matching operation, after this many that succeed.
     OneAfter(u64),
     /// All matching operations before this simulated time.
     Until(Duration),
@@ -45,9 +45,9 @@ pub enum FaultSpan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IoKind {
     Read,
-    /// Includes resizes and allocations.
+    /// Writes, including resizes and allocations.
     Write,
-    /// Of files and directories. A `write_sync` is a write and then a sync.
+    /// Syncs of files and directories. A `write_sync` is a write and then a sync.
     Sync,
     /// Opens, lists, and changes of directory entries.
     Entry,
@@ -61,13 +61,13 @@ pub struct ErrorFault {
     pub io: IoKind,
     pub paths: Paths,
     pub span: FaultSpan,
-    /// The `errno`.
+    /// The `errno` with which the operations fail.
     pub error: i32,
     /// The number of operations that this fault made fail.
     pub affected: u64,
 }
 
-/// Multiplies the duration of syncs, and then adds to it.
+/// A fault that multiplies the duration of syncs by `factor`, and then adds `extra`.
 pub struct SlowSync {
     pub id: FaultId,
     pub factor: u32,
@@ -110,7 +110,7 @@ impl ErrorFault {
 #[derive(Default)]
 pub struct Faults {
     pub stalled_until: Duration,
-    /// Every sync of these paths whose number is a multiple of this has no effect. 0 is for none.
+    /// One in this many syncs of `ignored_paths` has no effect. 0 means that all syncs take effect.
     pub ignored_one_in: u64,
     pub ignored_paths: Option<Paths>,
     pub syncs: u64,
@@ -162,7 +162,7 @@ impl Faults {
         self.limits.iter().map(|limit| limit.bytes).min()
     }
 
-    /// An operation found no space. The fault with the smallest limit counts it.
+    /// Counts an operation that found no space, against the fault with the smallest limit.
     pub fn count_full(&mut self) {
         if let Some(limit) = self.limits.iter_mut().min_by_key(|limit| limit.bytes) {
             limit.affected += 1;
@@ -195,7 +195,7 @@ impl Misdirections {
         self.0.push(Misdirection { id, left: count, from, to, rng: Seed(seed).child("astray", 0).rng(), affected: 0 });
     }
 
-    /// Returns the number of writes that the fault misdirected.
+    /// Removes a fault, and returns the number of writes that it misdirected.
     pub fn remove_fault(&mut self, id: FaultId) -> u64 {
         self.0.extract_if(.., |fault| fault.id == id).map(|fault| fault.affected).sum()
     }
@@ -210,7 +210,7 @@ impl Misdirections {
 pub struct Crash {
     pub steps: u64,
     pub next: Option<CrashPoint>,
-    /// A crash point was reached, and its outcome is not chosen yet.
+    /// Whether a crash point was reached, and its outcome is not chosen yet.
     pub unresolved: bool,
 }
 
@@ -221,7 +221,7 @@ pub struct CrashPoint {
 }
 
 impl Crash {
-    /// The outcome of the last crash point is chosen.
+    /// Records that the outcome of the last crash point has been chosen.
     pub fn resolve(&mut self) {
         self.unresolved = false;
     }

@@ -2,12 +2,12 @@
 //!
 //! Changes are pending until a sync makes them durable. Until then a disk may write any of their sectors, in any order,
 //! at any time. A power loss therefore leaves, for each sector, the bytes after any one of its pending writes, or the
-//! durable ones. Of the lengths that the file has had since the sync, it leaves any one.
+//! durable ones. The file's length may be any that it has had since the last sync.
 //!
 //! After a failed sync Linux marks the pages as clean, although they were not written. Here these changes stay pending,
 //! but as clean ones: a process reads them, and a power loss may leave them on the medium, but later syncs do not write
-//! them. A sector that is written again afterwards becomes dirty as a whole, older changes in it included. So does the
-//! length.
+//! them. A sector that is written again afterwards becomes dirty as a whole, older changes in it included. The same
+//! holds for the length.
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
@@ -21,7 +21,7 @@ use super::medium::{
 use crate::world::seed::Rng;
 
 /// Invariants:
-/// - `len` and `allocated` are those after all pending changes.
+/// - `len` and `allocated` are the values after all pending changes.
 /// - The first `clean` pending changes are clean: no sync writes them any more.
 #[derive(Clone, Default)]
 pub struct Content {
@@ -55,8 +55,8 @@ impl Change {
     }
 }
 
-/// How much a power loss takes of one file. The two extremes have a probability of their own, because they would be
-/// unlikely with many sectors.
+/// How much a power loss destroys of one file's pending changes. The two extremes have a probability of their own,
+/// because they would be unlikely with many sectors.
 enum Loss {
     Everything,
     Nothing,
@@ -92,7 +92,7 @@ impl Content {
         self.resize(len, 0..0);
     }
 
-    /// Cuts the file, or extends it by zeros, and allocates the `reserved` blocks.
+    /// Truncates the file, or extends it with zeros, and allocates the `reserved` blocks.
     pub fn resize(&mut self, len: u64, reserved: Range<u64>) {
         if len != self.len || self.allocated.missing(reserved.clone()) > 0 {
             self.change(Change::Resize { len, reserved });
@@ -187,8 +187,7 @@ impl Content {
         self.allocated.within(0..u64::MAX).for_each(|blocks| self.durable.resize(self.len, blocks));
     }
 
-    /// A sync has failed, so all pending changes are clean from now on. Returns the number of sectors that this
-    /// concerns.
+    /// Marks all pending changes as clean, because a sync has failed. Returns the number of affected sectors.
     pub fn mark_clean(&mut self) -> u64 {
         let dropped = written_sectors(&self.pending[self.clean..]).len() as u64;
         self.clean = self.pending.len();
@@ -265,8 +264,8 @@ impl Content {
         self.surviving_writes(self.pending.len()).into_iter().map(|(offset, _)| offset / SECTOR).collect()
     }
 
-    /// A power loss that keeps the pending length and each pending sector if `keep` says so. `keep` is called in this
-    /// order. Returns the number of lost sectors.
+    /// Performs a power loss that keeps the pending length and each pending sector if `keep` says so. `keep` is called
+    /// for the length first, and then for each sector. Returns the number of lost sectors.
     pub fn lose_power_keeping(&mut self, keep: &mut impl FnMut() -> bool) -> u64 {
         let lengths = if self.pending_len().is_some() && keep() { self.pending.len() } else { 0 };
         let sectors = self.pending_sectors();
@@ -278,8 +277,8 @@ impl Content {
         lost as u64
     }
 
-    /// A power loss that takes a random part of what is not durable. Returns the number of sectors that do not keep
-    /// their last version.
+    /// Performs a power loss that destroys a random part of what is not durable. Returns the number of sectors that do
+    /// not keep their last version.
     pub fn lose_power(&mut self, rng: &mut impl Rng) -> u64 {
         if self.pending.is_empty() {
             return 0;
@@ -289,7 +288,7 @@ impl Content {
             1 => Loss::Nothing,
             _ => Loss::Some,
         };
-        // Lengths reach the disk in their order, so all lengths after some change are lost.
+        // Length changes reach the disk in order, so all of them after some point are lost.
         let lengths = match loss {
             Loss::Everything => 0,
             Loss::Nothing => self.pending.len(),
@@ -300,8 +299,8 @@ impl Content {
         lost
     }
 
-    /// Makes the first writes of each sector durable, as many as `versions` says, and the first `lengths` lengths.
-    /// Drops all else.
+    /// Makes durable the first `lengths` lengths and, for each sector, as many of its first writes as `versions` says.
+    /// Drops everything else.
     fn keep_versions(&mut self, mut versions: BTreeMap<u64, u64>, lengths: usize) {
         let (mut durable, pending) = (mem::take(&mut self.durable), mem::take(&mut self.pending));
         let mut len = durable.len();
@@ -340,7 +339,7 @@ impl Content {
         result
     }
 
-    /// The simulator's memory for the content, in bytes.
+    /// The memory that the simulator uses for the content, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         let pending = self.pending.iter().map(|change| match change {
             Change::Write { data, .. } => data.capacity() as u64,
@@ -359,8 +358,8 @@ fn written_sectors(changes: &[Change]) -> BTreeSet<u64> {
     writes.flatten().collect()
 }
 
-/// For each sector with pending writes, the number of those that reach the disk. Also the number of sectors for which
-/// that is not all of them.
+/// Chooses, for each sector with pending writes, how many of them reach the disk. Also returns the number of sectors
+/// that lose at least one write.
 fn choose_versions(pending: &[Change], loss: Loss, rng: &mut impl Rng) -> (BTreeMap<u64, u64>, u64) {
     let mut versions = BTreeMap::<u64, u64>::new();
     for change in pending {

@@ -1,4 +1,4 @@
-//! Starts operations, draws how long they take, and completes those that are due.
+//! Starts operations, chooses a random duration for each, and completes those that are due.
 use std::time::Duration;
 
 use detcd_node::runtime::host::Open;
@@ -63,7 +63,7 @@ impl DiskState {
         }
     }
 
-    /// Stalls delay only operations that change the medium.
+    /// The cost of an operation. Stalls delay only operations that change the medium.
     fn cost(&self, changes: bool, duration: Duration) -> Cost {
         Cost { duration, stalled_until: changes.then_some(self.faults.stalled_until) }
     }

@@ -168,7 +168,7 @@ impl Drop for FileHandle {
 struct Operation {
     shared: Arc<Shared>,
     epoch: u64,
-    /// The queue that the operation is in: the file's, or the one of all directories if none.
+    /// The file in whose queue the operation is. `None` stands for the queue that all directories share.
     file: Option<FileId>,
     completion: Completion,
 }

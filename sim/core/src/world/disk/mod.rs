@@ -1,13 +1,13 @@
 //! A machine's simulated disk, together with the file system and the kernel's page cache above it.
 //!
-//! Like a real one, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable. The
-//! model has four levels:
+//! Like a real one, it acknowledges a write as soon as the write is in memory, and only an fsync makes it durable (see
+//! `fsync(2)`). The model has four levels:
 //! - Sectors, the unit in which a disk writes: `medium` holds the durable bytes of files.
 //! - The page cache: `content.rs` holds the writes that are not durable yet, and decides what a power loss leaves of
 //!   them. The disk's own volatile write cache needs no model of its own, because an fsync empties both.
 //! - Directory entries: `tree.rs` holds the names of files, which need an fsync of their directory.
 //! - Operations: `handle.rs` is what a process calls, `queue.rs` has those in flight, `dispatch.rs` times them, and
-//!   `ops.rs` does them.
+//!   `ops.rs` performs them.
 //!
 //! One [`SimDisk`] outlives all processes of its machine. Each process gets its own handle from
 //! [`SimDisk::new_process`]. The handle ends with `kill`, with `power_loss`, or with the next `new_process`. From then
@@ -67,14 +67,14 @@ pub struct DiskTiming {
     pub read: Delay,
     pub write: Delay,
     pub sync: Delay,
-    /// Opening, listing, and changes of directory entries.
+    /// The time to open a file, list a directory, or change a directory entry.
     pub entry: Delay,
     /// The bandwidth of reads and writes, in bytes per microsecond, which is megabytes per second.
     pub bytes_per_us: u32,
 }
 
 impl Default for DiskTiming {
-    /// A cloud volume without other load.
+    /// The timing of a cloud volume without other load.
     fn default() -> DiskTiming {
         DiskTiming {
             read: Delay::new(10, 40),
@@ -131,8 +131,8 @@ impl SimDisk {
         Arc::new(DiskHandle { shared: self.0.clone(), epoch })
     }
 
-    /// Drops clean pages of some files from the page cache. That matters after a failed sync: the kernel takes its
-    /// pages for clean although they were never written, and once they are dropped a read returns the old bytes.
+    /// Drops clean pages of some files from the page cache. That matters after a failed sync: the kernel treats the
+    /// pages as clean although they were never written, and once they are dropped a read returns the old bytes.
     pub fn evict(&self, rng: &mut impl Rng) {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -140,13 +140,13 @@ impl SimDisk {
         });
     }
 
-    /// Kills the process. The machine keeps running, and keeps what was written. Of the operations in flight in each
-    /// queue, some first ones take effect. Of the next one, if it is a write, some first pages may be written.
+    /// Kills the process. The machine keeps running, and keeps what was written. In each queue, a random prefix of the
+    /// operations in flight takes effect. If the next operation is a write, some of its first pages may be written.
     pub fn kill(&self, rng: &mut impl Rng) {
         self.0.with(|state, now| state.kill(now, rng));
     }
 
-    /// Cuts the machine's power. Any part of what was not synced is lost.
+    /// Cuts the machine's power. Any part of what was not synced may be lost.
     pub fn power_loss(&self, rng: &mut impl Rng) {
         self.0.with(|state, now| state.power_loss(now, rng));
     }
@@ -162,7 +162,8 @@ impl SimDisk {
         })
     }
 
-    /// Makes a directory that is durable at once. For directories that exist before the first start of a process.
+    /// Makes a directory that is durable at once. This is for directories that exist before the first start of a
+    /// process.
     pub fn prepare_dir(&self, path: &Path) -> io::Result<()> {
         self.0.with(|state, _| {
             state.tree.create_dir_all(path)?;
@@ -171,7 +172,7 @@ impl SimDisk {
         })
     }
 
-    /// A file's bytes as a process would read them now. Takes no simulated time. For tests.
+    /// A file's bytes as a process would read them now. This is for tests, and takes no simulated time.
     pub fn contents(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -195,7 +196,7 @@ impl SimDisk {
         })
     }
 
-    /// The simulator's memory for the content of all files, in bytes.
+    /// The memory that the simulator uses for the content of all files, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         self.0.with(|state, _| state.memory_bytes())
     }

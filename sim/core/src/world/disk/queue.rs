@@ -46,11 +46,11 @@ pub struct Completion(Arc<Mutex<CompletionState>>);
 pub struct CompletionState {
     pub reply: Option<io::Result<Reply>>,
     pub waker: Option<Waker>,
-    /// When the operation takes effect. Can change while the operation is queued.
+    /// When the operation takes effect. This can change while the operation is queued.
     pub due: Duration,
     /// The time for which `waker` has a timer.
     pub timer_at: Option<Duration>,
-    /// The caller has dropped the operation.
+    /// Whether the caller has dropped the operation.
     pub abandoned: bool,
 }
 
@@ -82,7 +82,7 @@ pub struct Job<W> {
 #[derive(Clone, Copy)]
 pub struct Cost {
     pub duration: Duration,
-    /// The end of the current stall. None for operations that stalls do not delay.
+    /// The end of the current stall. `None` for operations that stalls do not delay.
     pub stalled_until: Option<Duration>,
 }
 
@@ -138,7 +138,7 @@ impl<W> Queue<W> {
         std::mem::take(&mut self.jobs)
     }
 
-    /// A stall has begun, changed or ended: computes new times for all operations, and wakes their callers.
+    /// Computes new times for all operations and wakes their callers, because a stall has begun, changed or ended.
     pub fn reschedule(&mut self, stalled_until: Duration, stats: &mut DiskStats) {
         self.idle_at = Duration::ZERO;
         for job in &mut self.jobs {

@@ -21,7 +21,7 @@ pub enum StepKind {
 pub struct DiskStats {
     pub reads: u64,
     pub writes: u64,
-    /// Of files and directories.
+    /// Syncs of files and directories.
     pub syncs: u64,
     pub bytes_read: u64,
     pub bytes_written: u64,
@@ -37,7 +37,7 @@ pub struct DiskStats {
     pub failed_entry_ops: u64,
     /// Sectors that are clean after a failed sync, although they were not written.
     pub sectors_dropped: u64,
-    /// Files of which clean pages were dropped.
+    /// Files whose clean pages were dropped.
     pub evictions: u64,
     /// Operations that failed because a sector was unreadable.
     pub broken_ops: u64,
@@ -48,12 +48,12 @@ pub struct DiskStats {
     pub sectors_rotted: u64,
     /// Sectors that became unreadable.
     pub sectors_broken: u64,
-    /// Targeted damages of files: a flipped bit, a zeroed range, a cut tail, a removed file.
+    /// Cases of targeted damage: a flipped bit, a zeroed range, a truncated file, or a removed file.
     pub damages: u64,
     /// Replacements of the content by an image or by an empty disk.
     pub restores: u64,
     pub kills: u64,
-    /// Includes those at a crash point, once its outcome is chosen.
+    /// Power losses, including those at a crash point once its outcome is chosen.
     pub power_losses: u64,
     /// Crash points that were reached.
     pub crashes: u64,
@@ -89,7 +89,7 @@ pub enum DiskEvent {
     Synced {
         path: Arc<str>,
     },
-    /// A sync of a file or a directory failed. What it should have written is clean now.
+    /// A sync of a file or a directory failed. What it should have written is now marked clean.
     SyncFailed {
         path: Arc<str>,
     },
@@ -126,7 +126,7 @@ pub enum DiskEvent {
         len: u64,
         hash: u64,
     },
-    /// Durable bytes were damaged. `hash` is of the new bytes.
+    /// Durable bytes were damaged. `hash` is the hash of the new bytes.
     Corrupted {
         path: Arc<str>,
         offset: u64,

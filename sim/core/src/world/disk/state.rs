@@ -27,28 +27,28 @@ pub struct Inode {
 }
 
 pub struct DiskState {
-    /// Grows when a process ends. Handles with another epoch belong to a dead process.
+    /// A counter that grows when a process ends. Handles with another epoch belong to a dead process.
     pub epoch: u64,
     pub timing: DiskTiming,
     pub faults: Faults,
     pub misdirected: Misdirections,
     pub crash: Crash,
-    /// In bytes. None is unlimited.
+    /// The capacity in bytes. `None` means unlimited.
     pub capacity: Option<u64>,
     pub stats: DiskStats,
     pub tree: Tree,
     pub files: BTreeMap<FileId, Inode>,
     /// Events that are not yet reported to the observer.
     pub events: Vec<DiskEvent>,
-    /// Called after the events are reported.
+    /// The callbacks of a crash point, which are called after the events are reported.
     pub crash_callbacks: Vec<Box<dyn FnOnce() + Send>>,
     /// The time at which the current operation takes effect.
     pub effect_time: Duration,
-    /// The process is ending. Its last operations take effect, but are not acknowledged.
+    /// Whether the process is ending. Its last operations then take effect, but are not acknowledged.
     pub process_ending: bool,
     pub last_file: FileId,
     pub last_handle: HandleId,
-    /// Decides how much of a failed write is done.
+    /// The random generator that decides how much of a failed write takes effect.
     pub fault_rng: ChaCha8Rng,
     pub dir_queue: Queue<DirOp>,
     pub rng: ChaCha8Rng,

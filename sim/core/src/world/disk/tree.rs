@@ -1,9 +1,9 @@
 //! Directory entries: the names of files, which of them are durable, and what a power loss leaves of them.
 //!
-//! A change of entries (a create, a rename or a remove) is pending until its directory is synced. A rename is atomic.
-//! If it is between two directories, a sync of either makes it durable, because file systems write it as one journal
-//! transaction. After a failed sync a change is clean: a later sync makes it durable only together with a change that
-//! depends on it.
+//! A change of entries (a create, a rename or a remove) is pending until its directory is synced (see `fsync(2)`). A
+//! rename is atomic (see `rename(2)`). If it is between two directories, a sync of either makes it durable, because
+//! file systems write it as one journal transaction. After a failed sync a change is clean: a later sync makes it
+//! durable only together with a change that depends on it.
 //!
 //! Invariants:
 //! - `live` is `durable` with all pending changes applied, in order.
@@ -35,12 +35,12 @@ struct Dir {
     durable: BTreeMap<String, Entry>,
 }
 
-/// A create has only `link`, a remove only `unlink`, a rename has both.
+/// A change of entries. A create has only `link`, a remove has only `unlink`, and a rename has both.
 #[derive(Clone)]
 struct Change {
     unlink: Option<EntryKey>,
     link: Option<(EntryKey, Entry)>,
-    /// A sync of this change has failed.
+    /// Whether a sync of this change has failed.
     clean: bool,
 }
 
@@ -166,7 +166,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns the file that has a new name, unless it was a directory.
+    /// Renames an entry. Returns the renamed file, or `None` if it was a directory.
     pub fn rename(&mut self, from: &Path, to: &Path) -> io::Result<Option<FileId>> {
         let (source, entry) = self.entry(from)?;
         let target = self.key(to)?;
@@ -213,7 +213,7 @@ impl Tree {
         Ok(())
     }
 
-    /// A sync of this directory has failed, so its changes are clean from now on.
+    /// Marks the changes in this directory as clean, because its sync has failed.
     pub fn mark_clean(&mut self, dir: DirId) {
         for change in &mut self.pending {
             let is_in_dir = change.keys_touched().any(|(of, _)| *of == dir);
@@ -225,13 +225,14 @@ impl Tree {
         self.commit(|_| true);
     }
 
-    /// A power loss that keeps or undoes each pending change at random. Returns the number of changes that it undoes.
+    /// Performs a power loss that keeps or undoes each pending change at random. Returns the number of changes that it
+    /// undoes.
     pub fn lose_power(&mut self, rng: &mut impl Rng) -> u64 {
         self.lose_power_keeping(&mut || rng.next_u64() >> 63 == 1)
     }
 
-    /// A power loss that keeps a pending change if `keep` says so, and if it keeps all changes that this one depends
-    /// on. `keep` is called for each change in order.
+    /// Performs a power loss that keeps a pending change if `keep` says so, and if it keeps all changes that this one
+    /// depends on. `keep` is called for each change in order.
     pub fn lose_power_keeping(&mut self, keep: &mut impl FnMut() -> bool) -> u64 {
         let (mut lost, mut lost_keys) = (0, BTreeSet::new());
         for change in mem::take(&mut self.pending) {
@@ -358,7 +359,7 @@ mod tests {
         tree
     }
 
-    /// `a1 b2 /c1` is a listing of the files with their ids, first those in `/d`, then those in `/e`.
+    /// Lists the files with their ids, such as `a1 b2 /c1`. The files in `/d` come first, then those in `/e`.
     fn show(tree: &Tree) -> String {
         let Ok(list) = tree.list(path("/d")) else { return "gone".into() };
         let of = |dir: &str, name: &String| format!("{name}{}", tree.file(&path(dir).join(name)).unwrap());

@@ -1,7 +1,7 @@
 //! Clocks and random numbers for libraries, which ask libc for them.
 //!
-//! These functions replace those of libc in the whole program. In the thread of a simulation they answer with simulated time and
-//! with numbers that depend on the seed. Elsewhere they ask the kernel.
+//! These functions replace those of libc in the whole program. In the thread of a simulation they answer with simulated
+//! time and with numbers that depend on the seed. Elsewhere they ask the kernel.
 use std::{cell::Cell, collections::hash_map::RandomState, ffi::c_int, slice, time::Duration};
 
 use libc::{clockid_t, timespec};
@@ -18,12 +18,12 @@ pub struct Clocks {
 }
 
 thread_local! {
-    // Both need no destructor and no memory, because an allocator may read the clock.
+    // Neither variable needs a destructor or allocates memory, because an allocator may read the clock.
     static CLOCKS: Cell<Option<Clocks>> = const { Cell::new(None) };
     static HASH_KEYS: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// `None`: this thread has the kernel's clocks and random numbers.
+/// Sets this thread's simulated clocks. With `None`, the thread gets the kernel's clocks and random numbers.
 pub fn set_clocks(clocks: Option<Clocks>) {
     CLOCKS.set(clocks);
 }
@@ -37,12 +37,13 @@ pub fn real_time() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Makes the order of std's hash maps in this thread depend on the seed. Without effect if the thread already has one.
+/// Makes the order of std's hash maps in this thread depend on the seed. This has no effect if the thread has already
+/// created a hash map.
 pub fn choose_hash_keys(seed: u64) {
     HASH_KEYS.set(Some(seed));
     let _ = RandomState::new();
     HASH_KEYS.set(None);
-    // Nothing else may refer to these functions, and then the linker would leave them out.
+    // These calls keep the linker from dropping the functions, to which nothing else may refer.
     let mut time = timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointers are valid, and no random byte is written.
     unsafe {
@@ -70,20 +71,20 @@ fn draw(bytes: &mut [u8]) -> bool {
 }
 
 /// # Safety
-/// As for the function of libc.
+/// The caller must meet the requirements of `clock_gettime(2)`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     let Some(Clocks { now_ns, start_s }) = CLOCKS.get() else {
-        // SAFETY: passed on as it came.
+        // SAFETY: the caller's arguments are passed on unchanged.
         return unsafe { kernel::clock_gettime(clock, time) };
     };
     let since_s = match clock {
         libc::CLOCK_REALTIME => start_s,
         #[cfg(target_os = "linux")]
         libc::CLOCK_REALTIME_COARSE => start_s,
-        // The processor time of a thread or process is real.
+        // The CPU time of a thread or process is not simulated.
         libc::CLOCK_THREAD_CPUTIME_ID | libc::CLOCK_PROCESS_CPUTIME_ID => {
-            // SAFETY: passed on as it came.
+            // SAFETY: the caller's arguments are passed on unchanged.
             return unsafe { kernel::clock_gettime(clock, time) };
         }
         _ => 0,
@@ -95,13 +96,13 @@ unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_i
 }
 
 /// # Safety
-/// As for the function of libc.
+/// The caller must meet the requirements of `getrandom(2)`.
 #[cfg(target_os = "linux")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(buffer: *mut u8, len: usize, flags: u32) -> isize {
     // SAFETY: the caller's buffer has this length.
     if len > 0 && !draw(unsafe { slice::from_raw_parts_mut(buffer, len) }) {
-        // SAFETY: passed on as it came.
+        // SAFETY: the caller's arguments are passed on unchanged.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, len, flags) as isize };
     }
     len as isize
@@ -112,15 +113,15 @@ mod kernel {
     use super::*;
 
     pub unsafe fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
-        // SAFETY: passed on as it came.
+        // SAFETY: the caller's arguments are passed on unchanged.
         unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as c_int }
     }
 }
 
-/// std draws random numbers with this function there.
+/// On macOS, std gets its random numbers from this function.
 ///
 /// # Safety
-/// As for the function of CommonCrypto.
+/// The caller must meet the requirements of CommonCrypto's function of the same name.
 #[cfg(target_os = "macos")]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn CCRandomGenerateBytes(buffer: *mut u8, len: usize) -> c_int {

@@ -1,4 +1,5 @@
-//! The future that a simulation runs for. Unlike other tasks it may borrow from its caller.
+//! The main future of a simulation, which runs until this future ends. Unlike other tasks, it may borrow from its
+//! caller.
 use std::{
     pin::Pin,
     sync::{
@@ -14,7 +15,7 @@ use std::{
 use super::{Ready, World};
 
 const WAITS: u8 = 0;
-/// It is in the list of ready tasks.
+/// The task is in the list of ready tasks.
 const IS_READY: u8 = 1;
 const RUNS: u8 = 2;
 const WOKEN_WHILE_IT_RUNS: u8 = 3;
@@ -41,7 +42,7 @@ impl<'a, T> MainTask<'a, T> {
         self.state.stage.store(RUNS, Release);
         let waker = Waker::from(self.state.clone());
         match self.future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            // Nobody can wake it any more.
+            // Nothing can wake the task any more.
             Poll::Ready(result) => self.result = Some(result),
             Poll::Pending => {
                 if self.state.stage.swap(WAITS, AcqRel) == WOKEN_WHILE_IT_RUNS {

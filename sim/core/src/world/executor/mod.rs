@@ -1,9 +1,11 @@
 //! Runs the tasks of all simulated processes in one thread. The seed decides their order, and how time passes.
 //!
-//! Of the tasks that are ready, a random one runs next, and each takes a few nanoseconds. If none is ready, time moves on to
-//! the next timer. So the same seed always gives the same run, and another one shows another interleaving.
+//! The next task is chosen at random from those that are ready, and each run of a task takes a few nanoseconds. If none
+//! is ready, time moves on to the next timer. So the same seed always gives the same run, and another one shows another
+//! interleaving.
 //!
-//! Libraries read clocks and random numbers by themselves. In the thread of a simulation they get simulated ones (`libc`).
+//! Libraries read clocks and random numbers by themselves. In the thread of a simulation they get simulated ones
+//! (`libc`).
 //!
 //! Invariants:
 //! - Nothing depends on real time, on addresses in memory, or on other threads, unless a task asks for it (`outside`).
@@ -36,7 +38,7 @@ pub use self::{
 /// How long a task runs, in nanoseconds.
 const TASK_NS: (u64, u64) = (50, 100);
 
-/// What belongs to one simulation.
+/// The state of one simulation.
 struct World {
     random: Mutex<Random>,
     timers: Timers,
@@ -84,7 +86,7 @@ impl World {
 /// A simulation. Create it in a new thread, because a thread chooses the keys of its hash maps only once.
 pub struct Executor {
     world: Arc<World>,
-    /// To which the future of [`Executor::block_on`] belongs.
+    /// The process to which the future of [`Executor::block_on`] belongs.
     main: Process,
 }
 
@@ -120,7 +122,7 @@ impl Executor {
         }
     }
 
-    /// Puts this thread into the simulation, as long as the result lives.
+    /// Puts this thread into the simulation for as long as the returned guards live.
     fn enter(&self) -> (Entered, SimulatedClocks) {
         self.world.timers.show_time();
         (self.main.enter(), SimulatedClocks)

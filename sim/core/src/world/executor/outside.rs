@@ -1,13 +1,14 @@
 //! Real time and other threads, for a simulation that serves programs outside of it.
 //!
-//! While a simulation keeps pace, its time follows real time, and other threads may wake its tasks. What it does then depends on
-//! them, and cannot be repeated. No other simulation is affected.
+//! While a simulation keeps pace with real time, other threads may wake its tasks. What it does then depends on them,
+//! and cannot be repeated. No other simulation is affected.
 //!
 //! Invariants:
-//! - Another thread only leaves a task's waker here. The simulation's thread wakes the task, when no other one is ready.
-//! - Simulated time is never ahead of real time. If the machine is too slow, simulated time falls behind and makes up for
-//!   [`CATCH_UP_MAX`] at most. Otherwise it would run faster than the clocks of clients, and a lease could end before its client
-//!   can renew it.
+//! - Another thread only leaves a task's waker here. The simulation's thread wakes the task, when no other one is
+//!   ready.
+//! - Simulated time is never ahead of real time. If the machine is too slow, simulated time falls behind and makes up
+//!   for [`CATCH_UP_MAX`] at most. If it made up for more, it would run faster than the clocks of clients, and a lease
+//!   could end before its client can renew it.
 use std::{
     future::poll_fn,
     pin::pin,
@@ -32,14 +33,14 @@ pub struct Outside {
 #[derive(Default)]
 struct State {
     clock: Option<Clock>,
-    /// Of tasks that other threads want to wake.
+    /// The wakers of tasks that other threads want to wake.
     wakers: Vec<Waker>,
 }
 
-/// Real time, as the time of the simulation.
+/// Real time, expressed on the simulation's time scale.
 #[derive(Clone, Copy)]
 struct Clock {
-    /// The real time at which this clock is zero. It may be before the start of the machine.
+    /// The real time at which this clock is zero. It may be before the machine was booted.
     zero_ns: i128,
     lost: Duration,
 }
@@ -55,8 +56,8 @@ fn real_ns() -> i128 {
 }
 
 impl Outside {
-    /// Waits in real time for the next timer or for another thread, and lets as much simulated time pass. Returns false if the
-    /// simulation does not keep pace.
+    /// Waits in real time for the next timer or for another thread, and lets as much simulated time pass. Returns false
+    /// if the simulation does not keep pace.
     pub fn wait(&self, timers: &Timers) -> bool {
         let mut state = self.state.lock();
         loop {
@@ -94,13 +95,13 @@ impl Outside {
     }
 }
 
-/// The simulation keeps pace with real time as long as this lives.
+/// A guard that makes the simulation keep pace with real time for as long as it lives.
 pub struct Pace {
     outside: Arc<Outside>,
 }
 
 impl Pace {
-    /// Must be called by a task of the simulation.
+    /// Starts to keep pace. It must be called by a task of the simulation.
     pub fn keep() -> Pace {
         let outside = Process::current().world().outside.clone();
         let zero_ns = real_ns() - SimTime::current().now().as_nanos() as i128;
@@ -142,7 +143,7 @@ pub async fn from_outside<T>(future: impl Future<Output = T>) -> T {
     let (outside, mut future) = (Process::current().world().outside.clone(), pin!(future));
     let mut messenger: Option<(Waker, Waker)> = None;
     poll_fn(|cx| {
-        // Timers tell tasks apart by their wakers, so that the waker stays the same.
+        // The same waker is reused, because timers tell tasks apart by their wakers.
         let (_, waker) = match messenger.take().filter(|(task, _)| task.will_wake(cx.waker())) {
             Some(known) => messenger.insert(known),
             None => {
@@ -203,7 +204,7 @@ mod tests {
         Executor::new(1).block_on(async {
             let (pace, time) = (Pace::keep(), SimTime::current());
             let started = time.now();
-            // A task that takes long in real time, and none in simulated time.
+            // This task takes a long time in real time, and none in simulated time.
             let begun = libc::real_time();
             while libc::real_time() < begun + 300 * MS {}
             sleep(MS).await;

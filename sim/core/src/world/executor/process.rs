@@ -21,7 +21,7 @@ thread_local! {
     static CURRENT: RefCell<Option<Process>> = const { RefCell::new(None) };
 }
 
-/// The tasks of a process, from its start to its end. Clones are the same process.
+/// The tasks of a process, from its start to its end. Clones refer to the same process.
 #[derive(Clone)]
 pub struct Process(Arc<State>);
 
@@ -34,16 +34,16 @@ struct State {
 
 #[derive(Default)]
 struct Tasks {
-    /// In the order in which they were started. Some may have ended.
+    /// The tasks, in the order in which they were started. Some may have ended.
     started: Vec<Started>,
-    /// How many of them are looked through for ended ones.
+    /// The length of `started` at which the ended tasks are removed from it.
     limit: usize,
-    /// Those that were ready during a pause.
+    /// The tasks that became ready during a pause.
     held: Vec<Runnable<Process>>,
 }
 
 struct Started {
-    /// Lives as long as the task's future.
+    /// A token that lives as long as the task's future.
     future: Weak<()>,
     waker: Waker,
 }
@@ -81,7 +81,7 @@ impl Process {
         &self.0.world
     }
 
-    /// Makes it the current process, as long as the result lives.
+    /// Makes this the current process, as long as the result lives.
     pub(super) fn enter(&self) -> Entered {
         Entered(CURRENT.replace(Some(self.clone())))
     }
@@ -98,7 +98,7 @@ impl Process {
         self.spawn_boxed(future.boxed_local(), future_lives)
     }
 
-    /// Is compiled once for each result, and not for each future.
+    /// The part of `spawn` that is compiled only once for each result type, rather than for each future.
     fn spawn_boxed<T: 'static>(&self, future: LocalBoxFuture<'static, T>, future_lives: Weak<()>) -> Task<T> {
         let world = self.0.world.clone();
         let schedule = move |task| world.ready.lock().push(Ready::Of(task));
@@ -139,7 +139,7 @@ impl Process {
         }
     }
 
-    /// No task runs until [`Process::resume`].
+    /// Pauses the process, so that none of its tasks runs until [`Process::resume`].
     pub fn pause(&self) {
         self.0.is_paused.store(true, Relaxed);
     }
@@ -184,7 +184,7 @@ impl Tasks {
     }
 }
 
-/// Restores the process that was current before.
+/// A guard that restores the previously current process when it is dropped.
 pub struct Entered(Option<Process>);
 
 impl Drop for Entered {
@@ -198,7 +198,7 @@ pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> Task<T> {
     Process::current().spawn(future)
 }
 
-/// A task's result, once there is one. The task goes on if this is dropped.
+/// A task's result, once there is one. The task keeps running if this is dropped.
 pub struct Task<T>(Option<FallibleTask<T, Process>>);
 
 /// The task's process was killed.

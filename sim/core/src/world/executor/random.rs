@@ -1,4 +1,4 @@
-//! The random numbers that decide the order of tasks, and those that libraries draw.
+//! The random numbers that decide the order of tasks, and the ones that libraries ask for.
 use rand_xoshiro::{
     Xoshiro256PlusPlus,
     rand_core::{RngCore, SeedableRng},
@@ -19,8 +19,8 @@ impl Random {
         self.0.fill_bytes(bytes);
     }
 
-    /// A number from `least` to `bound`, without `bound` itself. All are equally likely: the draws that would favour some are
-    /// drawn again.
+    /// A random number from `least` up to, but not including, `bound`. All are equally likely, because values that
+    /// would cause a bias are rejected.
     pub fn between(&mut self, least: u64, bound: u64) -> u64 {
         let count = bound - least;
         let last_fair = (count << count.leading_zeros()).wrapping_sub(1);

@@ -20,15 +20,15 @@ use super::{Process, World, libc, random::Random};
 pub const NEVER: Duration = Duration::MAX;
 /// The shortest timeout, which is also the granularity of tokio's timers.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
-/// Timers are seen a little late, as on a real machine.
+/// How late timers fire, as they do on a real machine.
 const TIMER_LATE_NS: u64 = 50;
 const SECONDS_OF_YEAR: u64 = 365 * 24 * 60 * 60;
 const YEARS_UNTIL_2022: u64 = 52;
 
-/// The clock, and who waits for it.
+/// The clock, and the tasks that wait for it.
 pub struct Timers {
     now_ns: AtomicU64,
-    /// What a clock on the wall shows at the start, in seconds since the Unix epoch: some moment of 2022.
+    /// The wall-clock time at the start, in seconds since the Unix epoch. It is some moment in 2022.
     start_s: u64,
     waiting: Mutex<BinaryHeap<Timer>>,
 }
@@ -80,7 +80,7 @@ impl Timers {
         self.set_now(now);
     }
 
-    /// Wakes everyone who waits for a time until `now_ns`.
+    /// Wakes all tasks whose timers are due at `now_ns`.
     fn wake(&self, now_ns: u64) {
         loop {
             let mut waiting = self.waiting.lock();
@@ -95,13 +95,14 @@ impl Timers {
         }
     }
 
-    /// Forgets everyone who waits.
+    /// Drops all timers.
     pub fn clear(&self) {
         drop(std::mem::take(&mut *self.waiting.lock()));
     }
 }
 
-/// The first to wake is the greatest. Timers of the same moment may wake in any order.
+/// The order is reversed, so that the earliest timer is at the top of the heap. Timers of the same moment may wake in
+/// any order.
 impl Ord for Timer {
     fn cmp(&self, other: &Timer) -> Ordering {
         other.at_ns.cmp(&self.at_ns)
@@ -136,7 +137,7 @@ impl SimTime {
         Duration::from_nanos(self.0.timers.now_ns.load(Relaxed))
     }
 
-    /// For a simulation without tasks, which keeps the time itself.
+    /// Sets the time. This is for a simulation without tasks, which keeps the time itself.
     pub fn set(&self, now: Duration) {
         self.0.timers.now_ns.store(now.as_nanos() as u64, Relaxed);
     }
@@ -158,7 +159,8 @@ impl SimTime {
     }
 }
 
-/// Sets one timer for each task that polls it, and not one for each poll.
+/// A future that waits until a given time. It sets one timer for each task that polls it, rather than one for each
+/// poll.
 pub struct SleepUntil {
     time: SimTime,
     at: Duration,

@@ -1,8 +1,8 @@
-//! When the kernel sends something again that got no response.
+//! When the kernel retransmits something that got no response.
 use std::{iter, time::Duration};
 
-/// The first pause is `first`. Each further one is twice as long, up to `longest`. The kernel gives up when the pause after the
-/// last repetition is over.
+/// An exponential backoff. The first pause is `first`, and each further one is twice as long, up to `longest`. The
+/// kernel gives up when the pause after the last retransmission is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     pub first: Duration,
@@ -11,7 +11,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pause before each repetition, and the one after the last.
+    /// The pause before each retransmission, and the one after the last.
     pub fn pauses(self) -> impl Iterator<Item = Duration> {
         let next = move |pause: &Duration| Some((*pause * 2).min(self.longest));
         iter::successors(Some(self.first), next).take(self.retries as usize + 1)
@@ -22,7 +22,8 @@ impl Backoff {
         self.pauses().sum()
     }
 
-    /// The first repetition from `now` on of what was first sent at `since`. `None` if there is no further one.
+    /// The first retransmission from `now` on of something that was first sent at `since`. `None` if there is no
+    /// further one.
     pub fn next(self, since: Duration, now: Duration) -> Option<Duration> {
         let mut at = since;
         let mut repetitions = self.pauses().take(self.retries as usize).map(|pause| {
@@ -44,7 +45,8 @@ mod tests {
         iter::successors(first, later).map(|at| at.as_millis()).collect()
     }
 
-    /// The times are those of `tcp_retries2 = 15` and `tcp_syn_retries = 6` in the kernel's documentation.
+    /// The expected times are the ones for `tcp_retries2 = 15` and `tcp_syn_retries = 6` in the kernel's documentation.
+    /// See also `tcp(7)`.
     #[test]
     fn the_defaults_are_those_of_linux() {
         let NetParams { retransmission, connect, probe, .. } = NetParams::default();

@@ -21,7 +21,8 @@ use super::{
 };
 use crate::world::executor::NEVER;
 
-/// One end of a connection: 0 connected, 1 accepted. A pipe has the number of the end that writes into it.
+/// One end of a connection: 0 is the end that connected, and 1 the end that accepted. A pipe has the number of the end
+/// that writes into it.
 pub type Side = usize;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,7 +30,7 @@ pub enum EndState {
     Open,
     /// The process has dropped its handle. What it wrote before is still delivered.
     Closed,
-    /// The process gets this error.
+    /// The end has failed, and the process gets this error.
     Failed(io::ErrorKind),
     /// The process is dead.
     ProcessDead,
@@ -45,7 +46,7 @@ struct Endpoint {
     host: IpAddr,
     epoch: u64,
     state: EndState,
-    /// A process has a handle to this end, or will get one from a listener.
+    /// Whether a process has a handle to this end, or will get one from a listener.
     has_handle: bool,
     scheduled_failure: Option<ScheduledFailure>,
     reader: Option<Waker>,
@@ -56,7 +57,7 @@ struct Endpoint {
 
 pub struct Conn {
     pub number: u64,
-    /// The kernel closes the end of a process that dies. Otherwise the other end is not told.
+    /// Whether the kernel closes an end when its process dies. Otherwise the other end is not told.
     pub closes_at_death: bool,
     ends: [Endpoint; 2],
     pipes: [Pipe; 2],
@@ -106,7 +107,7 @@ impl Conn {
         self.ends[side].state == EndState::Closed
     }
 
-    /// Whether nothing that this side has written is sent any more.
+    /// Whether this side has failed, so that nothing that it has written is sent any more.
     fn has_failed(&self, side: Side) -> bool {
         matches!(self.ends[side].state, EndState::Failed(_) | EndState::ProcessDead)
     }
@@ -183,7 +184,7 @@ impl Conn {
         }
     }
 
-    /// This side learns what the other one has read.
+    /// Acknowledges to this side what the other side has read.
     fn acknowledge(&mut self, side: Side) {
         let pipe = &mut self.pipes[side];
         if pipe.read_unacked > 0 {
@@ -246,14 +247,14 @@ impl Conn {
         self.send_segment(side, segment, fabric);
     }
 
-    /// The process drops its handle. As in TCP, that resets the connection if bytes are unread, and otherwise ends it
-    /// in order.
+    /// Closes an end because its process has dropped the handle. As in TCP, that resets the connection if bytes are
+    /// unread, and otherwise ends it gracefully.
     pub fn close(&mut self, side: Side, fabric: &mut Fabric) {
         self.ends[side].has_handle = false;
         self.close_end(side, fabric);
     }
 
-    /// As [`Conn::close`], although a process still has the handle.
+    /// Like [`Conn::close`], although a process still has the handle.
     pub fn close_end(&mut self, side: Side, fabric: &mut Fabric) {
         self.apply_due_failures(fabric);
         if self.ends[side].state != EndState::Open {
@@ -285,7 +286,7 @@ impl Conn {
         self.end(side, state, fabric);
     }
 
-    /// The listener is gone that would have returned a handle to this end.
+    /// Records that no process will get a handle to this end, because its listener is gone.
     pub fn drop_handle(&mut self, side: Side) {
         self.ends[side].has_handle = false;
     }
@@ -326,7 +327,8 @@ impl Conn {
         }
     }
 
-    /// A link of this connection was restored, or the machine at one end started again.
+    /// Resumes retransmissions after a link of this connection was restored, or the machine at one end has started
+    /// again.
     pub fn on_repair(&mut self, fabric: &mut Fabric) {
         self.apply_due_failures(fabric);
         self.retransmit(0, fabric);
@@ -352,7 +354,7 @@ impl Conn {
             return;
         }
         let Some(again) = pipe.backoff(waiting.is_probe, &fabric.params).next(waiting.since, fabric.now) else {
-            return; // the connection times out before
+            return; // The connection times out before the next retransmission.
         };
         let arrives = (again + fabric.latency(pipe.link)).max(pipe.last_arrival);
         for segment in pipe.queue.iter_mut().rev().take_while(|segment| segment.arrives == NEVER) {
@@ -429,14 +431,14 @@ impl Conn {
         self.discard_inbound(side, fabric);
     }
 
-    /// This side has ended. Drops what is in flight to it, and lets the other side find out by a reset or a time-out.
+    /// Drops what is in flight to a side that has ended, and lets the other side find out by a reset or a time-out.
     fn discard_inbound(&mut self, side: Side, fabric: &mut Fabric) {
         let pipe = &mut self.pipes[1 - side];
         let undelivered = pipe.drop_after(fabric.now);
         if !matches!(self.ends[side].state, EndState::Failed(_)) {
             pipe.queue.clear();
         }
-        // A writer that waits for the window keeps asking for it.
+        // A writer that is blocked by a full window keeps sending window probes.
         if undelivered > 0 || pipe.unread >= fabric.params.window {
             self.send_to_closed_end(1 - side, fabric);
         } else if self.is_open(1 - side) && !self.is_closed(side) {
@@ -445,7 +447,6 @@ impl Conn {
         }
     }
 
-    /// Sends a segment.
     fn send_segment(&mut self, side: Side, mut segment: Segment, fabric: &mut Fabric) {
         if !self.is_open(1 - side) {
             return self.send_to_closed_end(side, fabric);
@@ -467,7 +468,7 @@ impl Conn {
         self.schedule_reader(1 - side, fabric);
     }
 
-    /// This side sends to an end that is gone. Schedules the reset or the time-out that follows.
+    /// Schedules the reset or the timeout that follows when this side sends to an end that is gone.
     fn send_to_closed_end(&mut self, side: Side, fabric: &mut Fabric) {
         if self.has_failed(side) {
             return;
@@ -482,7 +483,8 @@ impl Conn {
         }
     }
 
-    /// The machine at the other end responds with a reset. The reset does not overtake bytes that were sent before it.
+    /// Schedules the reset with which the machine at the other end responds. The reset does not overtake bytes that
+    /// were sent before it.
     fn schedule_reset(&mut self, side: Side, reached: Duration, fabric: &mut Fabric) {
         let at = (reached + fabric.latency(self.pipes[side].back)).max(self.pipes[1 - side].last_arrival);
         let begins = Unanswered { since: fabric.now, until: at, is_probe: false };
@@ -491,8 +493,8 @@ impl Conn {
         self.schedule_failure(side, at, io::ErrorKind::ConnectionReset, fabric);
     }
 
-    /// What this side sends cannot be answered any more, so the connection times out unless that changes. If it `is_idle`, its
-    /// kernel sends only probes.
+    /// Records that what this side sends can no longer be answered, so that the connection times out unless that
+    /// changes. If the side `is_idle`, its kernel sends only keepalive probes.
     fn lose_contact(&mut self, side: Side, is_idle: bool, fabric: &mut Fabric) {
         if self.has_failed(side) || (is_idle && !self.is_open(side)) {
             return;
@@ -515,7 +517,7 @@ impl Conn {
         fabric.now - Duration::from_nanos(into_pause as u64)
     }
 
-    /// Whether something arrived at this idle side although its probes have got no answer.
+    /// Whether anything has arrived at this idle side, although its probes were not answered.
     fn has_heard(&self, side: Side, fabric: &Fabric) -> bool {
         let (inbound, since) = (&self.pipes[1 - side], self.pipes[side].unanswered.map(|unanswered| unanswered.since));
         let repeats = inbound.waiting(fabric.now).is_some() && !fabric.is_cut(inbound.link);
@@ -530,7 +532,7 @@ impl Conn {
         if let Some(writer) = &self.ends[side].writer {
             fabric.time.wake_at(at, writer);
         }
-        // This failure can end the other side as well, so its reader must look at this time, too.
+        // This failure can end the other side as well, so its reader must wake up at this time, too.
         self.schedule_reader(side, fabric);
         self.schedule_reader(1 - side, fabric);
     }

@@ -12,7 +12,8 @@ pub type LinkId = usize;
 
 #[derive(Default)]
 pub struct Machine {
-    /// Grows when a process starts and when one ends. Handles with another epoch belong to a dead process.
+    /// A counter that grows when a process starts and when one ends. Handles with another epoch belong to a dead
+    /// process.
     pub epoch: u64,
     pub powered: bool,
 }
@@ -58,7 +59,7 @@ impl Fabric {
         })
     }
 
-    /// Draws all latencies from now on from this seed.
+    /// From now on, takes all random latencies from this seed.
     pub fn draw_latencies(&mut self, seed: Seed) {
         self.seed = seed;
         self.links.iter_mut().zip(&self.ends).for_each(|(link, (from, to))| link.draw_latencies(*from, *to, seed));
@@ -68,7 +69,7 @@ impl Fabric {
         self.links[link].cut
     }
 
-    /// Returns whether this changed anything.
+    /// Cuts or restores a link. Returns whether this changed anything.
     pub fn set_cut(&mut self, link: LinkId, cut: bool) -> bool {
         std::mem::replace(&mut self.links[link].cut, cut) != cut
     }
@@ -81,7 +82,7 @@ impl Fabric {
         &mut self.links[link]
     }
 
-    /// Ends all faults but cuts.
+    /// Ends all faults except cuts.
     pub fn clear_link_faults(&mut self) {
         for link in &mut self.links {
             (link.extra_latency, link.fault_loss_ppm, link.corrupting) = (Duration::ZERO, 0, 0);
@@ -106,7 +107,7 @@ impl Fabric {
         self.machines.get(&ip).is_some_and(|machine| machine.epoch == epoch)
     }
 
-    /// The time at which a segment arrives that is sent now. The link must not be cut.
+    /// The arrival time of a segment that is sent now. The link must not be cut.
     pub fn arrival(&mut self, link: LinkId, len: usize) -> Duration {
         let default = self.default_params(link);
         let lost = self.stats.segments_lost;

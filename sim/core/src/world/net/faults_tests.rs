@@ -36,7 +36,7 @@ fn restored_link_delivers_what_the_cut_held_back() {
         test.net.restore_link(ip(2), ip(1));
         let (_far, buffer) = reader.await.unwrap();
         assert_eq!(&buffer, b"in flightlater");
-        // Retransmitted 200, 600 and 1,400 ms after the first transmission.
+        // The bytes are retransmitted 200, 600 and 1,400 ms after the first transmission.
         assert_elapsed(&test, cut, ms(1_401));
         assert_eq!(test.net.stats().cut_bytes_delayed, 14);
         test.wait(ms(60_000)).await;
@@ -521,8 +521,8 @@ fn overlapping_link_faults_are_removed_and_counted_separately() {
         assert!(stats(2, 1).lost > 0);
         test.net.remove_faults();
         let LinkStats { lost, .. } = stats(2, 1);
-        // `lost` does not count what `loss_ppm` explains. `held_back` does not count what a machine that is off
-        // explains.
+        // `lost` does not count the losses from `loss_ppm`, and `held_back` does not count delays due to a machine that
+        // is off.
         test.net.set_link(ip(2), ip(1), Some(LinkParams { loss_ppm: 1_000_000, ..exact().link }));
         near.write_all(b"x").await.unwrap();
         test.net.set_link(ip(2), ip(1), None);

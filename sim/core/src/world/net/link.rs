@@ -7,17 +7,17 @@ use crate::world::{
     seed::{ChaCha8Rng, Rng as _, Seed},
 };
 
-/// A segment gets through after this many losses in a row. More would amount to a cut.
+/// The most losses in a row, after which a segment gets through. More would amount to a cut.
 const LOSSES_MAX: usize = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LinkParams {
-    /// Drawn for each segment. Segments of one stream never overtake each other.
+    /// The latency, which is random for each segment. Segments of one stream never overtake each other.
     pub latency: Delay,
     /// The number of segments in a million that are lost, and then retransmitted.
     pub loss_ppm: u32,
-    /// The bandwidth, in bytes per microsecond, which is megabytes per second. All streams of the link share it. 0 is
-    /// no limit.
+    /// The bandwidth, in bytes per microsecond, which is megabytes per second. All streams of the link share it. 0
+    /// means no limit.
     pub bytes_per_us: u32,
 }
 
@@ -29,14 +29,14 @@ pub struct LinkStats {
     pub lost: u64,
     /// Bytes, acknowledgements and connects that a cut has delayed.
     pub held_back: u64,
-    /// Flipped bits.
+    /// The number of flipped bits.
     pub corrupted: u64,
 }
 
-/// How a stream begins that carries a snapshot from one member to another. Only snapshots have an end-to-end checksum.
-/// Other traffic relies on the checksums of TCP and TLS, which are not simulated.
+/// The first bytes of a stream that carries a snapshot from one member to another. Only snapshots have an end-to-end
+/// checksum. Other traffic relies on the checksums of TCP and TLS, which are not simulated.
 const SNAPSHOT_REQUEST: &[u8] = b"POST /raft/snapshot ";
-/// Bits flip only behind this offset, so that the request's head and the leader's message stay intact.
+/// Bits flip only after this offset, so that the request's head and the leader's message stay intact.
 const SNAPSHOT_DATA_OFFSET: u64 = 16 << 10;
 /// The probability of a flipped bit for each segment of a snapshot, until one has flipped.
 const CORRUPTED_PPM: u32 = 500_000;
@@ -46,7 +46,7 @@ pub struct Link {
     pub params: Option<LinkParams>,
     pub cut: bool,
     pub extra_latency: Duration,
-    /// Losses because of faults, on top of `loss_ppm`.
+    /// The loss rate that faults add to `loss_ppm`.
     pub fault_loss_ppm: u32,
     /// The number of current faults that corrupt snapshots.
     pub corrupting: u32,
@@ -59,7 +59,7 @@ pub struct Link {
     corruption_rng: ChaCha8Rng,
 }
 
-/// Finds snapshots among the streams. Follows one direction of one connection.
+/// Detects whether one direction of one connection carries a snapshot.
 #[derive(Default)]
 pub struct SnapshotDetector {
     bytes: u64,
@@ -124,7 +124,7 @@ impl Link {
         by_itself || by_fault
     }
 
-    /// The time at which a segment arrives that is sent now, with its retransmissions.
+    /// The arrival time of a segment that is sent now, including its retransmissions.
     pub fn arrival(
         &mut self,
         now: Duration,

@@ -3,16 +3,19 @@
 //!
 //! One [`SimNet`] is the whole network. Each process gets its own handle from [`SimNet::host`]. The handle returns
 //! errors after `kill`, `power_off` or the next call of `host`. A process that dies closes nothing: its streams stay
-//! half-open at the other end, until that end writes and gets a reset, or no response at all and times out. That is the harder
-//! case for members. The connections of a user's programs [are closed](SimStream::close_at_death), as in production.
+//! half-open at the other end, until that end writes and gets a reset, or no response at all and times out. That is the
+//! harder case for members. The connections of a user's programs [are closed](SimStream::close_at_death), as in
+//! production.
 //!
-//! To a program the streams behave as TCP does:
+//! To a program the streams behave as TCP does on Linux (see `tcp(7)`):
 //! - A lost segment is retransmitted, and the segments behind it wait for it (head-of-line blocking).
-//! - Segments that a cut link holds back are retransmitted as by Linux, with longer and longer pauses. Once the link is restored they
-//!   arrive with the next retransmission, unless the connection has timed out. So it may stay silent for up to two minutes.
-//! - Acknowledgements travel in the other direction. If only that one is cut, the writer times out. Until then its bytes go on to
-//!   arrive. Linux sends less and less of them, but a member that can only send is worth a test.
-//! - An idle connection is probed. So it ends some time after the other end has died, even if neither side writes.
+//! - Segments that a cut link holds back are retransmitted as on Linux, with longer and longer pauses. Once the link is
+//!   restored they arrive with the next retransmission, unless the connection has timed out. So it may stay silent for
+//!   up to two minutes.
+//! - Acknowledgements travel in the other direction. If only that one is cut, the writer times out. Until then its
+//!   bytes keep arriving. Linux sends fewer and fewer of them, but a member that can only send is worth a test.
+//! - An idle connection gets keepalive probes. So it ends some time after the other end has died, even if neither side
+//!   writes.
 //! - A writer blocks when the window is full. Bytes in flight and unread bytes both count.
 //! - An end that is closed or dead responds to bytes with a reset, if its machine runs and the link back is not cut.
 //!
@@ -55,15 +58,15 @@ use super::{clock::Delay, executor::SimTime, seed::Seed};
 /// The parameters of all connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NetParams {
-    /// For every link that has no parameters of its own.
+    /// The parameters of every link that has none of its own.
     pub link: LinkParams,
-    /// For the link from a host to itself.
+    /// The parameters of the link from a host to itself.
     pub loopback: LinkParams,
-    /// When bytes without an acknowledgement are sent again. In the end the stream fails at its writer.
+    /// When unacknowledged bytes are retransmitted. After the last attempt, the stream fails at its writer.
     pub retransmission: Backoff,
-    /// As `retransmission`, for the first segment of a connect.
+    /// Like `retransmission`, for the SYN of a connect.
     pub connect: Backoff,
-    /// When the other end of an idle stream is asked for a sign of life. Without one the stream fails.
+    /// When keepalive probes are sent on an idle stream. The stream fails if none of them is answered.
     pub probe: Backoff,
     /// The capacity of one direction of a stream, in bytes. Bytes in flight and unread bytes count.
     pub window: usize,
@@ -71,7 +74,7 @@ pub struct NetParams {
     pub backlog: usize,
 }
 
-/// Linux's times, and those that the daemon sets for its sockets.
+/// The defaults are Linux's times, and the ones that the daemon sets for its sockets.
 impl Default for NetParams {
     fn default() -> NetParams {
         let longest = Duration::from_secs(120);
@@ -201,7 +204,7 @@ impl Shared {
 }
 
 impl SimNet {
-    /// `seed` decides the latencies and losses of each link.
+    /// Creates the network. `seed` decides the latencies and losses of each link.
     pub fn new(time: SimTime, params: NetParams, seed: Seed, observer: Arc<dyn NetObserver>) -> SimNet {
         let state = Mutex::new(State::new(Fabric::new(time.clone(), params, seed)));
         SimNet(Arc::new(Shared { time, observer, state }))
@@ -212,12 +215,12 @@ impl SimNet {
         self.host_with_timeout(ip, Duration::MAX)
     }
 
-    /// As [`SimNet::host`], for a process that gives up each connect after this time.
+    /// Like [`SimNet::host`], for a process that gives up each connect after this time.
     pub fn host_with_timeout(&self, ip: IpAddr, connect_timeout: Duration) -> Arc<dyn Net> {
         Arc::new(ProcessNet { connect_timeout, ..self.sockets(ip) })
     }
 
-    /// As [`SimNet::host`], for a process that uses addresses and not URLs.
+    /// Like [`SimNet::host`], for a process that uses addresses and not URLs.
     pub fn sockets(&self, ip: IpAddr) -> ProcessNet {
         let epoch = self.0.with(|state| state.start(ip));
         ProcessNet { shared: self.0.clone(), ip, epoch, connect_timeout: Duration::MAX }
@@ -249,7 +252,7 @@ impl SimNet {
         self.0.with(|state| state.restore_link(from, to));
     }
 
-    /// Draws the latencies of all links from now on from this seed.
+    /// From now on, takes the random latencies of all links from this seed.
     pub fn draw_latencies(&self, seed: Seed) {
         self.0.with(|state| state.fabric.draw_latencies(seed));
     }
@@ -271,7 +274,7 @@ impl SimNet {
         self.on_link(from, to, |link| link.extra_latency += extra);
     }
 
-    /// Removes one such latency.
+    /// Removes a latency that `add_latency` has added.
     pub fn remove_latency(&self, from: IpAddr, to: IpAddr, extra: Duration) {
         self.on_link(from, to, |link| link.extra_latency = link.extra_latency.saturating_sub(extra));
     }
@@ -281,7 +284,7 @@ impl SimNet {
         self.on_link(from, to, |link| link.fault_loss_ppm += ppm);
     }
 
-    /// Removes one such loss.
+    /// Removes a loss rate that `add_loss` has added.
     pub fn remove_loss(&self, from: IpAddr, to: IpAddr, ppm: u32) {
         self.on_link(from, to, |link| link.fault_loss_ppm = link.fault_loss_ppm.saturating_sub(ppm));
     }
@@ -291,7 +294,7 @@ impl SimNet {
         self.on_link(from, to, |link| link.corrupting += 1);
     }
 
-    /// Ends one such fault.
+    /// Ends one fault that `corrupt_snapshots` has begun.
     pub fn stop_corrupting_snapshots(&self, from: IpAddr, to: IpAddr) {
         self.on_link(from, to, |link| link.corrupting = link.corrupting.saturating_sub(1));
     }
@@ -317,7 +320,7 @@ impl SimNet {
         self.0.with(|state| state.half_open(a, b))
     }
 
-    /// Sets the parameters of one link for what is sent from now on. None restores the default.
+    /// Sets the parameters of one link for what is sent from now on. `None` restores the default.
     pub fn set_link(&self, from: IpAddr, to: IpAddr, params: Option<LinkParams>) {
         self.0.with(|state| {
             let link = state.fabric.link(from, to);

@@ -9,18 +9,18 @@ use super::{
     link::SnapshotDetector,
 };
 
-/// What one end has sent and got no answer to, so that the kernel repeats it.
+/// Something that one end has sent without getting an answer, and that the kernel therefore retransmits.
 #[derive(Clone, Copy)]
 pub struct Unanswered {
     pub since: Duration,
-    /// When the answer arrives. [`NEVER`] while there can be none.
+    /// When the answer arrives. [`NEVER`] while no answer is possible.
     pub until: Duration,
-    /// It is a probe of an idle connection.
+    /// Whether this is a keepalive probe of an idle connection.
     pub is_probe: bool,
 }
 
 pub struct Segment {
-    /// [`NEVER`] while a cut link holds the segment back.
+    /// When the segment arrives. [`NEVER`] while a cut link holds it back.
     pub arrives: Duration,
     pub bytes: Bytes,
     pub hash: u64,
@@ -40,11 +40,11 @@ pub struct Pipe {
     pub read_unacked: usize,
     pub last_arrival: Duration,
     pub detector: SnapshotDetector,
-    /// The writer has shut down this direction.
+    /// Whether the writer has shut down this direction.
     pub is_shut_down: bool,
-    /// `None` while everything gets its answer in time.
+    /// What the writer has sent without getting an answer. `None` while everything is answered in time.
     pub unanswered: Option<Unanswered>,
-    /// How the writer probes an idle connection, if it has not the network's default.
+    /// The writer's keepalive settings, if they differ from the network's default.
     pub probe: Option<Backoff>,
 }
 
@@ -66,7 +66,7 @@ impl Pipe {
         }
     }
 
-    /// When the writer repeats a probe, or bytes.
+    /// The backoff with which the writer retransmits a probe, or bytes.
     pub fn backoff(&self, is_probe: bool, params: &NetParams) -> Backoff {
         if is_probe { self.probe.unwrap_or(params.probe) } else { params.retransmission }
     }
@@ -86,7 +86,7 @@ impl Pipe {
         fabric.is_cut(self.link) || fabric.is_cut(self.back)
     }
 
-    /// What still waits for its answer.
+    /// The transmission that is still waiting for its answer, if there is one.
     pub fn waiting(&self, now: Duration) -> Option<Unanswered> {
         self.unanswered.filter(|unanswered| unanswered.until > now)
     }

@@ -27,12 +27,12 @@ pub struct ProcessNet {
     pub(super) shared: Arc<Shared>,
     pub(super) ip: IpAddr,
     pub(super) epoch: u64,
-    /// The process gives up a connect after this time, if the kernel has not done so before.
+    /// The time after which the process gives up a connect, if the kernel has not done so before.
     pub(super) connect_timeout: Duration,
 }
 
 impl ProcessNet {
-    /// `localhost` and the unspecified address are this machine.
+    /// Parses the address in a URL. `localhost` and the unspecified address mean this machine.
     fn address(&self, url: &str) -> io::Result<(IpAddr, u16)> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidInput, format!("not a URL of this network: {url}"));
         let (address, tls) = parse_url(url).ok_or_else(invalid)?;
@@ -47,7 +47,7 @@ impl ProcessNet {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let ip: IpAddr = host.parse().map_err(|_| invalid())?;
         match ip {
-            // The directories of real clusters have such addresses for their members.
+            // The data directories of real clusters use such addresses for their members.
             IpAddr::V4(own) if own.octets()[..2] == [127, 77] => Ok((ip, port)),
             _ if ip.is_loopback() || ip.is_unspecified() => Ok((self.ip, port)),
             IpAddr::V4(_) => Ok((ip, port)),
@@ -97,12 +97,13 @@ impl ProcessNet {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Reports the delay in parts, because the caller may give up before the next attempt.
+    /// Waits for the next connection attempt. It reports the delay in parts, because the caller may give up before
+    /// then.
     async fn wait_for_attempt(&self, to: IpAddr, attempt: Duration, part: Duration) -> io::Result<()> {
         let time = &self.shared.time;
         loop {
             let next = attempt.min(time.now() + part);
-            // What is sent then takes at least this long to arrive.
+            // A segment that is sent at `next` takes at least this long to arrive.
             let until = next + Duration::from_millis(1);
             self.if_alive(|state| state.fabric.events.push(NetEvent::Lost { from: self.ip, to, until }))?;
             time.sleep_until(next).await;
@@ -112,7 +113,7 @@ impl ProcessNet {
         }
     }
 
-    /// One attempt: a segment there and one back. Returns none if either is lost or late.
+    /// Makes one connection attempt, which is a segment there and one back. Returns `None` if either is lost or late.
     async fn try_connect(&self, address: (IpAddr, u16), deadline: Duration) -> io::Result<Option<SimStream>> {
         let (there, back) =
             self.if_alive(|state| (state.fabric.link(self.ip, address.0), state.fabric.link(address.0, self.ip)))?;
@@ -153,7 +154,7 @@ impl Net for ProcessNet {
         Box::pin(async move { self.address(url).map(SocketAddr::from) })
     }
 
-    /// The role makes no difference, because this network has no TLS.
+    /// The kind of connection makes no difference, because this network has no TLS.
     fn listen<'a>(&'a self, _: ConnectionKind, url: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Listener>>> {
         Box::pin(async move {
             let address = self.address(url)?;

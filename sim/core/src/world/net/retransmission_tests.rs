@@ -1,4 +1,4 @@
-//! What the kernel sends again while a connection gets no answer, and when.
+//! What the kernel retransmits while a connection gets no answer, and when.
 use detcd_node::runtime::host::ConnectionKind;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -18,7 +18,7 @@ fn heal(net: &SimNet) {
     net.restore_link(ip(2), ip(1));
 }
 
-/// Idle connections are probed as those of the daemon.
+/// Parameters with which idle connections are probed like the daemon's.
 fn probing() -> NetParams {
     NetParams { probe: NetParams::default().probe, ..exact() }
 }
@@ -39,7 +39,7 @@ fn a_restored_link_stays_silent_until_the_next_retransmission() {
             far.read_exact(&mut buffer).await.unwrap();
             assert_eq!(&buffer, b"firstnext");
             assert_elapsed(&test, written, ms(arrives_after_ms));
-            // It works as before.
+            // The connection works as before.
             near.read_exact(&mut buffer[..4]).await.unwrap();
             let written = test.time.now();
             near.write_all(b"x").await.unwrap();
@@ -117,7 +117,7 @@ fn an_idle_end_stays_open_while_it_hears_the_other_one() {
     simulate(1, probing(), |test| async move {
         let Pair { mut near, mut far, .. } = pair(&test.net).await;
         test.net.cut_link(ip(2), ip(1));
-        // Its acknowledgement is lost, so it is sent again and again.
+        // The byte's acknowledgement is lost, so the byte is retransmitted again and again.
         far.write_all(b"x").await.unwrap();
         near.read_u8().await.unwrap();
         let reading = executor::spawn(async move { near.read_u8().await });

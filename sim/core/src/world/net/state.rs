@@ -23,7 +23,7 @@ struct Port {
     /// Distinguishes the listeners that use this port one after the other.
     listener: u64,
     epoch: u64,
-    /// Connections in the order in which they can be accepted, each with the time from which on it can be.
+    /// Connections in the order in which they can be accepted, each with the time from which that is possible.
     backlog: VecDeque<(Duration, ConnIndex)>,
     waker: Option<Waker>,
 }
@@ -164,8 +164,7 @@ impl State {
         Ok(self.last_listener)
     }
 
-    /// Closes a port. Connections that wait there for an accept end without notice.
-    /// As Linux does, it resets the connections that the process has not accepted.
+    /// Closes a port. As Linux does, this resets the connections that the process has not accepted yet.
     pub fn close_listener(&mut self, address: (IpAddr, u16)) {
         let waiting =
             Vec::from_iter(self.ports.get(&address).into_iter().flat_map(|port| &port.backlog).map(|(_, id)| *id));
@@ -204,7 +203,7 @@ impl State {
         Poll::Pending
     }
 
-    /// The first segment of a connect reaches its machine. Returns none if the machine does not respond.
+    /// Answers the SYN of a connect when it reaches its machine. Returns `None` if the machine does not respond.
     pub fn answer_connect(&mut self, address: (IpAddr, u16)) -> Option<Answer> {
         if !self.fabric.is_powered(address.0) {
             return None;
@@ -216,8 +215,8 @@ impl State {
         }
     }
 
-    /// The response reaches the connecting process, which now has a stream. The listener gets its end one latency
-    /// later.
+    /// Establishes the connection when the response reaches the connecting process. The listener gets its end one
+    /// latency later.
     pub fn establish(&mut self, me: (IpAddr, u64), address: (IpAddr, u16), link: LinkId) -> Option<ConnIndex> {
         let ready = self.fabric.now + self.fabric.latency(link);
         let port = self.ports.get_mut(&address)?;

@@ -1,4 +1,4 @@
-//! One end of a connection, as the process's handle.
+//! A process's handle to one end of a connection.
 use std::{
     io,
     net::IpAddr,
@@ -23,17 +23,17 @@ impl SimStream {
         self.shared.with(|state| state.conn(self.conn).0.host(1 - self.side))
     }
 
-    /// Counts the connections of the network from 1.
+    /// The connection's number in the network, counted from 1.
     pub fn number(&self) -> u64 {
         self.shared.with(|state| state.conn(self.conn).0.number)
     }
 
-    /// If the process at either end dies and its machine stays on, the other end is told, as Linux does it.
+    /// From now on, if the process at either end dies and its machine stays on, the other end is told, as on Linux.
     pub fn close_at_death(&self) {
         self.shared.with(|state| state.conn(self.conn).0.closes_at_death = true);
     }
 
-    /// How this end probes while the connection is idle.
+    /// Sets how this end sends keepalive probes while the connection is idle.
     pub fn set_probe(&self, probe: Backoff) {
         self.shared.with(|state| state.conn(self.conn).0.set_probe(self.side, probe));
     }
@@ -56,7 +56,7 @@ impl AsyncWrite for SimStream {
         })
     }
 
-    /// Written bytes are already in flight.
+    /// There is nothing to flush, because written bytes are already in flight.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

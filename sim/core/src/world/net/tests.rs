@@ -274,7 +274,7 @@ fn no_wake_up_is_missed() {
                     let (mut buffer, mut records) = (Vec::new(), 0);
                     while records < 400 {
                         if rng.next_u64().is_multiple_of(2) {
-                            // Polled by one task, cancelled, and then by another.
+                            // The read is polled by one task, cancelled, and then polled by another.
                             tokio::select! {
                                 biased;
                                 len = read.read_buf(&mut buffer) => drop(len.unwrap()),

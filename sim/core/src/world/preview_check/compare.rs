@@ -1,6 +1,7 @@
 //! Compares a preview with the state machine at the same index. An error says how they differ.
 //!
-//! Readers use a preview outside the replica's steps. So this reads all that the preview offers them, whether or not a client asks for it.
+//! Readers use a preview outside the replica's steps. So this reads everything that the preview offers them, whether or
+//! not a client asks for it.
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -26,17 +27,18 @@ pub fn write(previewed: &Answer, applied: AppliedEntry) -> Result<(), String> {
     same("the answer", previewed.result.clone().map(completed), applied.result.map(completed))
 }
 
-/// `before` is the revision before the long command.
+/// Compares all reads. `before` is the revision before the long command.
 pub fn reads(preview: &Preview, state: &StateMachine, before: Revision) -> Result<(), String> {
     let view = preview.view(Action::Inspect).expect("the status of a member waits for no long command");
     status(&view, state)?;
     leases(preview, state)?;
-    // Each key that either of them has changed, with each revision at which a read of it may get a new result.
+    // Collect each key that the preview or the state machine has changed, with each revision at which a read of it may
+    // get a new result.
     let mut changed = BTreeMap::new();
     for record in [&view.store, &state.store].into_iter().flat_map(|store| store.history(Revision(before.0 + 1))) {
         changed.entry(record.key()).or_insert_with(|| BTreeSet::from([before])).insert(record.modified());
     }
-    // All keys are read: each changed one alone, the gap before it, and both together.
+    // Read all keys: each changed key alone, the gap before it, and both together.
     let now = BTreeSet::from([Revision(0)]);
     let mut start = Bytes::from_static(&[0]);
     for (key, revisions) in changed {
@@ -62,7 +64,8 @@ fn status(view: &StateMachine, state: &StateMachine) -> Result<(), String> {
     same("the image of users and roles", image::to_bytes(&view.auth), image::to_bytes(&state.auth))
 }
 
-/// A preview may deny a right to a lease by mistake, because the gate then asks the state machine.
+/// Compares the leases. A preview may wrongly deny the permission for a lease, because the gate then asks the state
+/// machine.
 fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     let ids = |state: &StateMachine| Vec::from_iter(state.leases.iter().map(|(id, _)| id));
     if let Some(view) = preview.view(Action::ListLeases) {
@@ -80,7 +83,7 @@ fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     Ok(())
 }
 
-/// What the preview offers of a range to a read, to a compare, and to each branch of a transaction.
+/// The views of a range that the preview offers to a read, to a compare, and to each branch of a transaction.
 pub fn views(preview: &Preview, range: &KeyRange) -> [Option<Arc<StateMachine>>; 4] {
     let compare = Compare { range: range.clone(), relation: Relation::Equal, target: Target::Version(0) };
     let read = Range { range: range.clone(), options: RangeOptions::default(), keys_only: false, serializable: false };
@@ -107,7 +110,7 @@ fn keys(
     })
 }
 
-/// The response as a client gets it. What is deferred depends on an estimate, which may differ in a preview.
+/// The response as a client gets it. Which parts are deferred depends on an estimate, which may differ in a preview.
 fn completed(response: Response) -> Response {
     match response {
         Response::DeferredTxn(txn) => completed(txn.answer()),
@@ -156,7 +159,8 @@ mod tests {
         state.apply(Index(state.applied().0 + 1), TERM, logged(state, command), true)
     }
 
-    /// The preview of one command, and the state machine after another. Both begin at revision 3, with the keys a and b and an empty lease 1.
+    /// The preview of one command, and the state machine after another. Both begin at revision 3, with the keys a and b
+    /// and an empty lease 1.
     fn pair(changes: Vec<AuthChange>, previewed: Command, applied: Command) -> (Preview, StateMachine) {
         let mut state = StateMachine::default();
         let data = [Command::LeaseGrant { id: LeaseId(1), ttl: 9 }, put("a", 0), put("b", 0)];

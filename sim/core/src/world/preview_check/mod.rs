@@ -1,11 +1,14 @@
-//! Compares all that a member answers from the preview of a long command with what its state machine answers. A difference ends the run.
+//! Compares everything that a member answers from the preview of a long command with what its state machine answers. A
+//! difference ends the run.
 //!
-//! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of its state machine, the
-//! *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must be the shadow's.
+//! The member may crash before it has applied the previewed entries, and it applies several in one step. So a clone of
+//! its state machine, the *shadow*, applies each entry as soon as the preview has. Afterwards the member's digest must
+//! equal the shadow's.
 //!
 //! A read or write of keys that the long command does not name must get its answer from the preview.
 //!
-//! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug` shows each comparison.
+//! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug`
+//! shows each comparison.
 mod compare;
 mod waiting;
 
@@ -23,11 +26,12 @@ use detcd_node::driver::Step;
 
 pub struct PreviewCheck<R> {
     replica: R,
-    /// Exists from the first previewed entry until the member's state machine goes on.
+    /// The shadow exists from the first previewed entry until the member's own state machine advances.
     shadow: Option<StateMachine>,
-    /// The shadow's, for the entries that the member has not applied yet.
+    /// The shadow's digests, for the entries that the member has not applied yet.
     digests: BTreeMap<Index, Digest>,
-    /// Those of the long command, each by the index before it. A snapshot may replace the log before their preview comes.
+    /// The entries of the long command, each keyed by the index before it. They are kept here because a snapshot may
+    /// replace the log before their preview comes.
     entries: BTreeMap<Index, Entry>,
     /// The keys that the long command names in its writes.
     written: Vec<KeyRange>,
@@ -38,7 +42,7 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
         PreviewCheck { replica, shadow: None, digests: BTreeMap::new(), entries: BTreeMap::new(), written: Vec::new() }
     }
 
-    /// `outputs` are those of one step.
+    /// Checks the outputs of one step.
     fn check(&mut self, outputs: &[Output]) -> Result<(), String> {
         let mut previewed = None;
         for (at, output) in outputs.iter().enumerate() {

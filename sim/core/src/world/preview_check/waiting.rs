@@ -14,7 +14,7 @@ use detcd_core::{
 
 use super::compare;
 
-/// The keys that a command may write, in either branch. They are in the order of their starts.
+/// The keys that a command may write, in either branch. The ranges are sorted by their first keys.
 pub fn written(before: &StateMachine, command: &Command) -> Vec<KeyRange> {
     let mut ranges = Vec::new();
     match command {
@@ -37,7 +37,8 @@ pub fn written(before: &StateMachine, command: &Command) -> Vec<KeyRange> {
     ranges
 }
 
-/// Each gap between the `written` keys must be offered to all kinds of reads, and its first key to a put and to a deletion.
+/// Checks that the preview offers each gap between the `written` keys to all kinds of reads, and its first key to a put
+/// and to a deletion.
 pub fn calls(preview: &Preview, written: &[KeyRange]) -> Result<(), String> {
     let offered = |gap: KeyRange| {
         let waits =

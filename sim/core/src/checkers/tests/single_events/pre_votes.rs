@@ -1,4 +1,4 @@
-//! Members that ask for pre-votes while their leader is alive.
+//! Tests with members that ask for pre-votes while their leader is alive.
 use detcd_core::{
     event::{NodeEvent, Role},
     types::{Index, MemberId, PersistId},

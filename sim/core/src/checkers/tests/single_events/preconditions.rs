@@ -1,4 +1,4 @@
-//! Members that go on where they must refuse.
+//! Tests with members that accept what they must refuse.
 use detcd_core::{
     event::NodeEvent,
     types::{Index, MemberId, PersistId},

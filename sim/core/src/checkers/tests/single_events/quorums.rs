@@ -1,4 +1,4 @@
-//! Members that act without a quorum, although nothing goes wrong.
+//! Tests with members that act without a quorum, although nothing goes wrong.
 use detcd_core::{
     event::NodeEvent,
     types::{Digest, Index, MemberId, RequestId, Revision},
@@ -12,7 +12,7 @@ use crate::{
 
 const QUORUMS: &str = "quorums";
 
-/// A read at this member begins, and returns revision 1 after this has happened.
+/// Adds a read at this member, which returns revision 1 after the events of `meanwhile`.
 fn read(before: Story, member: u64, meanwhile: impl FnOnce(Story) -> Story) -> Story {
     let request = Request::Range(Range::new(Keys::all()));
     let called = before.then(Event::Call { op: OpId(1), client: 0, node: node(member), request, token: None });

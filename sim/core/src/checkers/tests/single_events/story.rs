@@ -11,7 +11,7 @@ use crate::{
 
 pub const TERM: Term = Term(2);
 
-/// The member on node n has the id n.
+/// A hand-written history, in which the member on node n has the id n.
 #[derive(Clone, Default)]
 pub struct Story {
     events: Vec<Stamped>,
@@ -19,7 +19,8 @@ pub struct Story {
 }
 
 impl Story {
-    /// So many voters have started, and the first one leads. There is also a learner, with the next number.
+    /// A history in which `count` voters have started, and the first one leads. There is also a learner, with the next
+    /// number.
     pub fn of_voters(count: u64) -> Story {
         let mut story = Story::default();
         let voters: Vec<_> = (1..=count).map(MemberId).collect();
@@ -49,7 +50,7 @@ impl Story {
         self.now
     }
 
-    /// Each of these members sends a message, which arrives.
+    /// Adds a message from each of these members, which arrives.
     pub fn messages(self, from: &[u64], to: u64, kind: &'static str, index: u64) -> Story {
         let index = Index(index);
         from.iter().fold(self, |story, from| {
@@ -65,7 +66,7 @@ impl Story {
         assert!(matches!(verdict, Some(Verdict::Holds { checked: 1.., .. })), "{verdict:?}");
     }
 
-    /// The last event is a violation, and the checker has expected something with this text.
+    /// Asserts that the last event is a violation whose `expected` contains this text.
     #[track_caller]
     pub fn breaks(&self, checker: &str, expected: &str) {
         let verdict = self.verdict(checker);

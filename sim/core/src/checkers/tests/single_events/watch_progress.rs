@@ -1,4 +1,4 @@
-//! Progress notifications that are true, but not due.
+//! Tests with progress notifications that are true, but not due.
 use detcd_core::{
     event::NodeEvent,
     types::{Digest, Index, RequestId, Revision},

@@ -1,10 +1,11 @@
-//! Holds each step of a replica against its contract with its driver (`node/core/src/replica/io.rs`).
+//! Checks each step of a replica against its contract with its driver (`node/core/src/replica/io.rs`).
 //!
-//! The checkers see only the events that a replica reports. This module sees its inputs and outputs, and uses only the core.
+//! The checkers see only the events that a replica reports. This module sees its inputs and outputs, and uses only the
+//! core.
 //! - `requests.rs`: each request is answered once, in time, and truthfully.
 //! - `storage.rs`: batches, snapshots and messages fit the events and the disk.
-//! - Here: a replica does nothing before its first input, sends only in its own name, ignores removed members, and never halts
-//!   or stops with open requests.
+//! - This file: a replica does nothing before its first input, sends only in its own name, ignores removed members, and
+//!   never halts or stops with open requests.
 mod requests;
 mod storage;
 #[cfg(test)]
@@ -19,7 +20,7 @@ use detcd_node::driver::Step;
 pub use self::requests::Ledger;
 use self::{requests::Requests, storage::Storage};
 
-/// The error completes a sentence that begins with the member's name.
+/// The result of a contract check. The error completes a sentence that begins with the member's name.
 pub type Kept = Result<(), String>;
 
 fn require(holds: bool, breach: impl FnOnce() -> String) -> Kept {

@@ -1,4 +1,5 @@
-//! Each request is answered once, in time, and truthfully. It is applied at most once, and never after a definite error.
+//! Each request is answered once, in time, and truthfully. It is applied at most once, and never after a definite
+//! error.
 use std::collections::{BTreeMap, BTreeSet};
 
 use detcd_core::{
@@ -14,7 +15,7 @@ use super::{Kept, require};
 #[derive(Default)]
 pub struct Ledger {
     applied: BTreeMap<RequestId, (Index, Revision)>,
-    /// Those with a definite error.
+    /// The requests that got a definite error.
     rejected: BTreeSet<RequestId>,
     /// The members after each conf change.
     configurations: BTreeMap<Index, Configuration>,
@@ -22,24 +23,24 @@ pub struct Ledger {
     seen: Index,
 }
 
-/// The requests to one process. All times are in its ticks.
+/// The requests to one process. All times are in ticks of that process.
 #[derive(Default)]
 pub struct Requests {
     ticks: u64,
     request_ticks: u64,
     conf_change_ticks: u64,
-    /// Each with its deadline.
+    /// The open requests, each with its deadline.
     open: BTreeMap<Ticket, (Request, u64)>,
-    /// The entry of the event `Acknowledged`, until its answer follows.
+    /// The index and revision of an `Acknowledged` event whose answer has not followed yet.
     acknowledged: Option<(Index, Revision)>,
-    /// As last reported.
+    /// The term and the leader that the replica last reported.
     leader: (Term, MemberId),
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Request {
     Write,
-    /// It must see this index.
+    /// A read, which must see this index.
     Read(Index),
     ConfChange,
     Transfer(MemberId),
@@ -68,7 +69,7 @@ impl Requests {
         }
     }
 
-    /// `applied` is the index of the state from which reads are served.
+    /// Checks one output. `applied` is the index of the state from which reads are served.
     pub fn output(&mut self, output: &Output, applied: Index, ledger: &mut Ledger) -> Kept {
         match output {
             Output::Note(event) => self.note(event, ledger),

@@ -1,4 +1,4 @@
-//! Batches, snapshots and messages fit the events that the replica reports, and its disk.
+//! Checks that batches, snapshots and messages agree with the replica's disk and with the events that it reports.
 use std::collections::BTreeMap;
 
 use detcd_core::{
@@ -16,21 +16,22 @@ use super::{Kept, require};
 
 #[derive(Default)]
 pub struct Storage {
-    /// What the disk has after all batches.
+    /// The hard state that the disk will hold once all batches are written.
     hard_state: HardState,
     last_entry: (Index, Term),
     last_batch: PersistId,
-    /// The last batch with an fsync, until it is durable.
+    /// The last batch with an fsync, until that batch is durable.
     awaited: Option<PersistId>,
     /// The events that announce the next batch and its entries.
     announced: Option<NodeEvent>,
     appended: BTreeMap<Index, (Term, u64)>,
-    /// The member is a pre-candidate, and has not waited for its disk since. Otherwise its requests may be older than its log.
+    /// Whether the member is a pre-candidate and has not waited for its disk since it became one. Otherwise its
+    /// requests may be older than its log.
     is_log_at_rest: bool,
-    /// The state machine as last reported.
+    /// The state of the state machine, as the replica last reported it.
     state: State,
     configuration: Configuration,
-    /// Snapshots that are neither written nor dropped.
+    /// Received snapshots that have been neither written nor dropped.
     received: BTreeMap<Index, SnapshotRecord>,
 }
 
@@ -84,7 +85,8 @@ impl Storage {
         }
     }
 
-    /// After each iteration a driver may write the state machine to its disk, as its only snapshot.
+    /// Checks that a checkpoint is possible now, because after each iteration a driver may write the state machine to
+    /// disk as its only snapshot.
     pub fn allows_checkpoint(&self, machine: &StateMachine) -> Kept {
         require(self.received.is_empty(), || "neither installs nor drops a snapshot".into())?;
         require(state_of(machine) == self.state, || "is in another state than it has reported".into())?;

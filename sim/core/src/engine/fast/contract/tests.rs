@@ -1,4 +1,4 @@
-//! The rules that no injected bug breaks can fail, too.
+//! Shows that the contract check also catches the rules that no injected bug breaks.
 use detcd_core::{
     consensus::{Entry, Message},
     event::{NodeEvent, Role},
@@ -19,7 +19,7 @@ const OWN: u64 = 1;
 const REMOVED: u64 = 2;
 const READ: Input = Input::Read { ticket: Ticket(1) };
 
-/// Gives these outputs for every input.
+/// A replica that gives the same outputs for every input.
 struct Scripted {
     replica: Replica,
     outputs: Vec<Output>,
@@ -43,7 +43,7 @@ impl Step for Scripted {
     }
 }
 
-/// Its snapshot has three entries.
+/// The files of a member whose snapshot covers three entries.
 fn files() -> Recovered {
     let add =
         |id| ConfChange::Add(Member { id: MemberId(id), ..Member::initial("", vec![format!("http://m{id}")], "") });

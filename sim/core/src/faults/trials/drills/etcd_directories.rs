@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use crate::world::addresses::node_ip;
 
-/// By a name such as `3.5.1-promoted`.
+/// The clusters, each with a name such as `3.5.1-promoted`.
 pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack);
 
 /// What a cluster served last, and its files.
@@ -20,9 +20,9 @@ pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack
 pub struct EtcdCluster {
     pub members: Vec<EtcdMember>,
     pub keys: BTreeMap<String, String>,
-    /// The cluster had more members, whose directories are lost.
+    /// Whether the cluster had more members, whose directories are lost.
     pub is_part: bool,
-    /// By paths that begin with the name of a member.
+    /// The contents of the files, by paths that begin with a member's name.
     #[serde(skip)]
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
@@ -55,14 +55,15 @@ impl EtcdCluster {
         self.files.keys().all(|path| path.extension().is_none_or(|extension| extension != "snap"))
     }
 
-    /// With their paths within the data directory.
+    /// The files of this member, with their paths inside the data directory.
     pub fn files_of<'a>(&'a self, member: &'a EtcdMember) -> impl Iterator<Item = (&'a Path, &'a [u8])> {
         self.files.iter().filter_map(|(path, bytes)| Some((path.strip_prefix(&member.name).ok()?, &bytes[..])))
     }
 }
 
 impl EtcdMember {
-    /// That of its peer URL, unless this stands for whichever machine the member is on.
+    /// The IP address in the member's peer URL. Localhost stands for the member's own machine, so it becomes the
+    /// address of node 1.
     pub fn ip(&self) -> IpAddr {
         let address: SocketAddr = self.peer_url.trim_start_matches("http://").parse().expect("an address");
         if address.ip() == Ipv4Addr::LOCALHOST { node_ip(1) } else { address.ip() }

@@ -1,8 +1,8 @@
 //! An operator practises for the day on which the quorum is lost: a copy of one member's disk is started alone, with
 //! `--force-new-cluster`.
 //!
-//! The first start has no trouble, and the checker `copies` compares what it serves with the model. Each round then plays a script
-//! on the same copy.
+//! The first start has no faults, and the checker `copies` compares what it serves with the model. Each round then
+//! plays a script on the same copy.
 use std::path::Path;
 
 use detcd_core::{event::NodeEvent, format::bbolt::CHECKSUM_PLACE, types::Index};
@@ -49,9 +49,9 @@ struct DiskCopy<'a> {
     member: u64,
 }
 
-/// What the start without trouble has shown.
+/// The results of the first start, which has no faults.
 struct FirstStart {
-    /// The members and the backup.
+    /// The members and the backup that the copy served.
     served: String,
     /// The last entry in the copy's `db`.
     applied: Index,
@@ -98,7 +98,7 @@ impl<'a> DiskCopy<'a> {
     fn stage(&self, name: &str, seed: Seed) -> Stage<'a> {
         let target = self.injection.target();
         let mut stage = Stage::new(self.injection, format!("a copy of {target}: {name}"), seed);
-        // The shortest time to live of a lease follows from the two times.
+        // The minimum TTL of a lease follows from the heartbeat interval and the election timeout.
         let Config { heartbeat_ms, election_ms, learners_max, .. } = self.injection.context.cluster.config(target);
         let config = member::config("copy", node_ip(target.0), &peer_url(target));
         let member = stage.add(node_ip(target.0), Config { heartbeat_ms, election_ms, learners_max, ..config });
@@ -119,8 +119,8 @@ impl<'a> DiskCopy<'a> {
         script.play(stage).await;
     }
 
-    /// This is no script, because the state of the cluster decides what is right. `None` if the copy's log does not make it a member
-    /// yet, or not any more.
+    /// Starts the copy without faults. This is not a script, because the state of the cluster decides what is correct.
+    /// Returns `None` if the copy's log does not make it a member yet, or no longer does.
     async fn start_without_trouble(&self) -> Option<FirstStart> {
         let context = &self.injection.context;
         let node = self.injection.target();
@@ -159,7 +159,8 @@ impl<'a> DiskCopy<'a> {
     }
 }
 
-/// In format 1 the checksum of `db` is in a file beside it. Returns whether the files could be changed so.
+/// Converts the files to format 1, in which the checksum of `db` is in a separate file. Returns whether that was
+/// possible.
 async fn go_back_to_format_1(disk: &SimDisk, applied: Index) -> bool {
     let has_received = files::names(disk, SNAPSHOTS).iter().any(|name| name.ends_with(".db"));
     let Some(db) = disk.contents(Path::new(DB)).ok().filter(|_| !has_received) else { return false };

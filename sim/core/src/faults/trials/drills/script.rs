@@ -22,22 +22,22 @@ pub static RECOVERY: LazyLock<Vec<Script>> = scripts!("recovery");
 pub static TAKEOVER: LazyLock<Vec<Script>> = scripts!("takeover");
 pub static BACKUPS: LazyLock<Vec<Script>> = scripts!("backups");
 
-/// No member runs before a step starts it.
+/// The script of a drill. No member runs until a step starts it.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Script {
     pub name: String,
-    /// Its share of the rounds; by default 1.
+    /// The script's relative share of the rounds. The default is 1.
     weight: Option<usize>,
     #[serde(default)]
     pub needs: Vec<Need>,
-    /// Of all members.
+    /// The flags of all members.
     #[serde(default)]
     flags: Vec<Flag>,
     steps: Vec<Step>,
 }
 
-/// What a cluster of etcd must have for a script.
+/// What a script requires of an etcd cluster.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Need {

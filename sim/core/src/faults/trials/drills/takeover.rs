@@ -1,4 +1,5 @@
-//! An operator practises the move from etcd: each round plays a script on the directories of a real cluster, or on backups.
+//! An operator practises the move from etcd: each round plays a script on the directories of a real cluster, or on
+//! backups.
 use std::path::Path;
 
 use detcd_node::config::Config;
@@ -25,7 +26,7 @@ use crate::{
     },
 };
 
-/// One of so many rounds starts restored directories.
+/// One in this many rounds starts from directories that were restored from a backup.
 const RESTORE_ROUNDS: u64 = 8;
 
 #[derive(Debug, Clone)]

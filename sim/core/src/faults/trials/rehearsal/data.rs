@@ -1,4 +1,5 @@
-//! Bytes as a rehearsal writes them in TOML. Protobuf is encoded here without the node's types, so it can be wrong on purpose.
+//! Converts the TOML values in a rehearsal script to bytes. Protobuf is encoded here without the node's types, so that
+//! it can be wrong on purpose.
 //!
 //! | value | bytes | as a field of a message |
 //! |---|---|---|

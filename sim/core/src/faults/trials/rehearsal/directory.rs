@@ -1,7 +1,7 @@
 //! Makes a data directory as etcd could have left it, with changes that a rehearsal asks for. All checksums are right.
 //!
-//! Without changes it has a snapshot of entry 5 of term 2, an empty log after it, and the key `a` with the value `1` at revision 2.
-//! Member `m1` has the id 1, and so on. The cluster has the id 12.
+//! Without changes it has a snapshot of entry 5 of term 2, an empty log after it, and the key `a` with the value `1` at
+//! revision 2. Member `m1` has the id 1, and so on. The cluster has the id 12.
 use std::{collections::BTreeMap, path::Path};
 
 use detcd_core::{
@@ -32,35 +32,35 @@ const INDEX: i64 = 5;
 const TERM: i64 = 2;
 const CLUSTER: i64 = 12;
 
-/// The types of entries.
+/// The types of Raft log entries.
 const NORMAL: i64 = 0;
 const CONF_CHANGE: i64 = 1;
 
-/// The types of records.
+/// The types of WAL records, as in etcd's `server/storage/wal/wal.go`.
 const METADATA: i64 = 1;
 const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// `data.rs` says how values stand for bytes.
+/// The changes that a script makes to the default directory. `data.rs` says how values are converted to bytes.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Changes {
-    /// Rows of `db`: bucket, key, value.
+    /// Rows to put into `db`, each as bucket, key and value.
     rows: Vec<(String, Value, Value)>,
-    /// Rows that `db` lacks: bucket, key.
+    /// Rows to leave out of `db`, each as bucket and key.
     without: Vec<(String, Value)>,
     /// How many more keys `db` has. Each has a revision of its own, and a value of 500 bytes.
     more_keys: i64,
     /// The data of committed entries: commands, then conf changes.
     commands: Vec<Value>,
     conf_changes: Vec<Value>,
-    /// What the log ends with.
+    /// The records with which the WAL ends.
     records: Vec<Record>,
-    /// Nodes of the v2 store in the `.snap` file: path, value.
+    /// The nodes of the v2 store in the `.snap` file, each as path and value.
     v2: Vec<(String, String)>,
-    /// In place of the `raftpb.Snapshot` in the `.snap` file.
+    /// The bytes that replace the `raftpb.Snapshot` in the `.snap` file.
     snap: Option<Value>,
     /// Whether detcd has made the directory for a new cluster.
     bootstrapped: bool,
@@ -98,7 +98,7 @@ pub async fn write(disk: &SimDisk, own: i64, members: &[i64], changes: &Changes)
     }
 }
 
-/// Notes that all members once had the data of this directory.
+/// Records in the directory that all members once had the same data as this one.
 pub async fn confirm(disk: &SimDisk, own: i64) {
     identify(disk, own as u64, Beginning::Joined).await.confirm(Index(0)).await.expect("the disk has no fault");
 }
@@ -160,7 +160,7 @@ fn backend(members: &[i64], changes: &Changes) -> Backend {
         let member = json!({ "id": id, "peerURLs": [url(*id)], "name": format!("m{id}") });
         put("members", id.to_string().into(), member.to_string().into());
     }
-    // The order of the keys is not that of their revisions.
+    // The keys are in a different order than their revisions.
     let more =
         (0..changes.more_keys).map(|number| (format!("/many/with/a/long/prefix/{}", number ^ 0x55), "v".repeat(500)));
     for (revision, (key, value)) in (2..).zip([("a".to_owned(), "1".to_owned())].into_iter().chain(more)) {

@@ -1,5 +1,5 @@
-//! Scripts for what random faults and clients do not bring about: files with right checksums and wrong content, members whose data
-//! differs, and requests that the model does not know.
+//! Rehearsals are scripts for cases that random faults and clients do not produce: files with valid checksums but wrong
+//! content, members whose data differs, and requests that the model does not know.
 //!
 //! | file | what it does |
 //! |---|---|

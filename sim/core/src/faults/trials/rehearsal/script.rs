@@ -27,20 +27,22 @@ pub static SCRIPTS: LazyLock<Vec<Script>> = LazyLock::new(|| {
     scripts
 });
 
-/// All members start. Then the first one must serve or refuse, and then come the steps.
+/// The script of a rehearsal. All members start, the first one must either serve or refuse to start, and then the steps
+/// are played.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Script {
     pub name: String,
-    /// How often it is played, for one whose steps draw their trouble.
+    /// How often the script is played. This is for scripts whose steps choose random faults.
     pub rounds: Option<u64>,
-    /// Of all members.
+    /// The flags of all members.
     #[serde(default)]
     pub flags: Vec<Flag>,
-    /// Whether the members once had the same data, and have noted that. Only then a check repairs one of them.
+    /// Whether the members once had the same data, and have recorded that. Only then does a data check repair one of
+    /// them.
     #[serde(default)]
     pub confirmed: bool,
-    /// Of the first member.
+    /// The files of the first member.
     #[serde(default)]
     pub files: Changes,
     /// The files of the other members.
@@ -48,9 +50,10 @@ pub struct Script {
     pub others: Vec<Changes>,
     /// A part of the error with which the first member ends.
     pub refusal: Option<String>,
-    /// Without a refusal: its keys and values; by default `a=1`.
+    /// The keys and values that the first member must serve, unless it refuses to start. The default is `a=1`.
     pub serves: Option<String>,
-    /// Without any, a member that serves is stopped and started, and must serve the same.
+    /// The steps to play. If there are none, a member that serves is stopped and restarted, and must serve the same
+    /// data.
     #[serde(default)]
     pub steps: Vec<Step>,
 }

@@ -1,4 +1,5 @@
-//! Damages the files of a machine on which nothing runs. Unlike bit rot, it aims at the bytes that give a file its structure.
+//! Damages the files of a machine on which nothing runs. Unlike bit rot, it aims at the bytes that give a file its
+//! structure.
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -25,13 +26,14 @@ const STRAY_FILES: [&str; 6] = [
     "wal/x-1.wal",
     "wal/0000000000000001-x.wal",
 ];
-/// The field with which a record of the log begins.
+/// The size of the length field with which a WAL record begins.
 const LENGTH_BYTES: u64 = 8;
 const PAGE_BYTES: u64 = 4_096;
-/// The head of a page, and what describes its first rows.
+/// The size of a bbolt page's header and the descriptors of its first rows.
 const PAGE_HEAD_BYTES: u64 = 80;
 
-/// Does something that a member must notice, unless it does not need these bytes. Returns what it was.
+/// Does random damage that a member must notice, unless it does not need the damaged bytes. Returns a description of
+/// the damage.
 pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
     let segments = list(disk, LOG).await;
     let snapshots = list(disk, SNAPSHOTS).await;
@@ -43,7 +45,7 @@ pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
     let path = file.display();
     match draw.below(15) {
         0 if may_be_lost => {
-            let _ = disk.remove_file(&file); // etcd's directories have no id
+            let _ = disk.remove_file(&file); // The removal may fail, because etcd's directories have no id file.
             format!("{path} is missing")
         }
         1 if may_be_lost => {
@@ -75,7 +77,8 @@ fn records(disk: &SimDisk, segment: &Path) -> Vec<(u64, Record)> {
     std::iter::from_fn(|| Some((reader.offset() as u64, reader.read().ok()??))).collect()
 }
 
-/// Empties the commands in a segment, and leaves it valid in itself. Only the checksum with which the next one begins shows that.
+/// Empties the commands in a segment, but leaves the segment valid in itself. Only the checksum at the start of the
+/// next segment reveals the change.
 async fn rewrite_segment(disk: &SimDisk, segment: &Path) -> String {
     let (mut writer, mut bytes) = (Writer::new(0), Vec::new());
     for (_, record) in records(disk, segment) {
@@ -83,7 +86,8 @@ async fn rewrite_segment(disk: &SimDisk, segment: &Path) -> String {
             Record::Crc(crc) => writer = Writer::new(crc),
             Record::Metadata(metadata) => writer.begin(&mut bytes, metadata, Some(Default::default())),
             Record::State(state) => writer.state(&mut bytes, state),
-            Record::Snapshot(record) if record.conf_state.is_none() && record.index.0 > 0 => {} // of etcd 3.4
+            // Such a record comes from etcd 3.4.
+            Record::Snapshot(record) if record.conf_state.is_none() && record.index.0 > 0 => {}
             Record::Snapshot(record) => writer.snapshot(&mut bytes, &record),
             Record::Entry(mut entry) => {
                 if entry.entry_type == Default::default() {
@@ -97,16 +101,17 @@ async fn rewrite_segment(disk: &SimDisk, segment: &Path) -> String {
     format!("{} is of another history", segment.display())
 }
 
-/// Zeros in place of the length of a record look like the end of the log.
+/// Zeroes the length of a record, which makes it look like the end of the WAL.
 fn lose_length(disk: &SimDisk, segment: &Path, draw: &mut Draw) -> String {
-    // A torn write may lose a length that ends a sector.
+    // A torn write may legitimately lose a length field at the end of a sector, so such offsets are skipped.
     let offsets = records(disk, segment).into_iter().map(|(offset, _)| offset);
     let offsets: Vec<_> = offsets.filter(|offset| !(offset + LENGTH_BYTES).is_multiple_of(SECTOR)).collect();
     if offsets.is_empty() {
         return format!("{} has no data", segment.display());
     }
     let offset = draw.one_of(&offsets);
-    let _ = disk.zero_range(segment, offset..offset + LENGTH_BYTES); // the bytes may not be durable
+    // This may fail, because the bytes may not be durable.
+    let _ = disk.zero_range(segment, offset..offset + LENGTH_BYTES);
     format!("the length at byte {offset} of {} is 0", segment.display())
 }
 
@@ -125,7 +130,7 @@ pub fn flip_bit(disk: &SimDisk, file: &Path, draw: &mut Draw) -> String {
     };
     let offset = offset.min(bytes.len() as u64 - 1);
     let bit = draw.below(8) as u8;
-    let _ = disk.flip_bit(file, offset, bit); // the byte may not be durable
+    let _ = disk.flip_bit(file, offset, bit); // This may fail, because the byte may not be durable.
     format!("bit {bit} of byte {offset} of {} is wrong", file.display())
 }
 
@@ -149,7 +154,7 @@ pub async fn list(disk: &SimDisk, dir: &str) -> Vec<PathBuf> {
 pub async fn write(disk: &SimDisk, path: &Path, bytes: Vec<u8>) {
     let dir = path.parent().expect("the path is absolute");
     disk.prepare_dir(dir).expect("the disk has space");
-    let _ = disk.remove_file(path); // there may be none
+    let _ = disk.remove_file(path); // The file may not exist.
     let process = disk.new_process();
     let written = async {
         process.open(path, Open::Create).await?.write_sync(0, bytes).await?;

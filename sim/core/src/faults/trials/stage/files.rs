@@ -1,4 +1,4 @@
-//! What steps read in the files of a member, and the changes to them that no seed chooses.
+//! Reads a member's files for the steps of a script, and makes the changes to them that are not random.
 use std::path::Path;
 
 use detcd_core::{
@@ -27,7 +27,7 @@ pub fn count(disk: &SimDisk) -> String {
     format!("{} segments, {} snapshots", count(LOG, ".wal"), count(SNAPSHOTS, ".snap"))
 }
 
-/// The offset of each copy of the text.
+/// The offset of each occurrence of the text in `db`.
 pub fn find_in_db(disk: &SimDisk, text: &str) -> Vec<u64> {
     let db = disk.contents(Path::new(DB)).expect("the member has a db");
     (0..).zip(db.windows(text.len())).filter(|(_, bytes)| *bytes == text.as_bytes()).map(|(at, _)| at).collect()
@@ -48,14 +48,15 @@ pub fn fail_path(disk: &SimDisk, end: &str) {
     }
 }
 
-/// Does to the directory what so many starts do that end before a peer has accepted them.
+/// Changes the directory as if the member had started this many times, and had each time exited before a peer accepted
+/// it.
 pub async fn count_starts(disk: &SimDisk, starts: u64) {
     for start in 0..starts {
         identify(disk, !start, Beginning::Joined).await;
     }
 }
 
-/// Opens the id of the directory, as a start does.
+/// Opens the directory's id file, as a start does.
 pub async fn identify(disk: &SimDisk, seed: u64, beginning: Beginning) -> DirectoryId {
     DirectoryId::open(disk.new_process(), Path::new("/data"), seed, beginning).await.expect("the disk has no fault")
 }
@@ -73,7 +74,7 @@ pub fn read_snap(member: &Member) -> Result<String, String> {
     Ok(format!("voters {:x?}, learners {:x?}, members {members:x?}", file.conf_state.voters, file.conf_state.learners))
 }
 
-/// Also leaves a later snapshot, of which the log has no record.
+/// Leaves the files of an interrupted snapshot install, and also a later snapshot of which the WAL has no record.
 pub async fn interrupt_install(member: &Member) {
     let (_, index) = newest_snap(member).expect("an earlier step has read it");
     let disk = member.machine.disk();
@@ -83,7 +84,7 @@ pub async fn interrupt_install(member: &Member) {
     disk.remove_file(Path::new(DB)).expect("it has just been read");
 }
 
-/// Fails if there are files that should be gone.
+/// The term and index of the newest `.snap` file that the member wrote. Fails if there are files that should be gone.
 fn newest_snap(member: &Member) -> Result<(Term, Index), String> {
     let mut files = names(member.machine.disk(), SNAPSHOTS);
     files.retain(|name| !name.ends_with(".tmp"));
@@ -91,7 +92,7 @@ fn newest_snap(member: &Member) -> Result<(Term, Index), String> {
     files.retain(|name| name != "before-repair.db" || !member.inherited.contains(name));
     let (snaps, others): (Vec<_>, Vec<_>) = files.iter().partition(|name| snap::parse_name(name).is_some());
     let is_tidy = others == ["db"] && snaps.len() <= member.config.snapshots_kept + 1;
-    // An inherited file may be of a snapshot that the member has received and never used.
+    // An inherited file may belong to a snapshot that the member has received and never used.
     let own = snaps.into_iter().filter(|name| !member.inherited.contains(name));
     own.filter_map(|name| snap::parse_name(name)).max().filter(|_| is_tidy).ok_or_else(|| format!("leaves {files:?}"))
 }

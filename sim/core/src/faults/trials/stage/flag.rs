@@ -22,25 +22,26 @@ pub enum Flag {
     NoTokens,
     /// Tokens expire after 100 ms.
     ShortTokens,
-    /// A checkpoint after 8 KiB of log; two of each kind of file are kept, and 8 KiB of entries in memory.
+    /// A checkpoint is written after 8 KiB of WAL. The member keeps two files of each kind, and 8 KiB of entries in
+    /// memory.
     SmallFiles,
     KeepAllFiles,
-    /// A checkpoint after 10 entries.
+    /// A checkpoint is written after 10 entries.
     CountEntries,
-    /// Each second.
+    /// Leases are checkpointed every second.
     LeaseCheckpoints,
-    /// A request may take 300 ms: 200, and two elections of 50. A conf change may take 600 ms.
+    /// A request may take 300 ms, which is 200 ms plus two election timeouts of 50 ms. A conf change may take 600 ms.
     ShortTimeouts,
     NoStrictReconfig,
     OtherDirectory,
     OtherPeerUrl,
-    /// Without data it asks a peer that does not exist for its cluster.
+    /// A member without data tries to join the cluster of a peer that does not exist.
     Joins,
     /// `--initial-cluster` has only this member.
     ListsItself,
-    /// It has only another member.
+    /// `--initial-cluster` has only another member.
     ListsStranger,
-    /// It has only this member's name, with another URL.
+    /// `--initial-cluster` has only this member's name, with a different URL.
     ListsOtherUrl,
     OtherLogDirectory,
     MetricsOnClientPort,
@@ -48,9 +49,10 @@ pub enum Flag {
     UrlWithoutPort,
     UrlWithoutScheme,
     AcceptOldCopy,
-    /// It gives up a dial after 1 ms. A copy with the order for a repair first tries its peers, of which none is on the stage.
+    /// The member gives up a dial after 1 ms. This matters for a copy with a repair order, which first dials its peers,
+    /// although none of them is on the stage.
     ShortDials,
-    /// Of 3 MiB.
+    /// WAL segments have 3 MiB.
     LargeSegments,
     /// The election timeout is 6 s, which is longer than a step waits.
     LateElections,

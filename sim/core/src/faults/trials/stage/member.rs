@@ -1,4 +1,4 @@
-//! One member on the stage: how it is started, disturbed and asked.
+//! Starts, disturbs and queries one member on the stage.
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use detcd_core::{event::NodeEvent, limits::Limits};
@@ -19,16 +19,18 @@ use crate::{
     },
 };
 
-/// A member that neither serves nor ends in this time never will.
+/// A member that neither serves nor exits within this time never will.
 pub const PATIENCE: Duration = Duration::from_secs(3);
-/// A member that stops waits for open requests, at most as long as these may take.
+/// The longest that a member may take to stop. It waits for open requests, at most until they time out.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
-/// About as long as a start and a stop take together, without the heartbeat interval before the first election.
+/// Roughly the time that a start and a stop take together, not counting the heartbeat interval before the first
+/// election.
 const START_AND_STOP: Duration = Duration::from_millis(15);
 const IO: [(IoKind, u64); 4] = [(IoKind::Read, 20), (IoKind::Write, 20), (IoKind::Sync, 30), (IoKind::Entry, 50)];
-/// Enough for a member to apply its log.
+/// Enough time for a member to apply its log.
 const APPLYING: Duration = Duration::from_millis(2);
-/// Members read and write a mebibyte at a time. The large values together are a little more than two.
+/// The size of one large value. Together the values are a little more than 2 MiB, and members read and write 1 MiB at a
+/// time.
 const LARGE_VALUE_BYTES: u64 = 720_000;
 const LARGE_VALUES: u64 = 3;
 
@@ -42,7 +44,7 @@ pub struct Member {
     pub inherited: Vec<String>,
     without_flags: Config,
     client: Arc<dyn Net>,
-    /// Of its files before its last start.
+    /// The fingerprint of the member's files before its last start.
     fingerprint: u64,
 }
 
@@ -93,8 +95,8 @@ impl Member {
         self.machine.start(&self.config);
     }
 
-    /// Starts the member and stops it. At some point the machine loses power, or one operation of its disk fails. The disk may
-    /// be full, too. Returns what happened.
+    /// Starts the member and stops it. At some point the machine loses power, or one operation of its disk fails. The
+    /// disk may be full, too. Returns what happened.
     pub async fn disturb(&mut self, draw: &mut Draw) -> String {
         if draw.chance(40) {
             let after = Duration::from_micros(draw.below(self.usual_time().as_micros() as u64));
@@ -103,11 +105,11 @@ impl Member {
             return format!("a power loss {after:?} after the start");
         }
         let (io, most) = draw.one_of(&IO);
-        // Few operations come before the first checkpoint, and they differ most.
+        // Small numbers are preferred, because the few operations before the first checkpoint are the most varied.
         let earlier = draw.below(most).min(draw.below(most));
         let is_full = draw.chance(20);
         if is_full {
-            // With some room an empty file still fits, and the log is repaired in place.
+            // With a little room an empty file still fits, and the WAL is repaired in place.
             let room = draw.one_of(&[0, self.config.segment_bytes / 2]);
             self.machine.disk().limit_capacity(self.machine.disk().used() + room);
         }
@@ -125,7 +127,7 @@ impl Member {
         START_AND_STOP + Duration::from_millis(self.config.heartbeat_ms)
     }
 
-    /// A member without a quorum is stopped before it serves.
+    /// Starts the member and stops it again. A member without a quorum is stopped before it serves.
     async fn start_and_stop(&mut self) {
         self.machine.start(&self.config);
         self.machine.wait(self.usual_time(), |progress| progress.serves).await;
@@ -147,7 +149,7 @@ impl Member {
         }
     }
 
-    /// The outcome of a start, with a remark if the member says that nothing was changed, and that is not true.
+    /// Returns the outcome of a start, with a remark if the member wrongly claims that nothing was changed.
     pub async fn with_changes(&self, outcome: String) -> String {
         if outcome.contains("nothing was changed") && damage::fingerprint(self.machine.disk()).await != self.fingerprint
         {
@@ -156,7 +158,7 @@ impl Member {
         outcome
     }
 
-    /// The error says why the member does not serve.
+    /// Waits until the member serves. The error says why it does not.
     pub async fn wait_until_serving(&self) -> Result<(), String> {
         match self.machine.wait(PATIENCE, |progress| progress.serves).await {
             Progress { end: Some(Err(error)), .. } => Err(format!("refuses: {error}")),
@@ -213,7 +215,7 @@ impl Member {
         let mut keys = BTreeMap::new();
         for number in 0..LARGE_VALUES {
             let key = format!("key {number}");
-            // Each word of 8 bytes has its own position in it, so bytes in the wrong place show.
+            // Each 8-byte word contains its own position, so that misplaced bytes are noticed.
             let words = 0..LARGE_VALUE_BYTES / 8 + draw.below(999);
             let value: String = words.map(|word| format!("{number}{word:07}")).collect();
             let put = Put {
@@ -255,7 +257,7 @@ impl Member {
     }
 }
 
-/// Elections are quick, so that a script takes little time.
+/// The configuration of a member on the stage. Elections are quick, so that a script takes little time.
 pub fn config(name: &str, ip: IpAddr, peer_url: &str) -> Config {
     let client_urls = vec![format!("http://{ip}:2379")];
     Config {

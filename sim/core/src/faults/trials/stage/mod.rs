@@ -1,9 +1,9 @@
-//! The stage: isolated machines on which the steps of one script are played. Rehearsals and drills differ only in the disks that
-//! they put on it. It uses the world, `../exchange.rs` and the workload's connections.
+//! The stage: isolated machines on which the steps of one script are played. Rehearsals and drills differ only in the
+//! disks that they put on it. It uses the world, `../exchange.rs` and the workload's connections.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `step.rs`, `flag.rs` | all that a step can say; the fields of a request are in `../exchange.rs` |
+//! | `step.rs`, `flag.rs` | the fields of a step; the fields of a request are in `../exchange.rs` |
 //! | `member.rs` | starts, disturbs and asks one member |
 //! | `files.rs`, `damage.rs` | look at its files, and change them |
 //! | `restore.rs` | makes its directory from a backup |
@@ -38,26 +38,26 @@ use crate::{
     },
 };
 
-/// How often a step that waits looks at the members.
+/// How often a waiting step polls the members.
 const POLL: Duration = Duration::from_millis(2);
-/// Of more keys, only the number is told.
+/// The most keys that a step lists. If there are more, it reports only their number.
 const KEYS_TOLD_MAX: usize = 8;
 /// The machine on which `check-move` runs.
 const CHECKING: NodeNumber = NodeNumber(9);
 
 pub struct Stage<'a> {
     injection: &'a Injection<'a>,
-    /// What reports call the script.
+    /// The script's name in reports.
     title: String,
     net: IsolatedNet,
-    /// The voters come first.
+    /// The members, with the voters first.
     pub members: Vec<Member>,
     seed: Seed,
     draw: Draw,
     token: String,
     /// What each `$NAME` stands for.
     names: BTreeMap<String, String>,
-    /// The trouble so far, for reports.
+    /// The faults that the script has caused so far, for reports.
     pub notes: Vec<String>,
 }
 
@@ -82,7 +82,7 @@ impl<'a> Stage<'a> {
         self.members.push_mut(Member::new(machine, ip, self.net.client.clone(), config))
     }
 
-    /// From now on `$NAME` in an answer or a body stands for the text.
+    /// Defines `$NAME`, which from now on stands for this text in an answer or a body.
     pub fn define(&mut self, name: &str, text: String) {
         self.names.insert(format!("${name}"), text);
     }
@@ -102,7 +102,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Plays the steps, and records what each one tells.
+    /// Plays the steps, and records the result of each one.
     pub async fn play(&mut self, steps: &[Step]) {
         for (number, step) in step::unfold(steps, &mut self.draw) {
             for at in self.select(step.on) {
@@ -123,7 +123,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// The checker `trials` compares the two texts.
+    /// Records the expected and the actual result. The `trials` checker compares them.
     pub fn record(&self, when: &str, expected: &str, got: &str) {
         let expected: Vec<_> = expected.split(" | ").map(|text| self.fill_in(text)).collect();
         let notes = if self.notes.is_empty() { String::new() } else { format!(" ({})", self.notes.join("; ")) };
@@ -131,11 +131,11 @@ impl<'a> Stage<'a> {
     }
 
     fn fill_in(&self, text: &str) -> String {
-        // A name sorts after those with which it begins.
+        // The names are replaced in reverse order, because a name sorts after the names that are its prefixes.
         self.names.iter().rev().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
     }
 
-    /// Returns what the step tells, with a remark before it if it took the wrong time.
+    /// Plays one step and returns its result, preceded by a remark if it took too much or too little time.
     async fn play_step(&mut self, at: usize, step: &Step) -> String {
         let begun = SimTime::current().now();
         let told = match &step.act {
@@ -244,7 +244,7 @@ impl<'a> Stage<'a> {
         let mut machine = self.net.machine(CHECKING, node_ip(CHECKING.0));
         machine.disk().restore(&disk.image());
         machine.disk().set_capacity(check.free_bytes.map(|free| disk.used() + free));
-        // With wrong peer URLs, only this leads to the cluster.
+        // If the peer URLs are wrong, only this entry leads to the cluster.
         let first = InitialMember { name: "m1".to_owned(), peer_urls: vec![peer_url(NodeNumber(1))] };
         let config = Config { initial_cluster: vec![first], ..self.members[at].config_with(&check.flags) };
         let findings = move_check::check(&config, &machine.new_host(&config), check.memory_bytes).await;

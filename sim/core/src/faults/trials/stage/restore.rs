@@ -30,13 +30,14 @@ const OLD_TERM: Term = Term(7);
 #[serde(rename_all = "snake_case")]
 pub enum Backup {
     Right,
-    /// It lacks the last key.
+    /// An older backup, which lacks the last key.
     Older,
     /// A copy of the `db` of a running member.
     OfRunningMember,
 }
 
-/// The index is the same for every backup, so raft sees no difference between them.
+/// Writes the restored directory of one member. The index is the same for every backup, so Raft sees no difference
+/// between them.
 pub async fn write(all: &[Member], at: usize, backup: Backup) {
     let initial = |Member { config, .. }: &Member| {
         membership::Member::initial(&config.name, config.advertise_peer_urls.clone(), "drill")

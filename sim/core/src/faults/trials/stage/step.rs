@@ -1,37 +1,39 @@
-//! The steps of a script. In an expected text `…` stands for anything, and ` | ` separates texts that are all right.
+//! The steps of a script. In an expected text `…` stands for anything, and ` | ` separates alternatives that are all
+//! accepted.
 use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{flag::Flag, member::Question, restore::Backup};
 use crate::{faults::trials::exchange::Exchange, world::seed::Draw};
 
-/// A step has one of `act`, `send`, `steps` and `one_of`.
+/// One step of a script. It has exactly one of `act`, `send`, `steps` and `one_of`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Step {
     pub on: On,
     pub act: Option<Action>,
-    /// `$TOKEN` in a header is that of the last log-in.
+    /// The request to send. `$TOKEN` in a header stands for the token of the last login.
     #[serde(flatten)]
     pub exchange: Exchange,
-    /// The port for the exchange; by default that of clients.
+    /// The port to which the request goes. The default is the client port.
     pub port: Option<u16>,
-    /// What the action or the exchange must tell.
+    /// The result that the action or the exchange must have.
     pub answer: String,
-    /// In place of an answer: it tells trouble that the seed has chosen, and reports of later steps name that.
+    /// Whether the result describes a random fault, and is not compared with an answer. Reports of later steps then
+    /// mention it.
     pub note: bool,
-    /// In later answers, `$` and this name stand for what it tells.
+    /// A name for the step's result. In later answers, `$` followed by this name stands for the result.
     pub define: Option<String>,
-    /// The script ends here, unless what it tells contains this.
+    /// The script ends here, unless the step's result contains this text.
     pub goes_on_if: String,
-    /// The least and the most that it may take.
+    /// The shortest and the longest time that the step may take.
     pub takes_ms: Option<[u64; 2]>,
-    /// A group, for `times`, `percent` or `one_of`.
+    /// A group of steps, for use with `times`, `percent` or `one_of`.
     steps: Vec<Step>,
-    /// The seed chooses which of these is played.
+    /// A list of steps, of which a random one is played.
     one_of: Vec<Step>,
-    /// How often it is played; by default once.
+    /// How often the step is played. The default is once.
     times: Option<usize>,
-    /// The chance that it is played.
+    /// The probability that the step is played.
     percent: Option<u64>,
     #[serde(flatten)]
     unknown: toml::Table,
@@ -43,11 +45,11 @@ pub struct Step {
 pub enum On {
     All,
     Voters,
-    /// The seed chooses it, once for the whole script.
+    /// One random member, which is the same for the whole script.
     OneMember,
-    /// Likewise.
+    /// One random voter, which is the same for the whole script.
     OneVoter,
-    /// All voters but that one.
+    /// All voters except the one that `OneVoter` selects.
     OtherVoters,
     #[serde(untagged)]
     Number(usize),
@@ -62,71 +64,77 @@ impl Default for On {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Starts it, with these flags from now on. A process that runs is killed.
+    /// Starts the member, which keeps these flags from now on. A running process is killed first.
     Start(Vec<Flag>),
-    /// Likewise, with the flags that it has.
+    /// Like `Start`, but with the flags that the member already has.
     Run,
     Stop,
     Kill,
     PowerOff,
-    /// Starts and stops it with a power loss or an error of the disk, which the seed chooses. Tells which.
+    /// Starts and stops the member with a random power loss or disk error. The result says which it was.
     Disturb,
 
-    /// Members that stop for a repair meanwhile start again.
+    /// Waits this long. Members that stop for a repair in that time are restarted.
     WaitMs(u64),
-    /// Waits until it has read its files, which needs no quorum. Tells `starts`, or `refuses:` and its error.
+    /// Waits until the member has read its files, which needs no quorum. The result is `starts`, or `refuses:` and the
+    /// error.
     AwaitRecovery,
-    /// Tells `refuses:` and its error, or `goes on`.
+    /// Waits for the member to exit. The result is `refuses:` and the error, or `goes on`.
     AwaitEnd,
-    /// Waits until it serves or ends, also through a repair. Tells `serves` and its keys, or `refuses:` and its error.
+    /// Waits until the member serves or exits, even across a repair. The result is `serves` and its keys, or `refuses:`
+    /// and the error.
     Look,
-    /// Waits until it serves or ends. Tells `serves` and the answers with `; ` between them, or `refuses:` and its error.
+    /// Waits until the member serves or exits. The result is `serves` and the answers separated by `; `, or `refuses:`
+    /// and the error.
     Ask(Vec<Question>),
-    /// Puts more than a member reads or writes at a time. Tells what the question `keys` must answer, if it had no keys.
+    /// Puts more data than a member reads or writes at a time. The result is what the question `keys` must answer if
+    /// the member had no keys before.
     PutLargeValues,
-    /// Tells what `detcd check-move` finds on a copy of its disk.
+    /// Reports what `detcd check-move` finds on a copy of the member's disk.
     CheckMove(MoveCheck),
 
-    /// From now on its disk fails all operations on paths that end like this.
+    /// From now on the member's disk fails all operations on paths with this suffix.
     FailPath(String),
-    /// Its disk completes nothing for so long.
+    /// The member's disk completes no operation for this long.
     StallMs(u64),
-    /// Leaves room for half a segment.
+    /// Fills the disk, leaving room for half a WAL segment.
     FillDisk,
     FreeDisk,
-    /// From its next start on, nine tenths of its memory are used.
+    /// From the member's next start on, nine tenths of its memory are in use.
     FillMemory,
 
-    /// Flips a bit in the first copy of this text in its `db`.
+    /// Flips a bit in the first occurrence of this text in the member's `db`.
     Damage(String),
-    /// Likewise, in each copy.
+    /// Flips a bit in each occurrence of this text in the member's `db`.
     DamageAll(String),
-    /// Damages a file in a way that the seed chooses. Tells how. It must not run.
+    /// Damages a file in a random way, and reports how. The member must not be running.
     DamageAnything,
-    /// Creates an empty file in `member`. It must not run.
+    /// Creates an empty file in the directory `member`. The member must not be running.
     Create(String),
-    /// Copies its disk.
+    /// Copies the member's disk.
     Copy,
-    /// Puts that copy back, and forgets the notes. It must not run.
+    /// Restores the disk from the last `Copy`, and forgets the notes. The member must not be running.
     PutBack,
-    /// Changes its directory as so many short starts would.
+    /// Changes the member's directory as this many short starts would.
     CountStarts(u64),
-    /// Writes its directory as `etcdutl snapshot restore` does, for a cluster of all members.
+    /// Writes the member's directory as `etcdutl snapshot restore` does, for a cluster of all members.
     Restore(Backup),
-    /// Gives its `db` the name that a snapshot from a leader has if a crash follows the log's record of it. It must not run.
+    /// Renames the member's `db` as if it were a snapshot from a leader, and the member had crashed after recording it
+    /// in the WAL. The member must not be running.
     InterruptInstall,
 
-    /// Tells the names of the files in `member` and `member/snap`.
+    /// Reports the names of the files in `member` and `member/snap`.
     List,
-    /// Tells how many segments and `.snap` files it has.
+    /// Reports how many WAL segments and `.snap` files the member has.
     Count,
-    /// Tells whether its `db` has this text.
+    /// Reports whether the member's `db` contains this text.
     FindInDb(String),
-    /// Tells the members in the last `.snap` file that it has written, or `leaves` and its files if some should be gone.
+    /// Reports the members in the last `.snap` file that the member wrote. If some files should be gone, it reports
+    /// `leaves` and the files instead.
     ReadSnap,
 }
 
-/// The disk and the memory are without limit by default.
+/// The settings for `detcd check-move`. By default, disk space and memory are unlimited.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MoveCheck {
@@ -135,7 +143,7 @@ pub struct MoveCheck {
     pub memory_bytes: Option<u64>,
 }
 
-/// The array `scripts` of a file in `sim/data`.
+/// Reads the array `scripts` from a file in `sim/data`.
 pub fn read_scripts<S: DeserializeOwned>(name: &str, text: &str) -> Vec<S> {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
@@ -145,7 +153,7 @@ pub fn read_scripts<S: DeserializeOwned>(name: &str, text: &str) -> Vec<S> {
     toml::from_str::<File<S>>(text).unwrap_or_else(|error| panic!("{name}.toml: {error}")).scripts
 }
 
-/// Panics at a mistake that would leave something unplayed or unchecked.
+/// Panics on a mistake that would leave something unplayed or unchecked.
 pub fn validate(script: &str, steps: &[Step]) {
     for step in steps {
         assert!(step.unknown.is_empty(), "a step of {script:?} has unknown fields: {}", step.unknown);
@@ -159,7 +167,8 @@ pub fn validate(script: &str, steps: &[Step]) {
     }
 }
 
-/// Makes all choices. Returns the actions and exchanges to play, each with its number in the script, such as `2.1`.
+/// Makes all random choices. Returns the actions and exchanges to play, each with its number in the script, such as
+/// `2.1`.
 pub fn unfold<'a>(steps: &'a [Step], draw: &mut Draw) -> Vec<(String, &'a Step)> {
     let mut played = Vec::new();
     for (number, step) in (1..).zip(steps) {

@@ -3,7 +3,7 @@
 //!
 //! A step is an operation that changes the medium: a write, a resize, an allocation, a sync, a create, a rename, a
 //! remove. Each disk numbers its steps from 1, in the order in which they take effect. Steps that fail count too, and a
-//! `write_sync` counts as two. Operations that take effect while their process ends are no steps.
+//! `write_sync` counts as two. Operations that take effect while their process ends are not steps.
 //!
 //! At a crash point the process ends, its operations in flight have no effect, and the step itself is not acknowledged.
 //! The page cache is still there, so that the caller can choose the outcome:
@@ -32,9 +32,10 @@ use crate::world::disk::{
 /// An item that is not durable yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unsynced {
-    /// A create has no `from`, a remove has no `to`, a rename has both.
+    /// A change of a directory entry. A create has no `from`, a remove has no `to`, and a rename has both.
     Entry { from: Option<Arc<str>>, to: Option<Arc<str>> },
-    /// The length and the reserved space of a file. If the length is lost, so are the sectors beyond the durable one.
+    /// The length and the reserved space of a file. If the length is lost, so are the sectors beyond the durable
+    /// length.
     Length { path: Arc<str>, from: u64, to: u64 },
     /// The bytes of one sector.
     Sector { path: Arc<str>, offset: u64 },
@@ -72,8 +73,8 @@ impl SimDisk {
         });
     }
 
-    /// Everything that is not durable. First the directory entries in the order of their changes, then the length and
-    /// the sectors of each file in the order of their creation.
+    /// Lists everything that is not durable. The directory entries come first, in the order of their changes. Then come
+    /// the length and the sectors of each file, in the order in which the files were created.
     pub fn pending(&self) -> Vec<Unsynced> {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -81,7 +82,7 @@ impl SimDisk {
         })
     }
 
-    /// The first file that has such a path, and of which a power loss could take a part or the name.
+    /// The first file with a matching path that could lose its name or a part of its content in a power loss.
     pub fn first_unsynced(&self, path: impl Fn(&str) -> bool) -> Option<Unsynced> {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -95,8 +96,8 @@ impl SimDisk {
         })
     }
 
-    /// A power loss that keeps the items of `pending` that the mask says. A directory entry is lost nevertheless if an
-    /// entry that it depends on is.
+    /// Performs a power loss that keeps the items of `pending` that the mask selects. A directory entry is still lost
+    /// if an entry that it depends on is lost.
     pub fn lose_power_keeping(&self, mask: u64) {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -104,7 +105,8 @@ impl SimDisk {
         });
     }
 
-    /// Only the process has died at the crash point. The machine keeps everything that is pending.
+    /// Chooses the outcome in which only the process has died at the crash point. The machine keeps everything that is
+    /// pending.
     pub fn crash_process_only(&self) {
         self.0.with(|state, now| {
             state.complete_due(now);
@@ -149,7 +151,8 @@ impl DiskState {
         self.crash_callbacks.push(callback);
     }
 
-    /// A process starts. If no outcome was chosen for the last crash point, everything that was not durable is lost.
+    /// Called when a process starts. If no outcome was chosen for the last crash point, everything that was not durable
+    /// is lost.
     pub fn resolve_crash(&mut self) {
         if self.crash.unresolved {
             self.lose_power_keeping(0);
@@ -199,8 +202,8 @@ impl DiskState {
     }
 }
 
-/// Keeps the items that the mask says, in the order of [`DiskState::pending`]. Returns the numbers of lost sectors and
-/// entries.
+/// Keeps the items that the mask selects, in the order of [`DiskState::pending`]. Returns the numbers of lost sectors
+/// and entries.
 fn lose<'a>(tree: &mut Tree, contents: impl Iterator<Item = &'a mut Content>, mask: u64) -> (u64, u64) {
     let mut item = 0;
     let mut keep = || {

@@ -1,7 +1,7 @@
 //! Damage to durable data: bit rot, unreadable sectors (latent sector errors), and files that are cut, zeroed or
 //! removed.
 //!
-//! Damage happens on the medium, whether a process runs or not, and a process reads it at once. The exception are bytes
+//! Damage happens on the medium, whether a process runs or not, and a process reads it at once. The exception is bytes
 //! that the process has written since the last sync: it reads those from the page cache, and its next sync overwrites
 //! the damage.
 use std::{collections::BTreeSet, io, ops::Range, path::Path, sync::Arc};
@@ -26,7 +26,7 @@ pub struct BitRot {
     pub paths: Paths,
     /// The number of sectors to change, out of those that hold durable data.
     pub sectors: u64,
-    /// The number of bits to flip in each.
+    /// The number of bits to flip in each of these sectors.
     pub bits: u32,
 }
 
@@ -69,7 +69,7 @@ impl SimDisk {
         self.damage_range(path, range, |_| 0)
     }
 
-    /// Cuts the durable file to this length. Returns false if it was not longer.
+    /// Truncates the durable file to this length. Returns false if it was not longer.
     pub fn cut_tail(&self, path: &Path, len: u64) -> io::Result<bool> {
         self.damage(path, |content, path| {
             let cut = len < content.durable().len();
@@ -131,7 +131,7 @@ impl SimDisk {
     }
 }
 
-/// Changes durable bytes. Returns none if they stay the same.
+/// Changes durable bytes. Returns `None` if they stay the same.
 fn change_bytes(
     durable: &mut DurableFile,
     range: Range<u64>,
@@ -167,7 +167,7 @@ impl DiskState {
         sectors
     }
 
-    /// Returns 1 if the sector was readable before.
+    /// Makes a sector unreadable. Returns 1 if it was readable before.
     fn break_sector(&mut self, SectorRef { path, file, sector }: &SectorRef) -> u64 {
         let content = &mut self.files.get_mut(file).expect("a name leads to a file").content;
         let count = content.modify_durable(|durable| durable.break_sectors(*sector..sector + 1));
@@ -202,10 +202,10 @@ impl DiskState {
     }
 }
 
-/// `count` different random numbers below `end`, or all of them if there are not so many.
+/// `count` different random numbers below `end`, or all of them if there are not that many.
 fn sample(end: u64, count: u64, rng: &mut impl Rng) -> BTreeSet<u64> {
     let mut chosen = BTreeSet::new();
-    // Robert Floyd's algorithm.
+    // This is Robert Floyd's sampling algorithm.
     for last in end.saturating_sub(count)..end {
         if !chosen.insert(rng.next_u64() % (last + 1)) {
             chosen.insert(last);

@@ -33,12 +33,12 @@ impl Image {
         Image(Arc::new(Durable { entries, files }))
     }
 
-    /// Equal for two images if their directories, names and bytes are equal.
+    /// A hash that is equal for two images if their directories, names and bytes are equal.
     pub fn digest(&self) -> u64 {
         self.digest_where(&|_| true)
     }
 
-    /// As `digest`, but ignores the bytes of a file if `counts` returns false for its name.
+    /// Like `digest`, but ignores the bytes of a file if `counts` returns false for its name.
     pub fn digest_where(&self, counts: &dyn Fn(&str) -> bool) -> u64 {
         let mut hash = Xxh3::new();
         self.digest_dir(0, counts, &mut hash);

@@ -43,7 +43,7 @@ impl DiskState {
         true
     }
 
-    /// The wrong places that are possible for these sectors of a file, as files and first sectors.
+    /// The places to which these sectors of a file could be misdirected, each as a file and a first sector.
     fn wrong_places(&self, file: FileId, sectors: Range<u64>, to: &Paths) -> Vec<(FileId, u64)> {
         let count = sectors.end - sectors.start;
         let (mut on_data, mut anywhere) = (Vec::new(), Vec::new());

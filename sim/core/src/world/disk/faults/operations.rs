@@ -39,7 +39,8 @@ impl DiskState {
 }
 
 impl SimDisk {
-    /// The next `count` syncs of these paths fail. What they should have written is clean afterwards.
+    /// The next `count` syncs of these paths fail. The pages that they should have written are marked clean, as on
+    /// Linux.
     pub fn fail_sync(&self, count: u64, paths: Paths) -> FaultId {
         self.fail_io(IoKind::Sync, FaultSpan::Next(count), paths)
     }
@@ -49,7 +50,7 @@ impl SimDisk {
         self.add_error(io, span, paths, libc::EIO)
     }
 
-    /// Writes to these paths fail with EDQUOT, as if a quota for them were used up.
+    /// Writes to these paths fail with EDQUOT, as `write(2)` does when a disk quota is used up.
     pub fn fill(&self, span: FaultSpan, paths: Paths) -> FaultId {
         self.add_error(IoKind::Write, span, paths, libc::EDQUOT)
     }
@@ -122,12 +123,12 @@ impl SimDisk {
         });
     }
 
-    /// From now on one sync out of `one_in` returns `Ok` but makes nothing durable. 0 is for none.
+    /// From now on one sync out of `one_in` returns `Ok` but makes nothing durable. 0 turns this off.
     pub fn ignore_syncs(&self, one_in: u64) {
         self.ignore_syncs_of(Paths::all(), one_in);
     }
 
-    /// The same for syncs of these paths only.
+    /// Like `ignore_syncs`, but only for syncs of these paths.
     pub fn ignore_syncs_of(&self, paths: Paths, one_in: u64) {
         self.0.with(|state, now| {
             state.complete_due(now);

@@ -1,6 +1,7 @@
 //! What becomes of the operations in flight when a process is killed or a machine loses power.
 //!
-//! Both tear writes. A kill keeps the first pages of one. A power loss keeps any of the unsynced sectors: see `Content::lose_power`.
+//! Both tear writes. A kill keeps the first pages of a write. A power loss keeps any of the unsynced sectors: see
+//! `Content::lose_power`.
 use std::{collections::VecDeque, mem, time::Duration};
 
 use crate::world::{
@@ -13,7 +14,7 @@ use crate::world::{
     seed::Rng,
 };
 
-/// The kernel copies written data into the page cache in units of this, in bytes.
+/// The unit in which the kernel copies written data into the page cache, in bytes.
 const PAGE: u64 = 4 << 10;
 
 impl DiskState {
@@ -26,7 +27,7 @@ impl DiskState {
         self.events.push(DiskEvent::ProcessKilled);
     }
 
-    /// A write during which the process was killed. The kernel has copied some of its first pages.
+    /// Applies a write during which the process was killed. The kernel has copied only some of its first pages.
     fn tear(&mut self, file: FileId, op: FileOp, rng: &mut impl Rng) {
         let FileOp::Write { offset, mut data, .. } = op else { return };
         let borders = (offset + data.len().max(1) as u64 - 1) / PAGE - offset / PAGE;
@@ -67,7 +68,7 @@ impl DiskState {
         }
     }
 
-    /// Finishes a power loss that took this many sectors and directory entries.
+    /// Finishes a power loss that destroyed this many sectors and directory entries.
     pub fn power_lost(&mut self, sectors: u64, entries: u64) {
         self.free_unreachable();
         self.update_paths();

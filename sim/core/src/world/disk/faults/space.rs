@@ -16,19 +16,19 @@ use crate::world::disk::{
 };
 
 impl DiskState {
-    /// The space that files occupy, in bytes. Files count that have a name, and those that are open.
+    /// The space that files occupy, in bytes. A file counts if it has a name or is open.
     pub fn used(&self) -> u64 {
         let named: BTreeSet<FileId> = self.tree.walk().into_iter().map(|(_, file)| file).collect();
         let there = self.files.iter().filter(|(file, inode)| inode.handles > 0 || named.contains(file));
         there.map(|(_, inode)| inode.content.allocated().count() * BLOCK).sum()
     }
 
-    /// The capacity in bytes, including the limits of faults. None is unlimited.
+    /// The capacity in bytes, including the limits of faults. `None` means unlimited.
     fn effective_capacity(&self) -> Option<u64> {
         self.capacity.into_iter().chain(self.faults.limit()).min()
     }
 
-    /// What the file system says is free. A limit of a fault is like a quota, of which it says nothing.
+    /// The free space that the file system reports. A fault's limit is like a quota, which this figure ignores.
     pub fn reported_free(&self) -> Option<u64> {
         Some(self.capacity?.saturating_sub(self.used()))
     }
@@ -37,7 +37,7 @@ impl DiskState {
         self.effective_capacity().map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()) / BLOCK)
     }
 
-    /// The number of bytes from the start of this range that find space.
+    /// The number of bytes from the start of this range for which there is space.
     pub fn fitting_bytes(&self, file: FileId, range: Range<u64>) -> u64 {
         let allocated = self.content(file).allocated();
         let blocks = units(&range, BLOCK);
@@ -72,7 +72,7 @@ impl DiskState {
 }
 
 impl SimDisk {
-    /// Sets the capacity in bytes. None is unlimited.
+    /// Sets the capacity in bytes. `None` means unlimited.
     pub fn set_capacity(&self, capacity: Option<u64>) {
         self.0.with(|state, now| {
             state.complete_due(now);

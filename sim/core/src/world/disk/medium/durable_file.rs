@@ -9,7 +9,7 @@ pub const SECTOR: u64 = 512;
 /// The unit in which the file system allocates space, in bytes.
 pub const BLOCK: u64 = 4 << 10;
 
-/// Copies share their bytes until one of them changes.
+/// The durable content of one file. Copies share their bytes until one of them changes.
 ///
 /// Invariant: `written`, `allocated` and `broken` have nothing beyond the end of the file.
 #[derive(Clone, Default)]
@@ -33,7 +33,7 @@ impl DurableFile {
         self.bytes.read(offset, window);
     }
 
-    /// Makes the sectors readable again if they were broken.
+    /// Writes bytes, which makes their sectors readable again if they were broken.
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         let range = offset..offset + data.len() as u64;
         self.bytes.write(offset, data);
@@ -48,7 +48,7 @@ impl DurableFile {
         self.bytes.write(offset, data);
     }
 
-    /// Cuts the file, or extends it by zeros, and allocates the `reserved` blocks.
+    /// Truncates the file, or extends it with zeros, and allocates the `reserved` blocks.
     pub fn resize(&mut self, len: u64, reserved: Range<u64>) {
         self.bytes.set_len(len);
         self.written.remove(len.div_ceil(SECTOR)..u64::MAX);
@@ -76,7 +76,7 @@ impl DurableFile {
         &self.broken
     }
 
-    /// The simulator's memory for the bytes.
+    /// The memory that the simulator uses for the bytes.
     pub fn memory_bytes(&self) -> u64 {
         self.bytes.memory_bytes()
     }

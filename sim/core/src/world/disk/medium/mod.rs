@@ -1,6 +1,6 @@
 //! The medium: the durable bytes of files, in sectors.
 //!
-//! Uses no other part of the disk.
+//! This module uses no other part of the disk.
 pub mod durable_file;
 pub mod extents;
 mod sparse;

@@ -62,7 +62,7 @@ impl Sparse {
         }
     }
 
-    /// Cuts the file, or extends it by zeros.
+    /// Truncates the file, or extends it with zeros.
     pub fn set_len(&mut self, len: u64) {
         if len < self.len {
             self.chunks.split_off(&len.div_ceil(CHUNK));

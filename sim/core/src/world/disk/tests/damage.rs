@@ -50,7 +50,7 @@ fn bits_rot_only_in_durable_data() {
         });
         places.insert(sector);
     }
-    // Not sector 1, which has a pending write, and no sectors that are only reserved.
+    // Rot hits neither sector 1, which has a pending write, nor sectors that are only reserved.
     assert_eq!(Vec::from_iter(places), [0, 2, 12]);
 }
 
@@ -73,7 +73,7 @@ fn no_sector_rots_twice() {
         let some = test.disk.flip_random_bits(&BitRot { paths: paths.clone(), sectors: 5, bits: 1 }, &mut test.rng);
         let sectors: BTreeSet<_> = some.iter().map(|rotted| (&rotted.path, rotted.offset / SECTOR)).collect();
         assert_eq!((some.len(), sectors.len()), (5, 5));
-        // All bits of both files. Those beyond the end of a file do not count.
+        // This flips all bits of both files. Bits beyond the end of a file do not count.
         let all = test.disk.flip_random_bits(&BitRot { paths, sectors: 99, bits: 99_999 }, &mut test.rng);
         assert_eq!(all.iter().map(|rotted| rotted.len).sum::<u64>(), 2 * (4 * SECTOR - 30));
         let ones = |name: &str| contents(&test.disk, name).iter().map(|byte| byte.count_ones()).sum::<u32>();

@@ -279,7 +279,8 @@ fn writing_a_whole_sector_makes_it_readable_again() {
         fails(file.read_at(0, usize::MAX).await);
         assert_eq!(file.read_at(0, S).await.unwrap().len(), S);
         assert!(file.read_at(sector(5), 1).await.unwrap().is_empty());
-        // Writes of a part of a sector: its first bytes, its last bytes, and beyond the last byte of the file.
+        // These writes cover only a part of a sector: its first bytes, its last bytes, and bytes beyond the end of the
+        // file.
         fails(file.write_at(sector(1), b"x".into()).await);
         fails(file.write_at(sector(2) - 1, b"x".into()).await);
         fails(file.write_at(sector(4) + 9, b"x".into()).await);

@@ -96,7 +96,7 @@ fn operations_take_exactly_their_time() {
         let started = time.now();
         file.write_sync(0, vec![1; 40_000]).await.unwrap();
         let took = time.now() - started;
-        // 100 us to write, 100 us to transfer at 400 bytes per microsecond, 1 ms to sync.
+        // It takes 100 us to write, 100 us to transfer at 400 bytes per microsecond, and 1 ms to sync.
         assert!(took >= Duration::from_micros(1_200) && took < Duration::from_micros(1_205), "{took:?}");
         let started = time.now();
         let (first, second) = (file.sync(), file.sync());
@@ -130,7 +130,7 @@ fn file_open_for_writing_is_locked() {
         let other = test.disk.new_process();
         other.open(path("/d/a"), Open::Write).await.expect("a dead process holds no locks");
         drop(second);
-        // Dropped before its result was taken.
+        // This open is dropped before its result is taken.
         drop(other.open(path("/d/a"), Open::Write));
         test.time.sleep_until(test.time.now() + Duration::from_millis(10)).await;
         other.open(path("/d/a"), Open::Write).await.expect("an abandoned open holds no lock");
@@ -205,7 +205,7 @@ fn kill_keeps_written_data_and_applies_some_first_operations_in_flight() {
             assert!(queued.0.await.is_err() && queued.1.await.is_err() && file.read_at(0, 1).await.is_err());
             let bytes = test.disk.contents(path("/d/a")).unwrap();
             assert!(b"kept\x01\x02".starts_with(&bytes) && bytes.len() >= 4);
-            // The writes are not durable, so that the machine may still lose them.
+            // The writes are not durable, so the machine may still lose them.
             assert_eq!((test.disk.stats().kills, test.disk.stats().sectors_lost), (1, 0));
             test.disk.power_loss(&mut test.rng);
             (bytes.len(), test.disk.contents(path("/d/a")).is_ok())
@@ -268,7 +268,7 @@ fn callers_are_woken_in_time() {
     simulate(4, |mut test| async move {
         let TestDisk { disk, time, .. } = &test;
         let file = file(&*disk.new_process(), "/d/a", b"abc").await;
-        // Polled by one task, awaited by another.
+        // The sync is polled by one task, and awaited by another.
         let started = time.now();
         let moved = file.clone();
         let mut sync = Box::pin(async move { moved.sync().await });

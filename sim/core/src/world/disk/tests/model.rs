@@ -1,8 +1,8 @@
 //! Compares the disk with a simple model on random operations.
 //!
 //! A model file is its durable bytes, and the list of events since the last good sync. A process reads the result of
-//! all events. After a power loss each sector has the result of its first writes, any number of them. Of the file's
-//! resizes the first ones are kept, the same number for all sectors.
+//! all events. After a power loss each sector has the result of its first writes, any number of them. A prefix of the
+//! file's resizes is kept, which is the same for all sectors.
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
@@ -33,7 +33,7 @@ enum Op {
     FailSync {
         file: usize,
     },
-    /// In blocks.
+    /// Sets the capacity, in blocks.
     Capacity(Option<u64>),
     Replace {
         file: usize,
@@ -74,7 +74,7 @@ struct ModelFile {
     durable: Vec<u8>,
     durable_blocks: BTreeSet<usize>,
     events: Vec<Event>,
-    /// The first so many events belong to a failed sync.
+    /// How many of the first events belong to a failed sync.
     clean: usize,
 }
 
@@ -176,7 +176,7 @@ impl ModelFile {
         let mut tried = BTreeSet::new();
         (0..=self.events.len()).any(|lengths| {
             let until = ModelFile { events: self.events[..lengths].to_vec(), ..self.clone() };
-            // The sectors depend on `lengths` only through these.
+            // The sectors depend on `lengths` only through the number of resizes.
             let resizes = until.events.iter().filter(|event| matches!(event, Event::Resize { .. })).count();
             until.seen().len() == bytes.len()
                 && tried.insert(resizes)
@@ -191,7 +191,7 @@ impl ModelFile {
 struct Model {
     disk: SimDisk,
     files: [ModelFile; 2],
-    /// In blocks.
+    /// The capacity, in blocks.
     capacity: Option<u64>,
     next_byte: u8,
 }
@@ -202,7 +202,7 @@ impl Model {
         self.capacity.map_or(usize::MAX, |capacity| (capacity as usize).saturating_sub(used))
     }
 
-    /// The number of these bytes that find space.
+    /// The number of these bytes for which there is space.
     fn fitting_bytes(&self, file: usize, offset: usize, len: usize) -> usize {
         let (blocks, mut free) = (self.files[file].blocks(), self.free());
         for at in offset..offset + len {
@@ -360,7 +360,7 @@ proptest! {
     }
 }
 
-/// The shortest operations that once revealed a bug.
+/// The shortest sequence of operations that once revealed a bug.
 #[test]
 fn bytes_cut_off_after_a_failed_sync_become_a_hole() {
     let write = |offset, len, sync| Op::Write { file: 0, offset, len, sync };

@@ -17,7 +17,7 @@ async fn arm(test: &mut TestDisk, rng: &mut ChaCha8Rng) {
         5 => disk.set_capacity(Some(disk.used() + at)),
         6 => disk.set_capacity(None),
         7 => drop(disk.flip_random_bits(&BitRot { paths: Paths::all(), sectors: 2, bits: 3 }, faults)),
-        // These fail if there is no such file or offset.
+        // These calls fail if there is no such file or offset.
         8 => drop(disk.flip_bit(name, at, 3)),
         9 => drop(disk.zero_range(name, at / 2..at)),
         10 => drop(disk.cut_tail(name, at)),
@@ -59,7 +59,7 @@ fn torture(seed: u64) -> (u64, DiskStats) {
             let disk = test.disk.new_process();
             for _ in 0..rng.next_u64() % 20 {
                 arm(&mut test, &mut rng).await;
-                let _ = work(&*disk, &mut rng).await; // faults may make it fail
+                let _ = work(&*disk, &mut rng).await; // Faults may make the work fail.
             }
             match rng.next_u64() % 6 {
                 0 => test.disk.kill(&mut test.rng),
