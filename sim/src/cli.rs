@@ -86,7 +86,7 @@ pub fn main() -> ExitCode {
         Err(mut error) => {
             suggest(&mut error);
             let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
-            let _ = error.print(); // the terminal may be gone
+            let _ = error.print(); // The terminal may be gone.
             return ExitCode::from(code);
         }
     };

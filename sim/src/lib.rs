@@ -1,6 +1,7 @@
 //! `cargo sim`: the commands of the simulator, which is in `sim/core`.
 //!
-//! `cli` parses the command line and starts one of the `commands`. Those may use the other parts, which do not use each other:
+//! `cli` parses the command line and starts one of the `commands`. The commands may use the other parts, which do not
+//! use each other:
 //!
 //! - `sweeps` adds up the results of many runs.
 //! - `serve` runs a cluster for programs outside of the simulator, at real ports.

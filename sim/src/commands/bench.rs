@@ -48,7 +48,7 @@ pub fn main(args: &Args) -> u8 {
         // Without calls or checkers, nothing is checked and the result is always undecided.
         _ => u8::from(run.abort.is_some()),
     };
-    std::mem::forget(run); // the process ends, so freeing the memory piece by piece would only take time
+    std::mem::forget(run); // The process is about to exit, so freeing the memory piece by piece would only take time.
     code
 }
 

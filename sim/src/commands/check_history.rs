@@ -53,7 +53,7 @@ pub fn main(args: &Args) -> u8 {
     let codes: Vec<_> =
         args.files.iter().map(|path| check(path, options, args.json).unwrap_or_else(usage_error)).collect();
     let worst = codes.iter().copied().max().unwrap_or(0);
-    // A violation counts more than an undecided history.
+    // A violation takes precedence over an undecided history.
     if worst == 2 && codes.contains(&1) { 1 } else { worst }
 }
 

@@ -44,13 +44,13 @@ segment_bytes = 65_536
 checkpoint_bytes = 65_536
 limits.log_tail_bytes = 65_536
 "#;
-/// About a thousand in a month.
+/// The writes in a simulated day, which makes about a thousand in a month.
 const WRITES_PER_DAY: u32 = 34;
 /// How long a member has to answer a write before the next member is tried.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The day with which the last day is compared. Buffers and log segments have their normal size by then.
 const BASE_DAY: usize = 3;
-/// So many bytes a member may need for the id of each removed member, in memory and on disk each.
+/// The bytes that a member may need for the id of each removed member. This applies to memory and to disk separately.
 const REMOVED_ID_BYTES: u64 = 200;
 
 /// Replace members for a month, and check that the cluster does not grow.
@@ -68,16 +68,16 @@ pub struct Args {
     seed: u64,
 }
 
-/// What all members together have at the end of a day.
+/// The resources that all members together use at the end of a day.
 #[derive(Debug, Clone, Copy)]
 struct Sample {
     day: u64,
-    /// Members removed so far.
+    /// The number of members that have been removed so far.
     removed: u64,
     tasks: usize,
     files: usize,
     disk_bytes: u64,
-    /// Log entries in memory.
+    /// The number of log entries in memory.
     tail: u64,
     /// The memory of the whole simulation without the content of its disks.
     memory_bytes: u64,
@@ -203,7 +203,7 @@ fn count(day: u64, removed: u64, cluster: &Cluster, recorder: &Recorder) -> Samp
     }
 }
 
-/// Writes to the first member that accepts it, some times a day.
+/// Writes to the first member that accepts it, a number of times a day.
 async fn write(cluster: Cluster) {
     let net = cluster.net.host(client_ip(1));
     for count in 0u64.. {

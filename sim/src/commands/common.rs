@@ -1,4 +1,4 @@
-//! What several commands use.
+//! Code that several commands share.
 use std::{
     fmt,
     num::NonZeroUsize,
@@ -52,7 +52,8 @@ pub struct ForkOptions {
 }
 
 impl ForkOptions {
-    /// The plan with what these options change. If there is no such fault, prints the error and returns the exit code.
+    /// Applies these options to the plan. If they name a fault that does not exist, prints the error and returns the
+    /// exit code.
     pub fn apply(&self, run: &RunOptions, mut plan: Plan) -> Result<Plan, u8> {
         let planned = Schedule::new(&plan.scenario, Seed(plan.seed));
         if let Some(unknown) = self.without.iter().find(|id| !planned.ids().any(|known| known == **id)) {
@@ -70,7 +71,7 @@ impl ForkOptions {
     }
 }
 
-/// `90s`, `30m` or `8h`.
+/// Parses a duration such as `90s`, `30m` or `8h`.
 pub fn parse_time(text: &str) -> Result<Duration, &'static str> {
     let units = [('s', 1), ('m', 60), ('h', 3_600)];
     let seconds =
@@ -84,7 +85,7 @@ pub fn progress_bar(length: u64) -> ProgressBar {
     ProgressBar::new(length).with_style(style)
 }
 
-/// `5.68s`, since the run began.
+/// Parses a time since the run began, such as `5.68s`.
 pub fn parse_moment(text: &str) -> Result<Duration, String> {
     let seconds = text.strip_suffix('s').and_then(|seconds| seconds.parse::<f64>().ok());
     let seconds = seconds.filter(|seconds| (0.0..1e9).contains(seconds));
@@ -92,7 +93,7 @@ pub fn parse_moment(text: &str) -> Result<Duration, String> {
 }
 
 impl RunOptions {
-    /// The run. If the file is wrong, prints the errors and returns the exit code.
+    /// Builds the plan of the run. If the file is wrong, prints the errors and returns the exit code.
     pub fn plan(&self) -> Result<Plan, u8> {
         let scenario = load_scenario(&self.scenario)?;
         let seed = self.seed.unwrap_or(scenario.seed());
@@ -120,7 +121,8 @@ pub fn load_scenario(path: &Path) -> Result<Scenario, u8> {
     }
 }
 
-/// This program as a child process, with a command for one scenario and seed. Without a `bug` it injects that of a repro file.
+/// Builds a command that runs this program as a child process, for one scenario and seed. Without a `bug`, the child
+/// injects the bug that a repro file names.
 pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) -> Result<Command, String> {
     let mut child = program::again()?;
     child.arg(command).arg(scenario).args(["--seed", &seed.to_string()]);
@@ -133,19 +135,19 @@ pub fn child(command: &str, scenario: &Path, seed: u64, bug: Option<BugChoice>) 
 /// Runs a scenario in a process of its own. If the run does not hold, it is saved in a folder below `runs`.
 ///
 /// # Errors
-/// The run ended without a report.
+/// Fails if the run ended without a report.
 pub fn run_one(scenario: &Path, seed: u64, bug: Option<BugChoice>, runs: &Path) -> Result<Summary, String> {
     let mut child = child("run", scenario, seed, bug)?;
     child.arg("--runs").arg(runs);
     run_child(scenario, seed, child)
 }
 
-/// As [`run_one`], with another order of the tasks. The run is not saved.
+/// Like [`run_one`], but with another order of the tasks. The run is not saved.
 pub fn try_one(scenario: &Path, seed: u64, interleaving: u64, bug: Option<BugChoice>) -> Result<Summary, String> {
     try_with(scenario, seed, bug, &["--interleaving".to_owned(), interleaving.to_string()])
 }
 
-/// As [`run_one`], with these options. The run is not saved.
+/// Like [`run_one`], but with these options. The run is not saved.
 pub fn try_with(scenario: &Path, seed: u64, bug: Option<BugChoice>, options: &[String]) -> Result<Summary, String> {
     let mut child = child("run", scenario, seed, bug)?;
     child.arg("--no-save").args(options);
@@ -168,8 +170,8 @@ pub fn jobs_or_cores(jobs: Option<NonZeroUsize>) -> NonZeroUsize {
     jobs.or(std::thread::available_parallelism().ok()).unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Works on all items, `jobs` at the same time. `done` gets each item and its result, and returns false to begin with no
-/// more of them.
+/// Works on all items, `jobs` at the same time. `done` gets each item and its result, and returns false to keep further
+/// items from starting.
 pub fn in_parallel<T, R>(
     jobs: NonZeroUsize,
     items: impl Iterator<Item = T> + Send,

@@ -44,7 +44,7 @@ pub fn main(args: &Args) -> u8 {
     }
 }
 
-/// Runs in this process. Prints the hash and the number of events of each run.
+/// Executes the runs in this process. Prints the hash and the number of events of each run.
 fn record(args: &Args, file: &Path) -> u8 {
     let plan = match args.run.plan().and_then(|plan| args.changes.apply(&args.run, plan)) {
         Ok(plan) => plan,
@@ -73,7 +73,7 @@ fn compare(args: &Args) -> u8 {
     }
     let code = compare_in(&dir, args, &plan);
     if code == 0 {
-        let _ = fs::remove_dir_all(&dir); // equal traces are of no use
+        let _ = fs::remove_dir_all(&dir); // Equal traces are of no use.
     } else {
         println!("traces    {}", dir.display());
     }

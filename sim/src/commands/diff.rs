@@ -1,7 +1,8 @@
 //! `diff`: where two runs begin to differ.
 //!
 //! Two runs differ in meaning if a member, a client or a fault does something else. Times do not count, nor do
-//! heartbeats, nor whose event comes first. So the events of each subject are compared on their own.
+//! heartbeats, nor the order between different subjects' events. So the events of each subject are compared on their
+//! own.
 use std::{
     collections::BTreeMap,
     fs,
@@ -12,7 +13,7 @@ use detcd_sim_core::{engine::runner, injected_bugs::BugChoice, report::event_lin
 
 use super::common::{RunOptions, usage_error};
 
-/// How many events are shown that both runs have before they differ.
+/// How many common events are shown before the first difference.
 const BEFORE: usize = 5;
 
 /// Show where two runs begin to differ: in their faults, in what members are, in calls, and in everything else
@@ -35,7 +36,7 @@ pub struct Args {
     inject_bug: Option<BugChoice>,
 }
 
-/// What is compared, from the most important to the least: the names of its events.
+/// The levels that are compared, from the most important to the least. Each has the names of its events.
 const LEVELS: [(&str, &[&str]); 4] = [
     ("faults", &["fault_begins", "fault_ends"]),
     (
@@ -125,7 +126,8 @@ fn load(args: &Args, run_name: &str) -> Result<Vec<String>, u8> {
     }
 }
 
-/// The earliest event in which a subject does something else, with what it did in both runs before.
+/// The earliest event in which a subject does something else, together with its preceding events, which both runs
+/// share.
 fn first_difference(one: &[&Line], other: &[&Line]) -> Option<String> {
     let mut subjects: BTreeMap<&str, [Vec<&Line>; 2]> = BTreeMap::new();
     for (side, lines) in [one, other].into_iter().enumerate() {

@@ -1,4 +1,5 @@
-//! What `show --fork` does: goes on from a moment of a failing run in other ways, and counts how often it still fails.
+//! Implements `show --fork`, which continues a failing run from some moment in other ways, and counts how often it
+//! still fails.
 use std::{
     collections::{BTreeMap, BTreeSet},
     num::NonZeroUsize,
@@ -23,21 +24,21 @@ use super::{
 
 /// How many runs each variant gets at least, with different latencies.
 const RUNS_EACH: u64 = 5;
-/// How many runs tell how often the failure comes at all, if not all of the first ones fail.
+/// How many runs measure how often the failure occurs at all, unless all of the first runs fail.
 const RUNS_FOR_RATE: u64 = 20;
 
-/// A way to go on.
+/// One way to continue the run.
 struct Variant {
     name: String,
     without: Vec<String>,
 }
 
-/// Goes on from one moment.
+/// Continues a run from one moment.
 struct Fork<'a> {
     options: &'a RunOptions,
     plan: &'a Plan,
     from: Nanos,
-    /// What the run is to fail with.
+    /// The failure that the runs are checked for.
     failure: Failure,
     /// The ids of faults that begin after the failure.
     later: Vec<String>,
@@ -52,10 +53,10 @@ struct Counts {
     others: u64,
 }
 
-/// Prints for each variant in how many runs the failure still comes. Begins with no more runs after `time`.
+/// Prints, for each variant, in how many runs the failure still occurs. No run is started after `time`.
 ///
 /// # Errors
-/// The run does not fail after this moment, or another run cannot be executed.
+/// Fails if the run does not fail after this moment, or if another run cannot be executed.
 pub fn compare(
     options: &RunOptions,
     plan: &Plan,
@@ -99,7 +100,7 @@ pub fn compare(
 }
 
 impl Fork<'_> {
-    /// Goes on without each of these faults, and without all of them, in so many runs each.
+    /// Continues the run without each of these faults, and without all of them, `runs` times each.
     fn try_without(&self, faults: BTreeMap<String, (Nanos, String)>, runs: u64) -> Result<(), String> {
         let without = |(id, (_, name)): (&String, &(Nanos, String))| Variant {
             name: format!("without {name}"),
@@ -163,7 +164,7 @@ impl Counts {
     }
 }
 
-/// The faults between these times that can be dropped: a change of the membership that has begun cannot.
+/// The faults between these times that can be dropped. A membership change cannot be dropped once it has begun.
 fn droppable_faults(plan: &Plan, run: &Run, from: Nanos, end: Nanos) -> BTreeMap<String, (Nanos, String)> {
     let mut faults = faults_between(run, from, end);
     let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;

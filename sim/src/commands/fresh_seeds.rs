@@ -1,6 +1,7 @@
-//! Seeds that no earlier sweep has used. Old seeds hide bugs, because the bugs that they found have been mended.
+//! Seeds that no earlier sweep has used. Old seeds hide bugs, because the bugs that they found have been fixed.
 //!
-//! They are named after the day: the first one of 24 December 2026 is 20261224000001. So the shards of a sweep have the same.
+//! The seeds are derived from the date, so that all shards of a sweep get the same ones. The first seed of 24 December
+//! 2026 is 20261224000001.
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// How many seeds a day has.

@@ -39,7 +39,8 @@ pub struct Args {
     first: u64,
 }
 
-/// Time after which a reader hangs. It is counted in short sleeps, so that a pause of the whole process does not count.
+/// The time after which a reader counts as hung. It is counted in short sleeps, so that a pause of the whole process
+/// does not count.
 const HANG_SECONDS: u32 = 20;
 
 pub fn main(args: &Args) -> u8 {
@@ -78,7 +79,7 @@ fn fuzz(reader: &'static Reader, seed: u64, args: &Args) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns how many were accepted, and the most memory that one has needed.
+/// Feeds the inputs to a reader. Returns how many it accepted, and the most memory that any of them needed.
 fn try_inputs(reader: &Reader, seed: u64, args: &Args, present: &AtomicU64) -> Result<(u64, usize), String> {
     let (mut accepted, mut memory_bytes) = (0, 0);
     for number in args.first..args.first.saturating_add(args.inputs) {

@@ -50,25 +50,25 @@ pub struct Args {
 
 /// How many seeds are tried in each scenario of a bug that the swarm does not find.
 const OTHER_SEEDS: u64 = 20;
-/// A bug that is found within so many runs gets no row of its own.
+/// A bug that is found within this many runs gets no row of its own.
 const FEW_RUNS: u64 = 5;
 
 /// How a bug was found.
 struct Found {
     scenario: &'static str,
-    /// Runs until then, including the one that found it.
+    /// The number of runs, including the one that found the bug.
     runs: u64,
     seconds: f64,
-    /// The checkers that reported it, and the reason of an abort, in the order of time.
+    /// The checkers that reported the bug, and the reason of an abort, in the order of time.
     by: Vec<String>,
 }
 
 struct Row {
     bug: InjectedBug,
     swarm: Option<Found>,
-    /// In another scenario, if the swarm does not find it.
+    /// How another scenario found the bug, if the swarm did not.
     elsewhere: Option<Found>,
-    /// Whether one run of `mixed/calm` finds it.
+    /// Whether one run of `mixed/calm` finds the bug.
     found_by_calm: bool,
 }
 
@@ -137,7 +137,7 @@ fn violated(scenario: &str, seed: u64, bug: InjectedBug) -> Result<Option<Vec<St
 }
 
 impl Row {
-    /// A line of the table. `seeds` is how many were tried in the swarm.
+    /// Formats a line of the table. `seeds` is how many seeds were tried in the swarm.
     fn show(&self, seeds: u64) -> String {
         let calm = if self.found_by_calm { "yes" } else { "" };
         match (&self.swarm, &self.elsewhere) {

@@ -97,7 +97,7 @@ fn run(args: &Args, plan: &Plan) -> Result<u8, String> {
     };
     args.results.print_and_save(plan, &run, &mut summary);
     if summary.result == RunResult::Holds {
-        let _ = fs::remove_dir_all(dir); // it is only a temporary directory
+        let _ = fs::remove_dir_all(dir); // It is only a temporary directory, so an error does not matter.
     } else {
         eprintln!("the members' data and logs are in {}", dir.display());
     }
@@ -108,7 +108,7 @@ fn is_program(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-/// Replaces this process by one in a network of its own, in which it is root. Returns only if that fails.
+/// Replaces this process with one that runs as root in its own network namespace. Returns only if that fails.
 fn enter_namespaces() -> String {
     let unshare = || {
         let mut command = Command::new("unshare");

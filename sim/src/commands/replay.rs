@@ -80,7 +80,7 @@ fn run(args: &Args) -> Result<u8, String> {
     Ok(if has_failed { 1 } else { 2 * u8::from(differs) })
 }
 
-/// It has the values of the recordings.
+/// Writes a file that only its owner can read, because it contains values from the recordings.
 fn write_private(path: &Path, text: &str) -> io::Result<()> {
     File::options().write(true).create_new(true).mode(0o600).open(path)?.write_all(text.as_bytes())
 }

@@ -1,7 +1,7 @@
-//! What `run` does with a repro file that does not fail as it did.
+//! What `run` does with a repro file that does not fail in the recorded way.
 //!
-//! Any change of the members may change the order in which tasks run, and the times at which messages are sent. So the file
-//! is also tried with other orders and other latencies.
+//! Any change to the members' code may change the order in which tasks run, and the times at which messages are sent.
+//! So the file is also tried with other orders and other latencies.
 use std::{fs, num::NonZeroUsize, path::Path};
 
 use detcd_sim_core::{
@@ -18,10 +18,10 @@ const TRIES: u64 = 20;
 /// `git bisect run` skips a commit for which the program returns this.
 const EXIT_SKIPPED: u8 = 125;
 
-/// If this run has not failed as the file says: the options of a similar run that does.
+/// If this run has not failed as the file says, returns the options of a similar run that does.
 ///
 /// # Errors
-/// A run ended without a report.
+/// Fails if a run ended without a report.
 pub fn find_similar(
     file: &Path,
     plan: &Plan,
@@ -62,7 +62,8 @@ pub fn run_again(options: &[String]) -> u8 {
     }
 }
 
-/// The exit code for a file with mistakes: a repro file of another version may have fields that this one does not know.
+/// The exit code for a file with mistakes. A repro file is skipped, because one from another version may have fields
+/// that this version does not know.
 pub fn exit_code_of_wrong_file(file: &Path, code: u8) -> u8 {
     let is_repro = fs::read_to_string(file).is_ok_and(|text| text.lines().any(|line| line.starts_with("found = ")));
     if is_repro { EXIT_SKIPPED } else { code }
@@ -74,7 +75,7 @@ pub fn skip(error: &str) -> u8 {
     EXIT_SKIPPED
 }
 
-/// Prints whether the file has failed as it did, and why that may mean nothing. Returns the exit code.
+/// Prints whether the file has failed in the recorded way, and why that may mean nothing. Returns the exit code.
 pub fn judge(found: &Found, summary: &Summary) -> u8 {
     if summary.failed_with(&found.failure).is_some() {
         println!("repro     fails as it did: {}", found.failure);

@@ -121,12 +121,12 @@ pub fn main(args: &Args) -> u8 {
     };
     let started = Instant::now();
     let progress = RunProgress::new(&plan, args.results.json);
-    // A run that is not saved is one of many trials, as for `shrink`.
+    // A run that is not saved is one of many attempts, as in `shrink`.
     let execute = if args.results.no_save { runner::run } else { repetition::run };
     let run = execute(&plan, &|now| progress.show(now));
     progress.finish();
     let mut summary = Summary::new(&args.run.scenario.display().to_string(), &plan, &run, started.elapsed());
-    // With options of its own, a repro file is a scenario as any other.
+    // With options of its own, a repro file is a scenario like any other.
     let has_options =
         args.run.seed.is_some() || args.run.interleaving.is_some() || args.fork.from.is_some() || plan.fork.is_some();
     let is_repeated = !has_options && !args.results.json;
@@ -137,7 +137,7 @@ pub fn main(args: &Args) -> u8 {
         }
         Some(found) => match repro::find_similar(&args.run.scenario, &plan, &summary, found, args.jobs) {
             Ok(Some(options)) => {
-                exports.clear(); // the other run writes to these files
+                exports.clear(); // The other run writes to these files.
                 repro::run_again(&options)
             }
             Ok(None) => {
@@ -154,9 +154,9 @@ pub fn main(args: &Args) -> u8 {
         }
     }
     if run.is_thread_lost() {
-        std::process::exit(i32::from(code)); // the simulation's thread cannot be ended otherwise
+        std::process::exit(i32::from(code)); // The simulation's thread cannot be ended in any other way.
     }
-    std::mem::forget(run); // the process ends, so freeing the memory piece by piece would only take time
+    std::mem::forget(run); // The process is about to exit, so freeing the memory piece by piece would only take time.
     code
 }
 
@@ -173,7 +173,8 @@ impl Results {
                     format!("saved     {}\n", dir.join("page.html").display())
                 }
                 Err(error) => {
-                    let _ = std::fs::remove_dir_all(self.runs.join(report::folder(summary))); // a part of the run says little
+                    // A partly saved run is of little use.
+                    let _ = std::fs::remove_dir_all(self.runs.join(report::folder(summary)));
                     summary.why.push(format!("the run was not saved: {error}"));
                     format!("saved     nothing: {error}\n")
                 }
@@ -184,14 +185,14 @@ impl Results {
             false if self.verbose => text + &saved,
             false => report::brief(summary, plan, run) + &saved,
         };
-        let _ = io::stdout().write_all(text.as_bytes()); // nobody may read it any more
+        let _ = io::stdout().write_all(text.as_bytes()); // The reader of the output may be gone.
     }
 }
 
 /// Writes a history to a file.
 type Export = fn(&mut BufWriter<File>, &[Stamped]) -> io::Result<()>;
 
-/// Creates the files that get the run, and that of `--trace`.
+/// Creates the files to which the run is exported, and the file of `--trace`.
 fn open_exports(args: &Args) -> Result<Vec<(Export, BufWriter<File>)>, String> {
     let create = |option: &str, path: &PathBuf| {
         File::create(path).map_err(|error| format!("--{option} {}: cannot write the file: {error}", path.display()))
@@ -216,7 +217,8 @@ impl FormatTime for SimulatedTime {
     }
 }
 
-/// It is no error, because a library may have that name. A target also matches all names that begin with it.
+/// Warns of a log target that looks mistyped. That is not an error, because a library may have this name. A target also
+/// matches all names that begin with it.
 fn warn_if_mistyped(target: &str) {
     const OWN: [&str; 11] = [
         "node",

@@ -9,10 +9,10 @@ use indicatif::ProgressBar;
 
 use super::common::progress_bar;
 
-/// The speed of a run is known after this time.
+/// The time after which the speed of a run counts as known.
 const MEASURED: Duration = Duration::from_secs(3);
 const LINE_INTERVAL: Duration = Duration::from_secs(15);
-/// A run that has so much time left is worth a warning.
+/// A run that has this much time left is worth a warning.
 const LONG: Duration = Duration::from_secs(45);
 
 pub struct RunProgress<'a> {
@@ -33,7 +33,7 @@ impl RunProgress<'_> {
         RunProgress { plan, total, started: Instant::now(), bar, is_silent, printed_at: Cell::new(None) }
     }
 
-    /// `now` is the simulated time.
+    /// Shows the progress. `now` is the simulated time.
     pub fn show(&self, now: Duration) {
         let elapsed = self.started.elapsed();
         let left = time_left(elapsed, now, self.total);
@@ -65,7 +65,7 @@ impl RunProgress<'_> {
     }
 }
 
-/// At the speed so far. `None` while that is not known.
+/// Estimates the remaining time from the speed so far. `None` while the speed is not known.
 fn time_left(elapsed: Duration, done: Duration, total: Duration) -> Option<Duration> {
     let share = total.saturating_sub(done).as_secs_f64() / done.as_secs_f64();
     Duration::try_from_secs_f64(elapsed.as_secs_f64() * share).ok().filter(|_| elapsed >= MEASURED)

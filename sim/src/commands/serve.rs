@@ -73,7 +73,7 @@ impl Args {
             Some(path) => load_scenario(path)?,
             None => {
                 let claim = "A cluster keeps its guarantees, whatever its clients do.";
-                // Links as within a data centre, so that tests do not wait for them.
+                // The links are as fast as within a data centre, so that tests do not wait for them.
                 let network = "network = { latency_us_min = 50, latency_us_mean = 100 }";
                 let text = format!("claim = \"{claim}\"\ncluster.nodes = {}\n{network}\n", self.members);
                 Scenario::parse("serve", &text).map_err(usage_error)?
@@ -108,7 +108,7 @@ impl Args {
 }
 
 pub fn main(args: &Args) -> u8 {
-    // The program that reads the endpoints may read no more, and the run must end in order nevertheless.
+    // The program that reads the endpoints may stop reading, and the run must still end cleanly.
     // SAFETY: no other code handles this signal.
     unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
     let mut plan = match args.plan() {
@@ -141,9 +141,9 @@ pub fn main(args: &Args) -> u8 {
     args.results.print_and_save(&plan, &run, &mut summary);
     let code = summary.result.exit_code();
     if run.is_thread_lost() {
-        std::process::exit(i32::from(code)); // the simulation's thread cannot be ended otherwise
+        std::process::exit(i32::from(code)); // The simulation's thread cannot be ended in any other way.
     }
-    std::mem::forget(run); // the process ends, so freeing the memory piece by piece would only take time
+    std::mem::forget(run); // The process is about to exit, so freeing the memory piece by piece would only take time.
     code
 }
 

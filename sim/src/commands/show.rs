@@ -51,7 +51,7 @@ pub struct Args {
 enum Place {
     Event(u64),
     Time(Nanos),
-    /// So many events later, or earlier.
+    /// This many events later, or earlier if the number is negative.
     Step(i64),
 }
 
@@ -71,7 +71,7 @@ impl FromStr for Place {
 }
 
 impl Place {
-    /// How many of the events are not after the place. `shown` is how many were not after the last place.
+    /// The number of events up to and including this place. `shown` is that number for the place that was shown last.
     fn count(self, history: &[Stamped], shown: usize) -> usize {
         match self {
             Place::Event(number) => history.partition_point(|event| event.sequence <= number),
@@ -108,7 +108,7 @@ pub fn main(args: &Args) -> u8 {
         } else {
             0
         };
-        std::process::exit(i32::from(code)); // the simulation's thread cannot be ended otherwise
+        std::process::exit(i32::from(code)); // The simulation's thread cannot be ended in any other way.
     }
     if args.fork {
         let from = run.history[..count].last().map_or(Nanos(0), |event| event.at);
@@ -128,7 +128,7 @@ fn ask(mut show: impl FnMut(Place)) {
     let mut lines = io::stdin().lock().lines();
     loop {
         print!("next moment (5.68s, an event, +1 or -100 events; empty to end): ");
-        let _ = io::stdout().flush(); // the terminal may be gone
+        let _ = io::stdout().flush(); // The terminal may be gone.
         match lines.next() {
             Some(Ok(line)) if !line.trim().is_empty() => match line.trim().parse() {
                 Ok(place) => show(place),

@@ -1,9 +1,10 @@
 //! `shrink`: takes everything out of a failing run that its failure does not need.
 //!
 //! Each candidate is a repro file that runs in a process of its own. It is kept if the run still fails with the same
-//! checker and cause. First the run ends at the violation, because nothing later can have led to it. Then faults are left
-//! out, the last ones first, because what is before them stays the same. Those that remain are also left out with other
-//! luck: see [`luck`](super::significance).
+//! checker and cause. First the run is cut off at the violation, because nothing later can have led to it. Then faults
+//! are left out, the last ones first, because everything before them stays the same. Then it tries to leave out each
+//! remaining fault with different luck, meaning another order of tasks or another seed. See
+//! [`luck`](super::significance).
 use std::{
     collections::HashSet,
     fs,
@@ -41,14 +42,14 @@ const NUMBERS: [(&str, &str, i64); 6] = [
 ];
 /// Settings that are not left out, because the defaults would make a run longer, or because they say what is tested.
 const KEPT: [&str; 5] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder"];
-/// The least time for faults that a scenario can have.
+/// The shortest `run_ms` that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
-/// With how many other interleavings the result is tried, and how long that may take.
+/// How many other interleavings the result is tried with. `LAST_RUNS` is how long that may take.
 const INTERLEAVINGS: u64 = 20;
 const LAST_RUNS: Duration = Duration::from_secs(20);
 /// The greatest length of a repro file with calls.
 const CALLS_BYTES_MAX: usize = 1 << 20;
-/// Each candidate is tried so often, each time with other luck, if the failure depends on that.
+/// How often each candidate is tried, each time with different luck, if the failure depends on luck.
 const TRIES: u64 = 4;
 
 /// Reduce a failing run to the faults and settings that its failure needs
@@ -114,7 +115,7 @@ fn shrink(args: &Args, plan: &Plan) -> Result<(), String> {
     shrinking.ends = Instant::now() + LAST_RUNS;
     let others = shrinking.other_interleavings_that_fail();
     shrinking.bar.finish_and_clear();
-    let _ = fs::remove_dir_all(&dir); // only candidates are left
+    let _ = fs::remove_dir_all(&dir); // The directory holds only candidates, so an error does not matter.
     let Shrinking { best, runs, started, needs, error, .. } = shrinking;
     if let Some(error) = error {
         return Err(error);
@@ -141,9 +142,9 @@ fn shrink(args: &Args, plan: &Plan) -> Result<(), String> {
 enum Needs {
     /// There was no time to find out.
     Unknown,
-    /// It fails so seldom that many more runs would be needed to tell.
+    /// The run fails so seldom that many more runs would be needed to tell.
     TooSeldom,
-    /// Without any of them it does not fail, whatever the luck.
+    /// The failure needs each fault. Without any one of them the run does not fail, whatever the luck.
     Each,
 }
 
@@ -160,11 +161,11 @@ impl Needs {
 
 struct Shrinking<'a> {
     args: &'a Args,
-    /// For the files of the candidates.
+    /// The directory for the candidates' files.
     dir: PathBuf,
-    /// The smallest that fails.
+    /// The smallest repro that still fails.
     best: Repro,
-    /// When the smallest fails. See [`Failed::at_ms`].
+    /// When the smallest repro fails. See [`Failed::at_ms`].
     failed_at_ms: Option<u64>,
     started: Instant,
     bar: ProgressBar,
@@ -172,7 +173,7 @@ struct Shrinking<'a> {
     runs: u64,
     /// The candidates that do not fail.
     holding: Mutex<HashSet<String>>,
-    /// How often each candidate is tried, each time with other luck.
+    /// How often each candidate is tried, each time with different luck.
     tries: u64,
     needs: Needs,
     /// Why the work cannot go on.
@@ -202,11 +203,11 @@ impl Shrinking<'_> {
         self.drop_calls();
     }
 
-    /// Writes down the calls of the run and leaves out those that the failure does not need. The random calls of the seed
-    /// stay if the run does not fail otherwise, or if the calls need too much space.
+    /// Writes down the calls of the run and leaves out those that the failure does not need. The random calls of the
+    /// seed stay if the run fails only with them, or if the calls need too much space.
     fn drop_calls(&mut self) {
         let Found { seed, ref failure, .. } = self.best.found;
-        // After such an end, the run would go on in this process.
+        // After a hang or a memory limit, the run would keep going in this process.
         if matches!(&*failure.checker, "hang" | "memory") || self.best.has_programs() {
             return;
         }
@@ -225,13 +226,13 @@ impl Shrinking<'_> {
         });
     }
 
-    /// Ends the faults when the violation is there.
+    /// Ends the faults at the time of the violation.
     fn end_at_violation(&mut self) {
         let Some(ms) = self.failed_at_ms.filter(|ms| *ms < self.best.run_ms()) else { return };
         let without_later = self.best.without_faults_from(Duration::from_millis(ms));
         let mut shorter = without_later.clone();
         shorter.end_at(ms.max(RUN_MS_MIN));
-        // A fault that ends earlier may do something else.
+        // The version that is not shortened is tried too, because a fault that ends earlier may behave differently.
         self.try_all(&[shorter, without_later]);
     }
 
@@ -252,7 +253,7 @@ impl Shrinking<'_> {
         self.reduce(0, number, with);
     }
 
-    /// Leaves out each fault without which the run fails, too, if only with other luck.
+    /// Leaves out each fault without which the run still fails, if only with different luck.
     fn drop_faults_with_luck(&mut self) -> Needs {
         while !self.best.faults.is_empty() {
             let others = (1..=INTERLEAVINGS).map(|luck| self.best.with_luck(luck)).collect();
@@ -319,13 +320,14 @@ impl Shrinking<'_> {
             let candidates: Vec<_> = numbers.into_iter().map(|number| with(&self.best, number)).collect();
             match self.try_all(&candidates) {
                 Some(0) => return,
-                Some(_) => least += 1, // the least one did not fail
+                Some(_) => least += 1, // The smallest number did not fail.
                 None => least = middle + 1,
             }
         }
     }
 
-    /// Keeps the first candidate that fails, and returns its place. Tries them again with other luck if that matters.
+    /// Keeps the first candidate that fails, and returns its position. Tries the candidates again with different luck
+    /// if that matters.
     fn try_all(&mut self, candidates: &[Repro]) -> Option<usize> {
         (0..self.tries).find_map(|luck| {
             let candidates: Vec<_> = candidates.iter().map(|repro| repro.with_luck(luck)).collect();
@@ -333,7 +335,7 @@ impl Shrinking<'_> {
         })
     }
 
-    /// Keeps the first of these that fails, and returns its place.
+    /// Keeps the first of these candidates that fails, and returns its position.
     fn keep_first(&mut self, candidates: &[Repro]) -> Option<usize> {
         let failing = self.failing(candidates, true);
         self.show_progress();
@@ -350,13 +352,13 @@ impl Shrinking<'_> {
         self.rate((next..next + INTERLEAVINGS).map(|number| self.best.with_interleaving(number)).collect()).failing
     }
 
-    /// How many of these fail.
+    /// Runs these repros, and counts how many of them fail.
     fn rate(&mut self, repros: Vec<Repro>) -> Rate {
         Rate { failing: self.failing(&repros, false).len() as u64, runs: repros.len() as u64 }
     }
 
-    /// Returns the candidates that fail as the first run did: their places and summaries. If `one_is_enough`, it begins with
-    /// no more of them after the first such candidate.
+    /// Returns the position and the summary of each candidate that fails as the first run did. If `one_is_enough`, no
+    /// further candidate is started after the first such failure.
     fn failing(&mut self, candidates: &[Repro], one_is_enough: bool) -> Vec<(usize, Summary)> {
         let (dir, ends) = (&self.dir, self.ends);
         // A run that fails before its faults end need not go on for long.
@@ -366,7 +368,7 @@ impl Shrinking<'_> {
             let Found { seed, interleaving, bug, failure, .. } = &repro.found;
             let file = dir.join(format!("{at}.toml"));
             let mut candidate = if is_early { repro.with_short_recovery() } else { (*repro).clone() };
-            candidate.found.idle.clear(); // it says nothing of the run
+            candidate.found.idle.clear(); // The list of idle faults makes no difference to the run.
             let text = candidate.to_string();
             if holding.lock().contains(&text) {
                 return None;
@@ -425,7 +427,7 @@ fn paths(table: &Table) -> Vec<SettingPath> {
     table.iter().flat_map(below).collect()
 }
 
-/// Removes a setting, and a table that is empty then.
+/// Removes a setting, and also its table if that leaves it empty.
 fn remove(table: &mut Table, path: &[String]) {
     let [name, rest @ ..] = path else { return };
     let is_empty = match table.get_mut(name) {

@@ -1,15 +1,16 @@
-//! Whether a fault matters, if a failure also depends on luck: on the order of tasks, and on how long messages take.
+//! Decides whether a fault matters when a failure also depends on luck, that is, on the order of tasks and on how long
+//! messages take.
 //!
-//! A run that does not fail without a fault says little, because another change might have had the same effect. So first
-//! the run is repeated with other luck and all its faults. That tells how many runs without the fault must hold before
-//! chance is no explanation.
+//! A run that does not fail without a fault says little, because another change might have had the same effect. So
+//! first the run is repeated with all its faults and different luck. That tells how many runs without the fault must
+//! hold to rule out chance.
 
 /// How many runs are tried at most, with or without a fault.
 pub const RUNS_MAX: u64 = 40;
-/// With how much chance a fault is taken for one that matters although it does not.
+/// The accepted probability of concluding that a fault matters although it does not.
 const ERROR: f64 = 0.05;
 
-/// How often a run fails with other luck.
+/// How often a run fails with different luck.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rate {
     pub failing: u64,
@@ -17,10 +18,10 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// How many runs without a fault must hold before the failure needs the fault. `None` if it fails so seldom that this would
-    /// take more than [`RUNS_MAX`].
+    /// How many runs without a fault must hold to conclude that the failure needs the fault. `None` if the run fails so
+    /// seldom that this would take more than [`RUNS_MAX`].
     pub fn runs_needed(self) -> Option<u64> {
-        // One more run of each kind, so that a few runs that all fail are no certainty.
+        // One run with each outcome is added, so that a few runs that all fail do not count as certainty.
         let holds = 1.0 - (self.failing as f64 + 1.0) / (self.runs as f64 + 2.0);
         let runs = (ERROR.ln() / holds.ln()).ceil() as u64;
         Some(runs).filter(|runs| self.failing > 0 && *runs <= RUNS_MAX)

@@ -24,9 +24,10 @@ use super::{
 };
 use crate::sweeps::{Row, Totals, publish, rows, terminal};
 
-/// One run in 20 is executed twice.
+/// One run in this many is executed twice.
 const REPEATED: u64 = 20;
-/// The files in TOML that a project has beside its scenarios. Any other one must be a scenario, so that none is left out unnoticed.
+/// The TOML files that a project has beside its scenarios. Any other TOML file must be a scenario, so that none is left
+/// out unnoticed.
 const OTHER_FILES: [&str; 5] = ["Cargo", "pyproject", "rustfmt", "clippy", "rust-toolchain"];
 
 /// Run scenarios with many seeds, and list what failed
@@ -97,7 +98,7 @@ impl FromStr for Seeds {
     }
 }
 
-/// The shard with this number, from 1, of `of`.
+/// Shard `number` out of `of` shards, counted from 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Shard {
     number: usize,
@@ -105,7 +106,7 @@ struct Shard {
 }
 
 impl Shard {
-    /// Chosen by a hash, so that each shard has all scenarios.
+    /// Whether this run belongs to the shard. A hash decides that, so that each shard gets all scenarios.
     fn has(self, (scenario, seed): &Item) -> bool {
         Seed(*seed).child(&scenario.display().to_string(), 1).0 % self.of as u64 == self.number as u64 - 1
     }
@@ -138,7 +139,7 @@ pub fn main(args: &Args) -> u8 {
     sweep(args).unwrap_or_else(usage_error)
 }
 
-/// The scenarios in this folder and below it, or those of this family. Anything else stands for itself.
+/// The scenarios in this folder and below it, or the scenarios of this family. Any other path is returned as it is.
 fn scenarios_of(path: &Path) -> Vec<PathBuf> {
     let mut files = files_in(path);
     if files.is_empty() && !path.is_file() {
@@ -166,14 +167,14 @@ fn sweep(args: &Args) -> Result<u8, String> {
     let commit = rows::commit(&args.scenarios);
     let mut results = args.results.as_deref().map(|dir| Results::open(dir, args.shard, &commit)).transpose()?;
     let seeds = args.seeds.unwrap_or_else(|| {
-        // A sweep that goes on keeps its seeds.
+        // A resumed sweep keeps its seeds.
         let begun = results.iter().flat_map(|results| &results.earlier).map(|summary| summary.seed).min();
         let first = begun.map_or_else(|| fresh_seeds::first(SystemTime::now()), fresh_seeds::first_of_day);
         let seeds = Seeds { first, last: first + if args.time.is_some() { fresh_seeds::A_DAY } else { 100 } - 1 };
         eprintln!("{}: the seeds are those of --seeds {}..{}", program::name(), seeds.first, seeds.last);
         seeds
     });
-    // Other sweeps may go on at the same time.
+    // Other sweeps may be running at the same time.
     let own = || Path::new(RUNS).join(format!("sweep-{}", std::process::id()));
     let saved_runs = args.results.as_ref().map_or_else(own, |dir| dir.join(rows::SAVED));
     let (mut totals, mut done) = (Totals::default(), BTreeSet::new());
@@ -226,12 +227,13 @@ impl Sweep<'_> {
             println!("{}", serde_json::to_string(&summary).expect("a result can be written as JSON"));
         }
         if let Some(saved) = self.totals.add(summary).and_then(|dropped| dropped.saved) {
-            let _ = fs::remove_dir_all(self.saved_runs.join(saved)); // it only needs space
+            // The saved run only takes up space, so an error does not matter.
+            let _ = fs::remove_dir_all(self.saved_runs.join(saved));
         }
         self.write_error.is_none() && !(self.args.fail_fast && self.totals.result() == RunResult::Violated)
     }
 
-    /// Reports the results. Returns the exit code. A violation counts more than an error of a report.
+    /// Reports the results, and returns the exit code. A violation takes precedence over an error in writing a report.
     fn finish(self) -> Result<u8, String> {
         let Sweep { args, saved_runs, totals, write_error, .. } = self;
         if !args.json {
@@ -294,7 +296,7 @@ fn run(args: &Args, saved_runs: &Path, (scenario, seed): &Item) -> Summary {
     }
 }
 
-/// Shrinks the smallest run of each violation. The repro file in its folder becomes the small one.
+/// Shrinks the smallest run of each violation. The repro file in its folder is replaced with the shrunk one.
 fn shrink(args: &Args, totals: &Totals, saved_runs: &Path) -> Result<(), String> {
     for (_, group) in totals.groups.iter().filter(|((result, _), _)| *result == RunResult::Violated) {
         let summary = group.smallest();
@@ -338,7 +340,7 @@ impl Results {
 struct Progress {
     started: Instant,
     time: Option<Duration>,
-    /// Runs of an earlier sweep.
+    /// The number of runs that an earlier sweep has already done.
     skipped: u64,
     planned: u64,
     bar: ProgressBar,

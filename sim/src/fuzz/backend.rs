@@ -34,7 +34,7 @@ fn apply(state: &mut StateMachine, command: LoggedCommand) {
     state.apply(Index(state.applied().0 + 1), state.applied_term().max(Term(2)), command, true);
 }
 
-/// After so many requests, and so many puts that need pages of their own.
+/// The file after `requests` requests, and after `large_puts` puts that need pages of their own.
 fn file(requests: usize, large_puts: usize) -> Vec<u8> {
     let mut state = requests::run(requests::new_log(), []).expect("a new member starts").state_machine().clone();
     COMMANDS[..requests].iter().for_each(|command| apply(&mut state, command.clone()));
@@ -48,7 +48,7 @@ fn file(requests: usize, large_puts: usize) -> Vec<u8> {
     Writer::new(View::new(state)).next_chunk(usize::MAX).expect("one chunk")
 }
 
-/// Changes bytes near some that are in use, because most of a page is zeros.
+/// Changes bytes near nonzero ones, because most of a page is zeros.
 fn damage(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let mut file = sample.to_vec();
     for _ in 0..draw.one_of(&[1, 1, 2, 4]) {
@@ -79,11 +79,11 @@ fn use_state(mut state: StateMachine) {
     if state.applied().0 < u64::from(u32::MAX) {
         COMMANDS[1..7].iter().for_each(|command| apply(&mut state, command.clone()));
     }
-    let _ = state.store.hash(Revision(0)); // it may be compacted
+    let _ = state.store.hash(Revision(0)); // The revision may be compacted.
     View::new(state).hash();
 }
 
-/// Each page after the metas claims to go on for all of 16 TB.
+/// A file in which each page after the meta pages claims to extend over 16 TB.
 fn excesses() -> Vec<Vec<u8>> {
     let mut file = file(4, 5);
     file.chunks_mut(4_096).skip(2).for_each(|page| page[12..16].fill(0xff));

@@ -1,9 +1,10 @@
-//! Gives damaged input to the readers of files and messages. A reader may refuse it, but must not panic, hang or need much memory.
+//! Gives damaged input to the readers of files and messages. A reader may refuse it, but must not panic, hang or need
+//! much memory.
 //!
-//! Each input is a valid sample with some random changes, and depends only on the seed and its number. Where a format has checksums,
-//! half of the inputs get right ones, so that the code behind them is reached.
+//! Each input is a valid sample with some random changes, and depends only on the seed and its number. Where a format
+//! has checksums, half of the inputs get valid ones, so that the code behind them is reached.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod backend;
 mod log;
 mod mutate;
@@ -22,8 +23,8 @@ use detcd_sim_core::{
     world::seed::{Draw, Seed},
 };
 
-/// A reader may allocate so many bytes, and [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf reserves up to 10 MB for a
-/// length that a message only claims.
+/// A reader may allocate this many bytes, plus [`MEMORY_FACTOR`] for each byte of its input. raft-rs's protobuf
+/// reserves up to 10 MB for a length that a message only claims.
 pub const MEMORY_BASE_BYTES: usize = 12 << 20;
 pub const MEMORY_FACTOR: usize = 400;
 
@@ -31,11 +32,11 @@ pub struct Reader {
     pub name: &'static str,
     /// Valid inputs.
     samples: LazyLock<Vec<Vec<u8>>>,
-    /// Makes an input of a sample.
+    /// Turns a sample into a damaged input.
     damage: fn(&[u8], &mut Draw) -> Vec<u8>,
-    /// Returns whether it accepts the input.
+    /// Reads an input, and returns whether it is accepted.
     read: fn(&[u8]) -> bool,
-    /// Inputs beyond its limits of size and nesting.
+    /// Makes inputs that exceed the reader's limits of size and nesting.
     excesses: fn() -> Vec<Vec<u8>>,
 }
 
@@ -63,7 +64,7 @@ impl Reader {
         (self.damage)(sample, &mut draw)
     }
 
-    /// The error says what is wrong with the reader.
+    /// Gives one input to the reader. The error says what is wrong with the reader.
     pub fn try_input(&self, input: &[u8]) -> Result<Reading, String> {
         let (read, memory_bytes) = memory::peak_during(|| catch_unwind(AssertUnwindSafe(|| (self.read)(input))));
         let is_accepted = read.map_err(|_| "it panics")?;
@@ -73,7 +74,8 @@ impl Reader {
         Ok(Reading { is_accepted, memory_bytes })
     }
 
-    /// Checks that it accepts each sample, and refuses each excess with little more memory than that has itself.
+    /// Checks that the reader accepts each sample, and refuses each excessive input while using little more memory than
+    /// the input's own size.
     pub fn try_limits(&self) -> Result<(), String> {
         if let Some(at) = self.samples.iter().position(|sample| !(self.read)(sample)) {
             return Err(format!("it refuses sample {at}"));
@@ -88,7 +90,7 @@ impl Reader {
     }
 }
 
-/// More than any stack could bear.
+/// A nesting depth that no stack could bear.
 const DEPTH: usize = 20_000;
 
 fn nested(before: &str, open: &str, close: &str, after: &str) -> Vec<u8> {

@@ -28,7 +28,7 @@ const WORDS: [&str; 20] = [
 /// The longest part that is removed, copied or repeated, in bytes.
 const PART_MAX: u64 = 40;
 
-/// Up to four changes of any kind.
+/// Makes up to four changes of any kind.
 pub fn bytes(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let mut bytes = sample.to_vec();
     for _ in 0..draw.one_of(&[1, 1, 2, 4]) {
@@ -52,7 +52,7 @@ pub fn bytes(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     bytes
 }
 
-/// A change that keeps the length.
+/// Makes one change that keeps the length.
 pub fn overwrite(bytes: &mut [u8], at: usize, draw: &mut Draw) {
     match draw.below(4) {
         0 => bytes[at] ^= 1 << draw.below(8),
@@ -71,7 +71,8 @@ enum Value {
     Bytes(Vec<u8>),
 }
 
-/// Changes one field of a protobuf message, or of one within it, and keeps all lengths right. Anything else is changed as bytes.
+/// Changes one field of a protobuf message, or of a nested one, and keeps all lengths valid. A sample that is not a
+/// message is changed as bytes.
 pub fn message(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     let Some(mut fields) = fields(sample).filter(|fields| !fields.is_empty()) else { return bytes(sample, draw) };
     let at = draw.below(fields.len() as u64) as usize;
@@ -93,7 +94,7 @@ pub fn message(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     out
 }
 
-/// Half of the time as bytes, and otherwise up to three fields.
+/// Changes raw bytes half of the time, and otherwise up to three fields.
 pub fn bytes_or_fields(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     if draw.chance(50) {
         return bytes(sample, draw);
@@ -101,14 +102,14 @@ pub fn bytes_or_fields(sample: &[u8], draw: &mut Draw) -> Vec<u8> {
     (0..draw.between(1, 3)).fold(sample.to_vec(), |sample, _| message(&sample, draw))
 }
 
-/// A field of protobuf with these bytes.
+/// Encodes a protobuf field with these bytes.
 pub fn field(tag: u32, inner: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     wire::put_delimited(tag, inner, &mut out);
     out
 }
 
-/// `None` unless it is a message of numbers and bytes.
+/// Parses the fields of a message. Returns `None` unless all of them are numbers or bytes.
 fn fields(mut bytes: &[u8]) -> Option<Vec<(u32, Value)>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {

@@ -1,4 +1,4 @@
-//! Raft messages. A member handles each, and applies the entries that it commits.
+//! Fuzzes Raft messages. A member handles each one, and applies the entries that it commits.
 use std::sync::LazyLock;
 
 use detcd_core::{

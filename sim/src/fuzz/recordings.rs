@@ -1,4 +1,5 @@
-//! Flight recordings. They are read to their end, but no replica is stepped: it trusts its own state.
+//! Fuzzes flight recordings. They are read to their end, but no replica is stepped, because a replica trusts its own
+//! state.
 use std::{sync::LazyLock, time::Duration};
 
 use detcd_core::{
@@ -11,7 +12,7 @@ use super::{Reader, mutate, peers, requests};
 
 pub static RECORDING: Reader = Reader { name: "recording", samples: LazyLock::new(samples), damage, read, excesses };
 
-/// Each begins after a message, and has the others as its inputs.
+/// Each sample begins after one of the messages, and has the other messages as its inputs.
 fn samples() -> Vec<Vec<u8>> {
     let inputs: Vec<_> = peers::messages().into_iter().map(Input::Message).collect();
     let sample = |first: &Input| {
@@ -46,7 +47,7 @@ fn read(input: &[u8]) -> bool {
     }
 }
 
-/// After its first line it claims a text of the greatest length.
+/// A recording that claims a text of the greatest possible length after its first line.
 fn excesses() -> Vec<Vec<u8>> {
     let line = RECORDING.samples[0].split_inclusive(|byte| *byte == b'\n').next().unwrap_or_default();
     vec![with_checksum(&[line, &[1], &[0xff; 9], &[1]].concat())]

@@ -1,4 +1,4 @@
-//! Requests as the JSON gateway takes them. They are also the entries of the other readers' samples.
+//! Fuzzes requests as the JSON gateway takes them. They are also the entries of the other readers' samples.
 use std::sync::LazyLock;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use detcd_node::api::json::{self, ObjectEnd};
 
 use super::{Reader, mutate, nested};
 
-/// The method, its field in an entry of the log, and a request.
+/// Each row has the method, its field number in a log entry, and a request.
 const REQUESTS: [(&str, u32, &str); 14] = [
     ("Lease/LeaseGrant", 8, r#"{"TTL":"60","ID":7}"#),
     ("KV/Put", 4, r#"{"key":"YQ==","value":"Yg==","lease":"7","prev_kv":true}"#),
@@ -41,7 +41,7 @@ const REQUESTS: [(&str, u32, &str); 14] = [
     ("Auth/AuthEnable", 1000, "{}"),
 ];
 
-/// The first byte of an input chooses the method.
+/// The reader of gateway requests. The first byte of an input chooses the method.
 pub static GATEWAY: Reader = Reader {
     name: "gateway",
     samples: LazyLock::new(|| {
@@ -75,7 +75,8 @@ pub fn entries() -> Vec<Entry> {
     REQUESTS.iter().enumerate().map(entry).collect()
 }
 
-/// Starts member 1, gives it these inputs, and lets it apply what is committed. Returns the member unless it has halted.
+/// Starts member 1, gives it these inputs, and lets it apply what is committed. Returns the member unless it has
+/// halted.
 pub fn run(recovered: Recovered, inputs: impl IntoIterator<Item = Input>) -> Option<Replica> {
     let config = Config {
         id: MemberId(1),

@@ -1,4 +1,4 @@
-//! The simulator's own files: scenarios and histories.
+//! Fuzzes the simulator's own files: scenarios and histories.
 use std::{io::Write, sync::LazyLock};
 
 use detcd_linearizability::{Budget, Options, Order};

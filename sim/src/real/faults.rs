@@ -24,7 +24,7 @@ pub struct Injector {
     pub machines: Arc<Mutex<dyn Members>>,
     pub recorder: Recorder,
     pub stats: FaultStatsMap,
-    /// What each fault does that is on, by its name.
+    /// The effect of each active fault, by the fault's name.
     pub on: Mutex<BTreeMap<Text, Harm>>,
     pub nodes: usize,
 }
@@ -36,7 +36,7 @@ pub struct Harm {
 }
 
 impl Injector {
-    /// Ends when the last fault is over.
+    /// Injects all faults of the schedule, and returns when the last one is over.
     pub async fn inject_all(&self, schedule: &Schedule, end: Duration) -> io::Result<()> {
         *self.stats.lock() = injector::count_planned(schedule);
         try_join_all(schedule.faults.iter().map(|planned| self.inject(planned, end))).await.map(drop)

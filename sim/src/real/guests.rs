@@ -23,12 +23,12 @@ pub struct Guests {
 struct Machine {
     guest: Guest,
     pause: Option<Pause>,
-    /// The history says that it runs.
+    /// Whether the history says that the member runs.
     is_started: bool,
 }
 
 impl Guests {
-    /// A member that ends by itself fails the run, as any guest does.
+    /// Starts the members. A member that exits by itself fails the run, as any guest does.
     pub fn start(cluster: &Cluster, binary: &Path, programs: &Programs, net: SimNet) -> Guests {
         let machine = |node: NodeNumber| {
             let mut options =

@@ -11,16 +11,16 @@ use detcd_sim_core::{
 };
 
 const TOKEN: &str = "real";
-/// About the size of an entry. etcd's flags count entries where scenarios count bytes.
+/// The approximate size of a log entry. etcd's flags count entries where scenarios count bytes.
 const ENTRY_BYTES: u64 = 128;
 
 pub trait Members: Send {
-    /// Does nothing if it runs.
+    /// Starts a member, unless it is already running.
     fn start_member(&mut self, node: NodeNumber) -> io::Result<()>;
 
     fn runs(&self, node: NodeNumber) -> bool;
 
-    /// What was written stays, also after a `power_loss`.
+    /// Kills a member. What it has written stays, even after a `power_loss`.
     fn kill(&mut self, node: NodeNumber, power_loss: bool);
 
     fn ask_to_stop(&mut self, node: NodeNumber);
@@ -32,10 +32,10 @@ pub trait Members: Send {
 
     fn cut(&mut self, links: &[(NodeNumber, NodeNumber)], is_cut: bool) -> io::Result<()>;
 
-    /// Records it if the process has ended by itself.
+    /// Records the exit of the process, if it has ended by itself.
     fn notice_exit(&mut self, node: NodeNumber);
 
-    /// Ends all processes. Returns those that had ended by themselves without a reason.
+    /// Ends all processes. Returns the members that had ended by themselves without a reason.
     fn end(&mut self) -> Vec<(NodeNumber, String)>;
 }
 
@@ -44,7 +44,7 @@ fn address(node: NodeNumber) -> Address {
     Address { name: node.to_string(), tls: false, client: socket(client_url(node)), peer: socket(peer_url(node)) }
 }
 
-/// Its data is below `dir`.
+/// The flags of a member whose data is below `dir`.
 pub fn flags(node: NodeNumber, cluster: &Cluster, dir: &Path) -> Flags {
     let all = Addresses { members: numbers(cluster.nodes).into_iter().map(address).collect() };
     let mut flags = Flags::initial(&address(node), &dir.join(node.to_string()), &all, TOKEN);

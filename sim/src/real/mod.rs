@@ -1,13 +1,13 @@
 //! Runs a scenario against any program that has etcd's flags.
 //!
-//! The clients, the schedule of faults, the history and the page are those of simulated runs. Only the checkers that need nothing but
-//! the clients' calls can judge. The members are of one of two kinds (`members.rs`):
+//! The clients, the schedule of faults, the history and the page are those of simulated runs. Only the checkers that
+//! need nothing but the clients' calls can judge. The members are of one of two kinds (`members.rs`):
 //!
-//! - `processes.rs`: they run in network namespaces and in real time, and `sockets.rs` connects the clients to them. A seed gives the
-//!   same plan, but not the same run.
+//! - `processes.rs`: they run in network namespaces and in real time, and `sockets.rs` connects the clients to them. A
+//!   seed gives the same plan, but not the same run.
 //! - `guests.rs`: they run on the simulated network and clocks. A seed gives the same run.
 //!
-//! `faults.rs` injects the faults. Uses no other part of this crate.
+//! `faults.rs` injects the faults. This module uses no other part of this crate.
 mod faults;
 mod guests;
 mod members;
@@ -46,7 +46,7 @@ use parking_lot::Mutex;
 
 use self::{faults::Injector, guests::Guests, members::Members, processes::Processes, sockets::Sockets};
 
-/// The time between two questions to a member about its role, and how long it has for the answer.
+/// How often a member is asked for its role. `ASK_TIMEOUT` is how long it has to answer.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -71,10 +71,11 @@ pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
     settings.chain(faults).collect()
 }
 
-/// This process must be in a network namespace of its own, and root there. `dir` gets the members' data and logs.
+/// Runs the plan against real processes. This process must be root in a network namespace of its own. `dir` gets the
+/// members' data and logs.
 ///
 /// # Errors
-/// The machines could not be set up.
+/// Fails if the machines could not be set up.
 pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> {
     let sockets = Arc::new(Sockets::start()?);
     let failure = Arc::new(Mutex::new(None));
@@ -93,7 +94,7 @@ pub fn run_processes(plan: &Plan, binary: &Path, dir: &Path) -> io::Result<Run> 
     failure.lock().take().map_or(Ok(run), Err)
 }
 
-/// A run that fails is made twice, as with any guests.
+/// Runs the plan against guests. A run that fails is repeated, as with any guests.
 pub fn run_guests(plan: &Plan, binary: &Path) -> Run {
     let execute = |plan: &Plan| {
         let binary = binary.to_owned();
@@ -170,7 +171,8 @@ async fn drive(
     Ok(())
 }
 
-/// Without the calls after which members write by themselves, because no checker would see that, and without those that etcd lacks.
+/// The workload without the calls that make members write by themselves, because no checker would see those writes, and
+/// without the calls that etcd lacks.
 fn visible_calls(options: &WorkloadOptions) -> WorkloadOptions {
     let mix = Mix { lease: 0, contest: 0, maintenance: 0, alarm: 0, rare: 0, ..options.mix };
     WorkloadOptions { mix: Mix { put: mix.put.max(1), ..mix }, range_stream_percent: 0, ..options.clone() }

@@ -1,5 +1,5 @@
-//! The members as processes, each in a network namespace with the address of its simulated machine. The namespace of this process routes
-//! between them, and drops the packets of links that are cut.
+//! The members as processes, each in a network namespace with the address of its simulated machine. The namespace of
+//! this process routes between them, and drops the packets of links that are cut.
 use std::{
     env, fs, io,
     os::unix::process::{CommandExt, ExitStatusExt},
@@ -23,12 +23,13 @@ pub struct Processes {
     binary: PathBuf,
     all: Vec<Machine>,
     recorder: Recorder,
-    /// The members that ended by themselves although no fault explains it, each with its last words.
+    /// The members that ended by themselves although no fault explains it, each with the line of its log that best
+    /// explains why.
     exits: Vec<(NodeNumber, String)>,
 }
 
 struct Machine {
-    /// Keeps the namespace while no member runs.
+    /// A process that keeps the network namespace alive while no member runs.
     holder: Process,
     flags: Flags,
     log: Log,
@@ -54,12 +55,13 @@ impl Excuse {
     }
 }
 
-/// A command without the caller's variables, because they could lead a member to other data.
+/// A command without the caller's environment variables, because they could lead a member to other data.
 fn child(program: &str) -> Command {
     let mut command = Command::new(program);
     let is_passed_on = |name: &str| ["PATH", "TMPDIR"].contains(&name);
     command.env_clear().envs(env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_passed_on)));
-    // SAFETY: the call is safe between fork and exec. Without SIGXFSZ, a write beyond the limit on files returns an error.
+    // SAFETY: the call is safe between fork and exec. With SIGXFSZ ignored, a write beyond the file size limit returns
+    // an error.
     unsafe {
         command.stdin(Stdio::null()).pre_exec(|| {
             libc::signal(libc::SIGXFSZ, libc::SIG_IGN);
@@ -99,7 +101,8 @@ impl Machine {
 
 impl Processes {
     pub fn start(cluster: &Cluster, binary: PathBuf, dir: PathBuf, recorder: Recorder) -> io::Result<Processes> {
-        // Routes and rules must never be those of the machine. A new namespace has no address.
+        // The host's own routes and rules must never be changed. A new namespace can be recognised because it has no
+        // address.
         shell(
             "found=$(ip -oneline address); test -z \"$found\" || { echo the network is not a new one >&2; exit 1; }",
         )?;
@@ -137,7 +140,7 @@ impl Members for Processes {
         self.all[node.0 - 1].process.is_some()
     }
 
-    /// The machine stays on.
+    /// Kills the process. The machine stays on, even for a power loss.
     fn kill(&mut self, node: NodeNumber, _: bool) {
         self.notice_exit(node);
         let Some(mut process) = self.all[node.0 - 1].process.take() else { return };

@@ -37,7 +37,8 @@ impl Net for Sockets {
             socket.set_nodelay(true)?;
             let (near, mut far) = duplex(BUFFER_BYTES);
             executor::spawn(async move {
-                let _ = from_outside(copy_bidirectional(&mut far, &mut socket)).await; // the client sees the end
+                // The client notices by itself that the connection has ended.
+                let _ = from_outside(copy_bidirectional(&mut far, &mut socket)).await;
             });
             Ok(Box::new(near) as Io)
         })

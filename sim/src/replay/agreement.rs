@@ -1,4 +1,5 @@
-//! Members have the same entry for an index and a term, and the same state after each entry. Each applies its entries in order.
+//! Members have the same entry for an index and a term, and the same state after each entry. Each applies its entries
+//! in order.
 //!
 //! `log_matching` and `state_machine_safety` check more, but need a history from the first entry on.
 //!
@@ -13,7 +14,7 @@ use detcd_sim_core::{
 
 #[derive(Default)]
 pub struct Agreement {
-    /// The hash by index and term, with the first node that had it.
+    /// The hash of each entry by index and term, with the first node that had it.
     entries: BTreeMap<(u64, u64), (u64, NodeNumber)>,
     /// The state by index, with the first node that had it.
     states: BTreeMap<u64, (State, NodeNumber)>,
@@ -48,7 +49,7 @@ impl Checker for Agreement {
 impl Agreement {
     fn appended(&mut self, node: NodeNumber, index: u64, term: u64, hash: u64) -> Finding {
         let (known, first) = *self.entries.entry((index, term)).or_insert((hash, node));
-        // A sole voter may use a term again that it has forgotten in a crash.
+        // A sole voter may reuse a term that it has forgotten in a crash.
         if first == node {
             return Ok(NOTHING);
         }
@@ -81,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    /// Whether the last event is right, after n1 has had the others.
+    /// Whether the checker accepts the last event, after n1 has reported the earlier ones.
     fn holds(node: usize, last: NodeEvent) -> bool {
         let mut checker = Agreement::default();
         let mut observe = |node, event| {

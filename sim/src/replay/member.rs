@@ -14,7 +14,8 @@ use detcd_core::{
 };
 use detcd_sim_core::history::NodeNumber;
 
-/// Events are kept in chapters, each of which begins with the member's state. Together they are what a page can show.
+/// The most events in a chapter. Events are kept in chapters, each of which begins with the member's state. All
+/// chapters together are as much as a page can show.
 const CHAPTER_EVENTS: usize = 60_000;
 const CHAPTERS_MAX: usize = 4;
 
@@ -31,7 +32,7 @@ pub struct Member {
     /// The last state of the member that the replay has reached.
     pub mark: Mark,
     pub end: End,
-    /// The voters and learners that it knew at its last input.
+    /// The voters and learners that the member knew at its last input.
     pub cluster: BTreeSet<MemberId>,
     pub events: Vec<(Duration, Seen)>,
 }
@@ -40,7 +41,7 @@ pub struct Member {
 pub enum End {
     /// The replay took all inputs, as the member did.
     Whole,
-    /// It panics or halts at the last input, as the member did.
+    /// The replay panics or halts at the last input, as the member did.
     Stops(String),
     Differs(String),
 }
@@ -66,7 +67,7 @@ struct Chapter {
 }
 
 struct Window {
-    /// `None`: the last chapters are kept.
+    /// The time from which events are kept. With `None`, the last chapters are kept.
     from: Option<Duration>,
     chapters: VecDeque<Chapter>,
     is_closed: bool,
@@ -170,7 +171,7 @@ fn seen(input: &Input) -> Option<Seen> {
     })
 }
 
-/// Hashes and digests that cannot be compared with those of other members become 0.
+/// Replaces with 0 the hashes and digests that cannot be compared with other members'.
 fn known(mut event: NodeEvent, is_masked: bool, has_digest: bool) -> NodeEvent {
     match &mut event {
         NodeEvent::Appended { hash, .. } if is_masked => *hash = 0,
@@ -187,7 +188,7 @@ fn known(mut event: NodeEvent, is_masked: bool, has_digest: bool) -> NodeEvent {
     event
 }
 
-/// Compares the end of the replay, at this input, with that of the member.
+/// Compares the end of the replay, at this input, with the way in which the member ended.
 fn judge(Header { cause, is_masked, .. }: &Header, stop: Option<Stop>, is_last: bool, input: u64) -> End {
     match (cause, stop) {
         (Cause::Panic { message, is_in_step: true }, Some(Stop::Panic(own)))
@@ -204,7 +205,7 @@ fn judge(Header { cause, is_masked, .. }: &Header, stop: Option<Stop>, is_last: 
 }
 
 impl Window {
-    /// The list for the events of this time. `None` if they are not kept.
+    /// The list to which events of this time are added. `None` if they are not kept.
     fn chapter(
         &mut self,
         at: Duration,
@@ -239,12 +240,12 @@ impl Member {
         self.config.id == other.config.id && self.begins <= other.ends && other.begins <= self.ends
     }
 
-    /// Whether both know members, and none of them is the same.
+    /// Whether both members know their clusters, and the two clusters have no member in common.
     pub fn is_stranger_to(&self, other: &Member) -> bool {
         !self.cluster.is_empty() && !other.cluster.is_empty() && self.cluster.is_disjoint(&other.cluster)
     }
 
-    /// Whether its events reach to the end of the recording.
+    /// Whether the kept events reach to the end of the recording.
     pub fn is_end_kept(&self) -> bool {
         self.events.last().is_some_and(|(at, _)| *at + Duration::from_millis(self.config.election_ms) >= self.ends)
     }

@@ -5,7 +5,7 @@
 //! - `agreement.rs` checks that history.
 //! - `scenario.rs` turns its end into a scenario.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod agreement;
 mod member;
 mod scenario;
@@ -25,7 +25,7 @@ use detcd_sim_core::{
 pub use self::member::{End, Member};
 
 pub struct Replay {
-    /// Those that stopped by a fault come first.
+    /// The replayed members. Members that a fault stopped come first.
     pub members: Vec<Member>,
     /// The part of the recordings that is shown and checked.
     pub run: Run,
@@ -33,10 +33,12 @@ pub struct Replay {
     zero: Duration,
 }
 
-/// Replays files, each with its name. The events are kept from the moment `from` on, by default those before the first fault.
+/// Replays files, each with its name. The events are kept from the moment `from` on. By default, the events before the
+/// first fault are kept.
 ///
 /// # Errors
-/// A file is not a recording of this version, two are of the same member at the same time, or they are of different clusters.
+/// Fails if a file is not a recording of this version, if two files are of the same member at the same time, or if they
+/// are of different clusters.
 pub fn replay(files: &[(String, Vec<u8>)], from: Option<Duration>) -> Result<Replay, String> {
     let mut openings = Vec::new();
     for (name, bytes) in files {

@@ -1,4 +1,5 @@
-//! Turns the last seconds of recordings into a scenario: their writes and reads, and the faults that their events suggest.
+//! Turns the last seconds of recordings into a scenario: their writes and reads, and the faults that their events
+//! suggest.
 //!
 //! The scenario begins with an empty cluster, so it resembles what has happened and does not repeat it.
 use std::{
@@ -19,18 +20,19 @@ use detcd_sim_core::{
 
 use super::member::{Member, Seen};
 
-/// In election timeouts: the time for the first election, the part of the recordings that is used, and the time to recover.
+/// The time for the first election, in election timeouts. In the same unit, `SPAN` is the part of the recordings that
+/// is used, and `RECOVERY` the time to recover.
 const LEAD_IN: u64 = 4;
 const SPAN: u64 = 20;
 const RECOVERY: u64 = 15;
 const CALLS_MAX: usize = 1_000;
 const CLIENTS: u64 = 8;
-/// The key of reads, because the core does not see which key a read is for.
+/// The key that all reads use, because the core does not see which key a read is for.
 const READ_KEY: &str = "k0";
 const ISOLATION: &str = "kind = 'partition', shape = 'isolate'";
 const STALL: &str = "kind = 'slow_fsync', stalled = true";
 
-/// Something that has disturbed a member, from and to these times.
+/// Something that has disturbed a member between two times.
 struct Trouble {
     kind: &'static str,
     is_of_leader: bool,
@@ -95,8 +97,8 @@ fn leases_of(request: &Request) -> Vec<i64> {
     }
 }
 
-/// The field `calls`. Before the requests their leases are granted. So that each checker has work, one more lease expires, and after the
-/// faults each node must take writes and reads.
+/// Writes the field `calls`. The leases that the requests use are granted first. To give each checker some work, one
+/// more lease expires, and each node must serve writes and reads after the faults.
 fn calls(requests: Vec<(u64, usize, Request)>, nodes: usize, election_us: u64, run_us: u64) -> String {
     let leases: BTreeSet<_> = requests.iter().flat_map(|(.., request)| leases_of(request)).collect();
     let grants = leases.into_iter().map(|lease| Grant { lease, ttl: 60 }).chain([Grant { lease: i64::MAX, ttl: 1 }]);
@@ -122,7 +124,8 @@ fn troubles(member: &Member) -> Vec<Trouble> {
     let election = Duration::from_millis(member.config.election_ms);
     let pause = Duration::from_millis(2 * member.config.heartbeat_ms).max(election / 2);
     let (mut troubles, mut is_of_leader) = (Vec::new(), false);
-    // The times of the last tick, of the last message with whether the member led then, and of batches that are not durable.
+    // These hold the time of the last tick, the time of the last message with whether the member led then, and the
+    // times of batches that are not durable.
     let (mut ticked, mut heard, mut writing) = (None, None, BTreeMap::new());
     for (at, seen) in &member.events {
         let mut note = |kind, since: Option<(Duration, bool)>, longest| {
@@ -151,7 +154,7 @@ fn troubles(member: &Member) -> Vec<Trouble> {
             _ => {}
         }
     }
-    // What has not ended is the likely cause of a fault.
+    // A disturbance that has not ended is the likely cause of a fault.
     let last = member.events.last().map_or(member.ends, |(at, _)| *at);
     let heard = heard.filter(|_| member.cluster.len() > 1);
     for (kind, since, longest) in [(ISOLATION, heard, 2 * election), (STALL, writing.into_values().min(), pause)] {

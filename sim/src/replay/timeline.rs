@@ -1,6 +1,6 @@
 //! Merges the events of several members into one history.
 //!
-//! Their clocks differ. So each clock is put forward as far as needed that no message arrives before it was sent.
+//! Their clocks differ. So each clock is moved forward just far enough that no message arrives before it was sent.
 use std::{collections::BTreeMap, time::Duration};
 
 use detcd_core::{event::NodeEvent, flight::Cause};
@@ -11,7 +11,7 @@ use detcd_sim_core::{
 
 use super::member::{Member, Seen};
 
-/// The characters of a write that are shown.
+/// How many characters of a write are shown.
 const WRITE_CHARS_MAX: usize = 200;
 
 /// Gives each member a node, in the order of their names.
@@ -58,10 +58,12 @@ fn event(node: NodeNumber, seen: &Seen) -> Option<Event> {
     }
 }
 
-/// A sender and a receiver, by their places in the list, and the time that a message took by their clocks, in microseconds.
+/// A sender and a receiver, by their positions in the list, and the time that a message took by their clocks, in
+/// microseconds.
 type Delay = (usize, usize, i64);
 
-/// Of the messages that were sent once and received once. Heartbeats all look the same.
+/// The delays of the messages that were sent once and received once. Other messages cannot be matched up, such as
+/// heartbeats, which all look the same.
 fn delays(members: &[Member]) -> Vec<Delay> {
     let mut messages: BTreeMap<_, [Vec<(usize, i64)>; 2]> = BTreeMap::new();
     for (place, member) in members.iter().enumerate() {
@@ -83,7 +85,7 @@ fn delays(members: &[Member]) -> Vec<Delay> {
     messages.values().filter_map(delay).collect()
 }
 
-/// The least times by which `count` clocks must be put forward.
+/// The smallest amounts by which `count` clocks must be moved forward.
 fn shifts(delays: &[Delay], count: usize) -> Vec<Duration> {
     let mut shifts = vec![0; count];
     for _ in 0..count {
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn clocks_that_are_late_are_put_forward() {
-        // Messages take 100. The second clock is 5,000 late, and the third one 2,000 more.
+        // Messages take 100 microseconds. The second clock is 5,000 behind, and the third one another 2,000.
         let delays = [(1, 2, -1_900), (2, 1, 2_100), (0, 1, -4_900), (1, 0, 5_100)];
         assert_eq!(shifts(&delays, 3), [0, 4_901, 6_802].map(Duration::from_micros));
         assert_eq!(shifts(&[(0, 1, 100), (1, 0, 100)], 2), [Duration::ZERO; 2]);

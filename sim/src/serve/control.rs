@@ -17,7 +17,7 @@ use super::{Served, fault_request};
 
 /// How long a request waits until a fault has ended. Changes of the membership must be completed first.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often it looks.
+/// How often a waiting request polls the fault.
 const LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,14 +26,14 @@ pub enum Command {
     Inject(Vec<u8>),
     /// Ends the fault with this id.
     End(String),
-    /// Lists the faults that are on, or wait for their event.
+    /// Lists the faults that are active, or wait for their event.
     List,
     Report,
 }
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
-    /// As in HTTP.
+    /// The HTTP status code.
     pub status: u16,
     pub body: Value,
 }
@@ -93,7 +93,7 @@ impl Control {
         Answer::error(409, error)
     }
 
-    /// Makes the entry the next fault of its name. Returns its id.
+    /// Numbers the entry as the next fault with its name, and returns its id.
     fn name(&self, entry: &mut FaultEntry) -> String {
         let all = fault_stats(&self.injector.fault_stats);
         let before = all.iter().find(|stats| stats.name == entry.name).map_or(0, |stats| stats.planned);
@@ -132,7 +132,7 @@ impl Control {
         self.served.lock().faults.iter_mut().find(|entry| entry.name == id).map(change);
     }
 
-    /// Waits until the fault has begun, and this is true of it.
+    /// Waits until the fault has begun, and `is_true` holds for it.
     async fn wait(&self, id: &str, timeout: Duration, is_true: impl Fn(&Injected) -> bool) -> Option<Injected> {
         let until = self.cluster.time.now() + timeout;
         loop {

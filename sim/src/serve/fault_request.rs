@@ -7,13 +7,13 @@ use serde_json::Value as Json;
 use toml::{Table, Value, de::DeTable};
 
 const EXAMPLE: &str = r#"{"kind":"power_loss","on":"leader","duration_ms":2000}"#;
-/// A fault without `duration_ms` lasts until it is ended, but no longer than any fault may.
+/// The duration of a fault without `duration_ms`. It lasts until it is ended, but no longer than any fault may.
 const DURATION_MS_MAX: i64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
-/// In a request the fault begins at once, or at an event.
+/// The fields that a request may not set, because its fault begins at once or at an event.
 const TIMES: [&str; 4] = ["every_ms", "at_ms", "from_ms", "until_ms"];
 
-/// The fault, which begins now. An error says what is wrong, and what is expected.
+/// Reads a fault that begins now. An error says what is wrong, and what is expected.
 pub fn read(body: &[u8], cluster: &Cluster, now_ms: u64) -> Result<FaultEntry, String> {
     let json: Json = serde_json::from_slice(body)
         .map_err(|error| format!("the request is not valid JSON: {error}; expected a fault such as {EXAMPLE}"))?;

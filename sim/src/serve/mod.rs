@@ -1,15 +1,15 @@
 //! `cargo sim serve`: a simulated cluster behind real ports.
 //!
-//! - `ports` has the sockets and runs on a thread of its own, with tokio. It sends each connection and each request of the control
-//!   port to the simulation.
+//! - `ports` has the sockets and runs on a thread of its own, with tokio. It sends each connection and each request of
+//!   the control port to the simulation.
 //! - `control` answers these requests: it injects faults and reports. `fault_request` reads a fault from JSON.
-//! - This file is the simulation. Each client's connection goes through the simulated network, so that faults of the network reach
-//!   real clients, too. For these faults all clients are one machine.
+//! - This file is the simulation. Each client's connection goes through the simulated network, so that faults of the
+//!   network reach real clients, too. For these faults all clients are one machine.
 //!
-//! The answers that clients get are not checked, because their calls are not in the history. When clients have gone, a few
-//! simulated ones call the cluster, to show whether it recovers.
+//! The answers that clients get are not checked, because their calls are not in the history. When clients have gone, a
+//! few simulated ones call the cluster, to show whether it recovers.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod control;
 mod fault_request;
 mod ports;
@@ -50,11 +50,11 @@ pub use self::ports::Ports;
 /// The client numbers of the operator and of the machine on which all real clients run.
 const OPERATOR_NUMBER: u64 = 200;
 const OUTSIDE_NUMBER: u64 = 201;
-/// No run lasts so long.
+/// A time that is longer than any run.
 const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
-/// Clients may remove members, whose processes end then.
+/// The exit that is always allowed, because clients may remove members.
 const REMOVED: &[ExitKind] = &[ExitKind::Removed];
-/// The checkers that need no calls of clients, or only some at the end.
+/// The checkers that need no client calls, or only the few at the end.
 const CHECKERS: [&str; 11] = [
     "trials",
     "durability",
@@ -72,7 +72,7 @@ const CHECKERS: [&str; 11] = [
 /// What the ports send to the simulation.
 pub enum Request {
     /// A client has connected to this member. The simulation has the other end of the stream. If the connection breaks,
-    /// `broken` tells it.
+    /// the simulation reports that through `broken`.
     Connect {
         node: NodeNumber,
         stream: DuplexStream,
@@ -90,11 +90,11 @@ pub struct Outside {
     /// The URL of each machine, at which its member is reached.
     pub client_urls: Vec<String>,
     pub requests: mpsc::UnboundedReceiver<Request>,
-    /// Sent as soon as the cluster serves.
+    /// The simulation signals through this as soon as the cluster serves.
     pub serves: oneshot::Sender<()>,
 }
 
-/// What happened, beside the run itself.
+/// What happened during `serve`, apart from the run itself.
 #[derive(Debug, Default)]
 pub struct Served {
     /// The faults that were asked for.
@@ -114,7 +114,8 @@ pub fn run(plan: &mut Plan, outside: Outside) -> (Run, Duration) {
     (run, lost)
 }
 
-/// The scenario with a light load, which comes when real clients have gone. Nothing is expected of the load before.
+/// The scenario with a light load, which runs once the real clients have gone. Nothing is expected of the calls before
+/// that.
 fn without_clients(scenario: &Scenario) -> Scenario {
     let expect = Expect {
         outcome: scenario.expect.outcome,
@@ -168,7 +169,7 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
     cluster.numbers().for_each(|number| cluster.allow_exit(number, REMOVED));
     shared.lock().faults = injector.fault_stats.clone();
     let pace = Pace::keep();
-    let _ = serves.send(()); // the ports end with the process only
+    let _ = serves.send(()); // The ports end only with the process, so the receiver is still there.
     let control = Arc::new(Control {
         scenario: scenario.clone(),
         seed,
@@ -188,9 +189,9 @@ async fn simulate(plan: Plan, shared: Arc<Mutex<Shared>>, outside: Outside, serv
             }
             Some(Request::Control { command, answer }) => {
                 let control = control.clone();
-                // Faults go on when connections end.
+                // The task is detached, so that faults continue when connections end.
                 drop(executor::spawn(async move {
-                    let _ = answer.send(control.answer(command).await); // the caller may have gone
+                    let _ = answer.send(control.answer(command).await); // The caller may have gone.
                 }));
             }
             Some(Request::Stop) | None => break,
@@ -221,8 +222,8 @@ async fn wait_until_it_serves(cluster: &Cluster, operator: &Operator) {
     }
 }
 
-/// Does what happens on a real machine when a process dies there: its kernel resets the connections. The simulated members must
-/// do without that, but clients may rely on it.
+/// Does what happens on a real machine when a process dies there: its kernel resets the connections. The simulated
+/// members must do without that, but clients may rely on it.
 async fn reset_connections_of_dead(cluster: Cluster, recorder: Recorder) {
     loop {
         for number in cluster.numbers().filter(|number| !cluster.is_running(*number)) {
@@ -231,7 +232,8 @@ async fn reset_connections_of_dead(cluster: Cluster, recorder: Recorder) {
                 cluster.net.reset_connections(ip, client_ip(OUTSIDE_NUMBER));
             }
         }
-        recorder.show_time(); // nothing else may happen while all members are dead
+        // The watchdog must see time pass, because nothing else may happen while all members are dead.
+        recorder.show_time();
         executor::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -244,7 +246,7 @@ async fn forward(net: Arc<dyn Net>, node: NodeNumber, mut stream: DuplexStream, 
         Err(error) => Err(error),
     };
     if result.is_err() {
-        let _ = broken.send(()); // the client may have gone
+        let _ = broken.send(()); // The client may have gone.
     }
 }
 

@@ -1,4 +1,5 @@
-//! The real ports: one for each machine of the cluster, and one for the control of faults. They belong to a thread of their own.
+//! The real ports: one for each machine of the cluster, and one for the control of faults. They belong to a thread of
+//! their own.
 use std::{
     convert::Infallible,
     io::{self, Read},
@@ -24,7 +25,7 @@ use super::{Answer, Command, Request};
 /// Bytes that wait between a real connection and a simulated one, in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
 const BODY_BYTES_MAX: usize = 64 << 10;
-/// As in a shell: 128 and the number of SIGINT.
+/// The exit code after an interrupt. As in a shell, it is 128 plus the number of SIGINT.
 const EXIT_INTERRUPTED: i32 = 130;
 const ROUTES: &str = "POST /faults, GET /faults, DELETE /faults/ID, GET /report";
 
@@ -37,7 +38,8 @@ pub struct Ports {
 }
 
 impl Ports {
-    /// Opens a port for each machine and one more for control. They follow `first`, unless its port is 0.
+    /// Opens a port for each machine and one more for control. The ports are numbered consecutively from `first`,
+    /// unless its port is 0.
     pub fn open(first: SocketAddr, machines: usize) -> Result<Ports, String> {
         let open = |number: usize| {
             let port = match first.port() {
@@ -82,7 +84,7 @@ impl Ports {
             runtime.block_on(async move {
                 tokio::spawn(stop_on_signals(requests.clone()));
                 if serves.await.is_err() {
-                    return; // the simulation has ended, and the main thread says why
+                    return; // The simulation has ended, and the main thread says why.
                 }
                 announce();
                 if ends_with_stdin {
@@ -116,7 +118,7 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(listener: AsyncListener
     loop {
         match listener.accept().await {
             Ok((socket, _)) => drop(tokio::spawn(serve(socket))),
-            // The process may have too many open files. Some will be closed.
+            // The process may have too many open files, so wait until some are closed.
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
@@ -124,14 +126,14 @@ async fn accept<F: Future<Output = ()> + Send + 'static>(listener: AsyncListener
 
 /// Carries the bytes between a client and the simulation. If the simulated connection breaks, the client gets a reset.
 async fn forward(mut socket: TcpStream, node: NodeNumber, requests: Requests) {
-    let _ = socket.set_nodelay(true); // without it the connection is only slower
+    let _ = socket.set_nodelay(true); // If this fails, the connection is only slower.
     let ((mut stream, simulated), (broken, is_broken)) = (duplex(BUFFER_BYTES), oneshot::channel());
     if requests.send(Request::Connect { node, stream: simulated, broken }).is_err() {
         return;
     }
     let breaks = async {
         if is_broken.await.is_err() {
-            std::future::pending::<()>().await; // it ended in order
+            std::future::pending::<()>().await; // The connection has ended normally.
         }
     };
     tokio::select! {
@@ -146,7 +148,7 @@ async fn control(socket: TcpStream, requests: Requests) {
         let requests = requests.clone();
         async move { Ok::<_, Infallible>(response(answer(request, &requests).await)) }
     });
-    let _ = http1::Builder::new().serve_connection(TokioIo::new(socket), service).await; // the client may have gone
+    let _ = http1::Builder::new().serve_connection(TokioIo::new(socket), service).await; // The client may have gone.
 }
 
 async fn answer(request: HttpRequest<Incoming>, requests: &Requests) -> Answer {
@@ -159,7 +161,7 @@ async fn answer(request: HttpRequest<Incoming>, requests: &Requests) -> Answer {
         Err(answer) => return answer,
     };
     let (answer, answered) = oneshot::channel();
-    let _ = requests.send(Request::Control { command, answer }); // then there is no answer either
+    let _ = requests.send(Request::Control { command, answer }); // If this fails, there is no answer either.
     answered.await.unwrap_or_else(|_| Answer::error(503, "the cluster is stopping"))
 }
 
@@ -174,7 +176,7 @@ fn command(method: &Method, path: &str, body: &[u8]) -> Result<Command, Answer> 
     }
 }
 
-/// Replaces each `%20` and the like by its character.
+/// Decodes percent escapes such as `%20`.
 fn decode(path: &str) -> String {
     let (mut bytes, mut left) = (Vec::new(), path.as_bytes());
     while let Some((&first, rest)) = left.split_first() {
@@ -194,7 +196,7 @@ fn response(Answer { status, body }: Answer) -> Response<Full<Bytes>> {
 /// The first signal stops the cluster, and the second one the process.
 async fn stop_on_signals(requests: Requests) {
     let [Ok(mut terminate), Ok(mut interrupt)] = [SignalKind::terminate(), SignalKind::interrupt()].map(signal) else {
-        return; // then a signal ends the process at once
+        return; // Without handlers, a signal ends the process at once.
     };
     for _ in 0..2 {
         tokio::select! {
@@ -211,7 +213,7 @@ async fn stop_on_signals(requests: Requests) {
 fn stop_after_stdin(requests: &Requests) {
     let mut buffer = [0; 1 << 10];
     while std::io::stdin().read(&mut buffer).is_ok_and(|count| count > 0) {}
-    let _ = requests.send(Request::Stop); // it may have stopped already
+    let _ = requests.send(Request::Stop); // The cluster may have stopped already.
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What members have done.
+//! Facts about what members have done.
 use detcd_core::types::{Digest, Index, MemberId, Term};
 
 /// Something that stays true once it has happened.
@@ -17,7 +17,7 @@ pub enum Fact {
         index: Index,
         digest: Digest,
     },
-    /// The leader of `term` has committed the entry. `voters` are those that it knew before and after that step.
+    /// The leader of `term` has committed the entry. `voters` are the voters that it knew before and after that step.
     Committed {
         index: Index,
         entry_term: Term,
@@ -27,7 +27,7 @@ pub enum Fact {
 }
 
 impl Fact {
-    /// Of the entry that it is about.
+    /// The index of the entry that the fact is about.
     pub fn index(&self) -> Option<Index> {
         match self {
             Fact::Applied { index, .. } | Fact::Committed { index, .. } => Some(*index),

@@ -24,23 +24,23 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Request, facts::Fact};
 
-/// The shortest election timeout that the core allows, and the ticks after which each timeout has ended.
+/// The shortest election timeout that the core allows, in ticks. After `TIMEOUT_TICKS`, any random timeout has expired.
 const ELECTION_TICKS: u64 = 2;
 const TIMEOUT_TICKS: u64 = 2 * ELECTION_TICKS - 1;
-/// In the request for a vote that the target of a leader transfer sends.
+/// The context of the vote request that the target of a leader transfer sends.
 const TRANSFER: &[u8] = b"CampaignTransfer";
 
 #[derive(Clone)]
 pub struct Member {
-    /// The image of its replica.
+    /// The image of the member's replica.
     replica: Vec<u8>,
     pub disk: BatchDisk,
     starts: u64,
-    /// If a read waits: the entry that it must see.
+    /// The entry that a waiting read must see, if there is such a read.
     read_needs: Option<Index>,
-    /// The messages that have changed its replica since it last waited for no fsync.
+    /// The number of messages that have changed the replica since the last moment at which no fsync was pending.
     pub backlog: u8,
-    /// These follow from the image.
+    /// The term in which the member leads. This field and the following ones are derived from the image.
     pub leads_in: Option<Term>,
     pub is_voter: bool,
     pub has_ended: bool,
@@ -55,11 +55,11 @@ pub enum Happening {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// With the last entry that was committed before.
+    /// A call, with the last entry that was committed before it.
     Call(Request, Index),
 }
 
-/// What is the same for all events of a search.
+/// The settings that are the same for all events of a search.
 #[derive(Clone, Copy)]
 pub struct Setting {
     pub bug: Option<InjectedBug>,
@@ -73,7 +73,7 @@ pub struct Deeds {
     pub facts: Vec<Fact>,
 }
 
-/// A member during an event.
+/// A member while it handles an event.
 struct Running {
     replica: Replica,
     member: Member,
@@ -97,7 +97,7 @@ fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
         limits: Limits::DEFAULT,
         watch_progress_ms: limits::WATCH_PROGRESS_MS,
         lease_checkpoint_ms: None,
-        // It would only leave out orders.
+        // The strict check would only exclude some orders of events.
         strict_reconfig_check: false,
         pre_vote: true,
         learners_max: 1,
@@ -107,7 +107,7 @@ fn start(id: MemberId, starts: u64, recovered: Recovered) -> Replica {
 }
 
 impl Member {
-    /// The first three are the initial members. The fourth has an empty disk.
+    /// Creates a member. Members 1 to 3 are the initial ones, and member 4 has an empty disk.
     pub fn new(id: u64) -> Member {
         let recovered = if id <= 3 { bootstrap_log(&[1, 2, 3].map(described)) } else { Recovered::default() };
         Member {
@@ -123,13 +123,13 @@ impl Member {
         }
     }
 
-    /// Equal for equal members.
+    /// A hash that is equal for equal members.
     pub fn hash(&self) -> u128 {
         let rest = (self.starts, (self.read_needs, self.backlog));
         xxh3_128(&[&self.replica[..], &image::to_bytes(&self.disk), &image::to_bytes(&rest)].concat())
     }
 
-    /// Of the entry in its memory.
+    /// The term of the entry at this index in the member's memory.
     pub fn term_of(&self, index: Index) -> Option<Term> {
         self.terms.get(index.0 as usize - 1).copied()
     }
@@ -234,7 +234,7 @@ impl Running {
         self.iterate(input)
     }
 
-    /// An iteration of the driver with this input, and further ones until the replica has nothing left to do.
+    /// Runs an iteration of the driver with this input, and further ones until the replica has nothing left to do.
     fn iterate(&mut self, input: Input) -> Result<(), String> {
         self.step(input)?;
         self.step(Input::InboxEmpty)?;

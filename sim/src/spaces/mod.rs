@@ -1,12 +1,13 @@
 //! Small spaces: every state that three members reach with a few timeouts, calls and crashes, in every order of events.
 //!
-//! The members are the shipped core. Messages arrive in any order, more than once, or never. Each is an iteration of the driver.
+//! The members are the shipped core. Messages arrive in any order, more than once, or never. Each message is handled in
+//! one iteration of the driver.
 //!
 //! - `member.rs` has what one member does at an event, and the rules that it must keep by itself.
 //! - `facts.rs` has what members have done, and `rules.rs` the rules that concern several of them.
 //! - `search.rs` visits the states.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod facts;
 mod member;
 mod rules;
@@ -18,28 +19,29 @@ use detcd_sim_core::injected_bugs::{InjectedBug, InjectedBug::*};
 
 pub use self::search::{Explored, explore};
 
-/// A cluster in which n1 leads and all is quiet, and the most that may happen to it.
+/// A cluster in which n1 leads and all is quiet, together with bounds on what may happen to it.
 #[derive(Debug, Clone, Copy)]
 pub struct Space {
     pub name: &'static str,
-    /// How often the election timeout of a member that does not lead ends.
+    /// How often the election timeout of a member that does not lead may expire.
     pub timeouts: u8,
-    /// How often a leader's clock ticks. It sends heartbeats at each tick, and counts its followers at each second one.
+    /// How often a leader's clock ticks. It sends heartbeats at each tick, and counts its followers at every second
+    /// tick.
     pub ticks: u8,
     /// How often a member loses power and starts again.
     pub crashes: u8,
-    /// Each is made at most once, at any moment.
+    /// The calls that may be made. Each is made at most once, at any moment.
     pub calls: &'static [Call],
-    /// The members whose fsyncs are events of their own. Those of the others end at once.
+    /// The members whose fsyncs are events of their own. The fsyncs of other members complete at once.
     pub slow_disks: &'static [u8],
-    /// Bugs that its search must find.
+    /// The bugs that a search of this space must find.
     pub bugs: &'static [InjectedBug],
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Call {
     pub what: Request,
-    /// The members at which it may be made. n1 is 0.
+    /// The positions of the members at which the call may be made. n1 has position 0.
     pub at: Range<u8>,
 }
 
@@ -47,9 +49,9 @@ pub struct Call {
 pub enum Request {
     Put,
     Read,
-    /// Of the member with this place.
+    /// Removes the member at this position.
     Remove(u8),
-    /// Of a fourth member, as a voter.
+    /// Adds a fourth member, as a voter.
     Add,
 }
 
@@ -107,7 +109,8 @@ impl Space {
         3 + usize::from(self.calls.iter().any(|call| call.what == Request::Add))
     }
 
-    /// Whether n2 and n3 have the same part in it. A leader that is removed chooses its successor by the ids.
+    /// Whether n2 and n3 play the same role in the space. A removal breaks the symmetry, because a removed leader
+    /// chooses its successor by id.
     fn is_symmetric(&self) -> bool {
         let is_for_both = |call: &Call| call.at.contains(&1) == call.at.contains(&2);
         self.slow_disks.contains(&1) == self.slow_disks.contains(&2)
@@ -154,7 +157,7 @@ mod tests {
         }
     }
 
-    /// `cargo sim explore` visits all states. These are the first ones.
+    /// This test visits only the first states. `cargo sim explore` visits all of them.
     #[test]
     fn no_space_has_a_violation_near_its_start() {
         for space in SPACES {

@@ -1,16 +1,17 @@
 //! Visits the states of a space, breadth first.
 //!
-//! A state is the members, what is left of the space's bounds, and a set of items: the messages that were sent, and the facts. Members
-//! and items get numbers, and the core is stepped only once for each member and event.
+//! A state is the members, what is left of the space's bounds, and a set of items: the messages that were sent, and the
+//! facts. Members and items get numbers, and the core is stepped only once for each member and event.
 //!
 //! Two rules leave out states that show nothing new:
-//! - A message need never arrive, and more facts only make the checks stricter. So a state is covered by one that differs from it only
-//!   by further items.
-//! - If n2 and n3 have the same part in the space, each order of events has a mirror image. So the first timeout, crash or call at either
-//!   of them is at n2. The two differ only in their ids, and in the timeouts that they draw.
+//! - A message need never arrive, and more facts only make the checks stricter. So a state is covered by one that
+//!   differs from it only by further items.
+//! - If n2 and n3 play the same role in the space, each order of events has a mirror image. So the first timeout, crash
+//!   or call at either of them is at n2. The two differ only in their ids, and in their random timeouts.
 //!
-//! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That allows more than
-//! can happen, so if it finds no violation there is none. Otherwise a second search, which joins nothing, decides.
+//! Many states differ only in old messages. A first search joins them into one state that has the messages of all. That
+//! allows more than can happen, so if it finds no violation there is none. Otherwise a second search, which joins
+//! nothing, decides.
 use std::{
     borrow::Cow,
     collections::{HashMap, VecDeque},
@@ -29,26 +30,27 @@ use super::{
 };
 
 const MEMBERS_MAX: usize = 4;
-/// The messages that change a member while it waits for its disk. Its answers wait, too, so without a bound there would be no end.
+/// The most messages that may change a member while it waits for its disk. Its answers wait too, so without a bound the
+/// search would never end.
 const BACKLOG_MAX: u8 = 1;
-/// The states between two calls of `progress`.
+/// The number of states between two calls of `progress`.
 const PROGRESS_STATES: usize = 1 << 16;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Explored {
-    /// The states that were visited, and the events that led from one to another.
+    /// The number of states that were visited. `transitions` counts the events that led from one to another.
     pub states: usize,
     pub transitions: u64,
-    /// The different states of single members.
+    /// The number of different states of single members.
     pub members: usize,
-    /// Whether no state is left.
+    /// Whether every state was visited.
     pub is_complete: bool,
     pub violation: Option<Counterexample>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Counterexample {
-    /// From the start of the space.
+    /// The events that lead to the violation, from the start of the space.
     pub events: Vec<String>,
     pub rule: String,
 }
@@ -62,12 +64,13 @@ enum Item {
 }
 
 impl Item {
-    /// Whether states that differ in it are not joined.
+    /// Whether states that differ in this item must not be joined.
     fn must_be_same(&self) -> bool {
         matches!(self, Item::Fact(_)) || self.arrives_once()
     }
 
-    /// The contract of the core forbids to repeat a proposal. Each repeated request for a read index would be a new state.
+    /// Whether this message is delivered at most once. The core's contract forbids repeating a proposal, and each
+    /// repeated request for a read index would be a new state.
     fn arrives_once(&self) -> bool {
         matches!(self, Item::Message(message) if ["propose", "read_index"].contains(&message.kind()))
     }
@@ -81,7 +84,7 @@ enum Event {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// The place among the calls of the space, and for a read the last entry that was committed.
+    /// A call, with its position among the space's calls and, for a read, the last entry that was committed.
     Call(u8, u16),
 }
 
@@ -95,24 +98,24 @@ struct Key {
     /// A bit for each call that was made.
     called: u8,
     is_symmetric: bool,
-    /// If states are joined: the number of the set of those items that must be the same for that. 0 at the start.
+    /// If states are joined, this identifies the set of items that must be the same for a join. It is 0 at the start.
     same: u32,
 }
 
 struct State {
     key: Key,
-    /// Sorted. Empty once the state is covered.
+    /// The state's items, sorted. Empty once the state is covered.
     items: Box<[ItemNumber]>,
-    /// A bit for each item, by its number modulo 128.
+    /// A summary of the items, with one bit for each item number modulo 128.
     summary: u128,
     is_covered: bool,
-    /// Whether it is in [`Search::waiting`].
+    /// Whether the state is in [`Search::waiting`].
     is_waiting: bool,
-    /// The state before, the place of a member, and what happened to it. A joined state has none.
+    /// The previous state, the position of a member, and what happened to that member. `None` for a joined state.
     origin: Option<(u32, u8, Event)>,
 }
 
-/// A member after an event, and its new items. Or the rule that it breaks.
+/// A member after an event together with its new items, or else the rule that it breaks.
 type Outcome = Result<(MemberNumber, Rc<[ItemNumber]>), Rc<str>>;
 
 type Map<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
@@ -127,18 +130,19 @@ struct Search<'a> {
     fact_numbers: Map<Fact, ItemNumber>,
     outcomes: Map<(MemberNumber, Event), Outcome>,
     states: Vec<State>,
-    /// Those that were not visited since they were added or joined.
+    /// The states that have not been visited since they were added or joined.
     waiting: VecDeque<u32>,
-    /// The states with each key that no other one covers.
+    /// For each key, the states that no other state covers.
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
-    /// The last entry at the start. Facts about earlier ones follow from those about it.
+    /// The index of the last entry at the start. Facts about earlier entries follow from the facts about this one.
     first: Option<Index>,
     /// The numbers for [`Key::same`]. `None` if states are not joined.
     sets: Option<Map<Vec<ItemNumber>, u32>>,
 }
 
-/// Stops at the first violation, or after `states_max` states. `progress` gets the number of states now and then.
+/// Explores a space. Stops at the first violation, or after `states_max` states. `progress` gets the number of states
+/// now and then.
 pub fn explore(space: &Space, bug: Option<InjectedBug>, states_max: usize, progress: &dyn Fn(usize)) -> Explored {
     match run(Search::new(space, bug, true), states_max, progress) {
         Explored { violation: Some(_), .. } => run(Search::new(space, bug, false), states_max, progress),
@@ -171,7 +175,7 @@ fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explo
     }
 }
 
-/// The members after n1 was elected and all messages have arrived, and the facts of that.
+/// The members after n1 was elected and all messages have arrived, and the facts that arose on the way.
 fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
     let setting = Setting { bug: None, slow_disks: &[] };
     let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());
@@ -224,7 +228,7 @@ impl<'a> Search<'a> {
         })
     }
 
-    /// Sorted.
+    /// Gives a number to each message and fact, and returns the numbers sorted.
     fn number_items(&mut self, Deeds { sent, facts }: Deeds) -> Vec<ItemNumber> {
         let mut add = |item| {
             self.items.push(item);
@@ -260,7 +264,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// All that may happen next, each with the place of its member.
+    /// Every event that may happen next, each with the position of its member.
     fn events(&self, key: Key, items: &[ItemNumber]) -> Vec<(u8, Event)> {
         let mut events = Vec::with_capacity(items.len());
         for item in items {
@@ -359,7 +363,7 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
-    /// For [`Key::same`].
+    /// Returns the value of [`Key::same`] for these items.
     fn number_set(&mut self, items: &[ItemNumber]) -> u32 {
         let Some(sets) = &mut self.sets else { return 0 };
         let (set, count) = (items.iter().copied().filter(|item| self.items[*item as usize].must_be_same()), sets.len());
@@ -441,13 +445,13 @@ fn union(one: &[ItemNumber], other: &[ItemNumber]) -> Vec<ItemNumber> {
     all
 }
 
-/// Both are sorted.
+/// Whether `some` is a subset of `all`. Both must be sorted.
 fn is_subset(some: &[ItemNumber], all: &[ItemNumber]) -> bool {
     let mut all = all.iter();
     some.iter().all(|item| all.find(|other| *other >= item) == Some(item))
 }
 
-/// A fast hash of numbers that no attacker chooses.
+/// A fast hasher for numbers that no attacker controls.
 #[derive(Default)]
 struct Mix(u64);
 
@@ -471,7 +475,7 @@ mod tests {
     use super::*;
     use crate::spaces::{Call, QUIET, call};
 
-    /// The states of single members after a put, by a search that leaves nothing out.
+    /// Counts the states of single members after a put, with a search that leaves nothing out.
     fn members_of_plain_search() -> usize {
         let setting = Setting { bug: None, slow_disks: &[] };
         let (quiet, _) = quiet_cluster(3);

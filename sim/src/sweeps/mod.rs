@@ -1,6 +1,6 @@
 //! The results of many runs: as lines in files, added up, and as reports.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 pub mod publish;
 mod report;
 pub mod rows;

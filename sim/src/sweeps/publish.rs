@@ -14,7 +14,7 @@ use super::{
 /// Writes the reports to `dir`. GitHub Actions reads annotations from the output, if `prints` allows that.
 ///
 /// # Errors
-/// A report cannot be written.
+/// Fails if a report cannot be written.
 pub fn publish(totals: &Totals, dir: Option<&Path>, prints: bool) -> Result<(), String> {
     if let Some(dir) = dir {
         let write = |name: &str, text: String| {

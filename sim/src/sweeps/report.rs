@@ -9,10 +9,11 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::totals::{Group, Totals};
 
-/// With fewer runs, it means nothing that some events never happened.
+/// The number of runs from which coverage is reported. With fewer runs, it means nothing that some events never
+/// happened.
 const RUNS_FOR_COVERAGE: u64 = 100;
 
-/// `runs` is the folder with the saved runs.
+/// Renders the report for the terminal. `runs` is the folder with the saved runs.
 pub fn terminal(totals: &Totals, runs: &Path) -> String {
     let mut out = format!("runs       {}: {}\n", totals.runs, totals.results());
     let mut line = |name: &str, text: String| out += &format!("{name:<11}{text}\n");
@@ -69,10 +70,10 @@ pub fn markdown(totals: &Totals) -> String {
     out
 }
 
-/// A test case for each scenario.
+/// Renders the JUnit report, which has a test case for each scenario.
 ///
 /// # Errors
-/// The report cannot be written as XML.
+/// Fails if the report cannot be written as XML.
 pub fn junit(totals: &Totals) -> Result<String, quick_junit::SerializeError> {
     let mut suite = TestSuite::new("cargo sim sweep");
     for (name, scenario) in &totals.scenarios {

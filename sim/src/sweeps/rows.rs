@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 
 /// The folder with the saved runs, beside the files.
 pub const SAVED: &str = "saved";
-/// How the names of the files begin.
+/// The prefix of the files' names.
 const NAME: &str = "runs";
 /// The environment variable with the commit.
 const COMMIT: &str = "DETCD_COMMIT";
-/// In place of a commit, if there is no repository.
+/// The text that stands in for a commit if there is no repository.
 const NO_COMMIT: &str = "unknown";
-/// After a commit, if there are uncommitted changes.
+/// The suffix of a commit if there are uncommitted changes.
 const CHANGED: &str = "+";
 
 /// The result of a run, with the commit that produced it.
@@ -29,7 +29,7 @@ pub struct Row {
     pub summary: Summary,
 }
 
-/// The file of a whole sweep, or of one of its shards: its number and how many there are.
+/// The file of a whole sweep, or of one of its shards. `shard` is the shard's number and the number of shards.
 pub fn file(dir: &Path, shard: Option<(usize, usize)>) -> PathBuf {
     let shard = shard.map_or(String::new(), |(number, of)| format!("-{number}-of-{of}"));
     dir.join(format!("{NAME}{shard}.jsonl"))
@@ -76,8 +76,8 @@ pub fn append(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// The current commit, and a sign if there are uncommitted changes. A scenario that is not tracked is one. Where there is
-/// no repository, as in a container, [`COMMIT`] has the commit.
+/// The current commit, with a suffix if there are uncommitted changes. An untracked scenario counts as such a change.
+/// Where there is no repository, as in a container, [`COMMIT`] has the commit.
 pub fn commit(scenarios: &[PathBuf]) -> String {
     if let Ok(commit) = env::var(COMMIT) {
         return if commit.is_empty() { NO_COMMIT.into() } else { commit };
@@ -97,7 +97,7 @@ pub fn commit(scenarios: &[PathBuf]) -> String {
     commit.unwrap_or_else(|| NO_COMMIT.into()) + if changed { CHANGED } else { "" }
 }
 
-/// Whether the commit tells exactly what was run.
+/// Whether the commit identifies exactly what was run.
 pub fn is_exact(commit: &str) -> bool {
     !commit.ends_with(CHANGED) && commit != NO_COMMIT
 }

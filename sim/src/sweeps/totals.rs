@@ -35,7 +35,7 @@ pub struct Scenario {
 #[derive(Default)]
 pub struct Group {
     pub runs: u64,
-    /// The smallest of them, in this order. At least one.
+    /// The smallest of these runs, sorted by size. There is at least one.
     pub kept: Vec<Summary>,
 }
 
@@ -80,7 +80,7 @@ impl Totals {
         format!("{} hold, {violated} violated, {undecided} undecided", self.holds)
     }
 
-    /// `3.2 hours`, or `40 s`.
+    /// Formats the simulated time, such as `3.2 hours` or `40 s`.
     pub fn simulated(&self) -> String {
         match self.simulated_ms {
             ms if ms < 3_600_000 => format!("{} s", ms / 1_000),
@@ -94,7 +94,8 @@ impl Totals {
     }
 }
 
-/// The fewer faults and the earlier the violation, the sooner its cause is found.
+/// The size by which failing runs are ranked. The fewer faults and the earlier the violation, the sooner its cause is
+/// found.
 fn size(summary: &Summary) -> (u64, u64) {
     let faults = summary.faults.iter().map(|stats| stats.injected).sum();
     (faults, summary.failures.first().and_then(|failed| failed.at_ms).unwrap_or(summary.simulated_ms))
