@@ -3,10 +3,10 @@ use std::{collections::BTreeMap, ffi::OsString, fmt, path::PathBuf};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Command {
-    /// An absolute path.
+    /// The absolute path of the program.
     pub program: PathBuf,
     pub args: Vec<OsString>,
-    /// A guest inherits no variable. It has these, and a few that make it repeat.
+    /// The guest's environment. It inherits no variables, and gets only these and a few that make it deterministic.
     pub env: BTreeMap<OsString, OsString>,
 }
 
@@ -33,7 +33,8 @@ impl fmt::Display for Exit {
     }
 }
 
-/// Why a guest cannot run, or cannot go on. None of these is a fault of its program. Each text follows the program's name.
+/// Why a guest cannot run, or cannot go on. None of these is a fault of its program. Each message is printed after the
+/// program's name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(

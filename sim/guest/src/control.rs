@@ -4,7 +4,7 @@ use std::{io, ptr, sync::Arc};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// Clones belong to the same guest. To pause a guest, do not poll it. To kill it, drop it.
+/// A handle to a guest. Clones refer to the same guest. To pause a guest, do not poll it. To kill it, drop it.
 #[derive(Clone, Default)]
 pub struct Control(Arc<Shared>);
 
@@ -17,21 +17,23 @@ struct Shared {
 #[derive(Default)]
 struct State {
     signals: Vec<i32>,
-    /// The real process, as long as no other one can have its id.
+    /// The id of the real process, for as long as no other process can have that id.
     pid: Option<i32>,
 }
 
 impl Control {
-    /// The guest gets this signal when it runs next.
+    /// Sends a signal, which the guest gets when it runs next.
     pub fn signal(&self, signal: i32) {
         self.0.state.lock().signals.push(signal);
         self.0.task.wake();
     }
 
-    /// Kills the real process, and waits until it is gone. Any thread may do that, also while the guest keeps another one waiting.
+    /// Kills the real process, and waits until it is gone. Any thread may do that, even while the guest blocks another
+    /// thread.
     pub fn abandon(&self) {
         let Some(pid) = self.0.state.lock().pid.take() else { return };
-        // SAFETY: the calls touch no memory. The process leads a group of its own, and each of its threads must be waited for.
+        // SAFETY: the calls touch no memory. The process leads a group of its own, and each of its threads must be
+        // waited for.
         unsafe {
             libc::kill(pid, libc::SIGKILL);
             while libc::waitpid(-pid, ptr::null_mut(), 0) > 0
@@ -47,7 +49,7 @@ impl Control {
         self.0.state.lock().pid = pid;
     }
 
-    /// The signals that were sent since the last call. The next one wakes this task.
+    /// Takes the signals that were sent since the last call. The next signal wakes this task.
     pub(crate) fn take_signals(&self, task: &std::task::Waker) -> Vec<i32> {
         self.0.task.register(task);
         std::mem::take(&mut self.0.state.lock().signals)

@@ -1,6 +1,7 @@
 //! The real directories of the simulated machines.
 //!
-//! Each run has a new temporary directory. A guest never learns its path, because the path would differ from run to run.
+//! Each run has a new temporary directory. A guest never learns its path, because the path would differ from run to
+//! run.
 use std::{
     env,
     ffi::{CString, OsString},
@@ -14,27 +15,27 @@ use std::{
 /// Where each guest sees the directory of its machine.
 pub const HOME: &str = "/machine";
 
-/// All are removed when this is dropped.
+/// The directories of one run. All of them are removed when this is dropped.
 pub struct Directories {
     root: PathBuf,
     created: SystemTime,
     hosts: String,
 }
 
-/// The real places of what one guest sees.
+/// The real locations of the paths that one guest sees.
 #[derive(Debug, Clone)]
 pub struct Mounts {
-    /// Seen as [`HOME`].
+    /// The directory that the guest sees as [`HOME`].
     pub home: PathBuf,
     /// Holds the guest's `/etc/hosts`, `/etc/resolv.conf` and `/etc/nsswitch.conf`.
     pub etc: PathBuf,
-    /// Files that were changed since then belong to the run.
+    /// When the directories were created. Files that were changed since then belong to the run.
     pub created: SystemTime,
 }
 
 impl Directories {
     /// # Errors
-    /// `$TMPDIR` cannot be written.
+    /// Fails if `$TMPDIR` cannot be written.
     pub fn new() -> io::Result<Directories> {
         let template = env::temp_dir().join("detcd-machines-XXXXXX");
         let mut name = CString::new(template.into_os_string().into_vec())?.into_bytes_with_nul();
@@ -58,7 +59,7 @@ impl Directories {
     /// From now on every guest finds this name in `/etc/hosts`.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn add_host(&mut self, name: &str, address: Ipv4Addr) -> io::Result<()> {
         self.hosts += &format!("{address} {name}\n");
         fs::write(self.root.join("etc/hosts"), format!("127.0.0.1 localhost\n{}", self.hosts))
@@ -67,7 +68,7 @@ impl Directories {
     /// Creates the directory of a machine, with a copy of each of these files and folders.
     ///
     /// # Errors
-    /// One cannot be read or written.
+    /// Fails if one of the files cannot be read or written.
     pub fn add_machine(&self, address: Ipv4Addr, files: &[PathBuf]) -> io::Result<Mounts> {
         let home = self.root.join(address.to_string());
         fs::create_dir_all(home.join(".temporary"))?;
@@ -95,6 +96,6 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 
 impl Drop for Directories {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.root); // it is only a temporary directory
+        let _ = fs::remove_dir_all(&self.root); // It is only a temporary directory, so an error does not matter.
     }
 }

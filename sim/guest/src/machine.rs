@@ -1,4 +1,4 @@
-//! What a guest needs of the simulator: the clocks and the network of its machine, and a place for what it does.
+//! What a guest needs of the simulator: the clocks and the network of its machine, and a place to report what it does.
 use std::{
     io,
     net::{Ipv4Addr, SocketAddrV4},
@@ -19,25 +19,25 @@ pub trait Machine {
     /// Wakes the task when the monotonic clock has advanced by this much.
     fn wake_after(&self, time: Duration, task: &Waker);
 
-    /// The address is that of the machine, one for loopback, or unspecified for both.
+    /// Listens on a port. The address is the machine's own, a loopback address, or unspecified for both.
     ///
     /// # Errors
-    /// The port is in use.
+    /// Fails if the port is in use.
     fn listen(&self, address: SocketAddrV4) -> io::Result<Box<dyn Listener>>;
 
     fn connect(&self, to: SocketAddrV4) -> LocalBoxFuture<'static, io::Result<Box<dyn Stream>>>;
 
-    /// The guest has printed a line.
+    /// Called when the guest has printed a line.
     fn print(&self, output: Output, line: &str);
 
-    /// A system call has returned. Two runs are the same as long as these are.
+    /// Called when a system call has returned. Two runs are the same as long as their calls are.
     fn returned(&self, call: SystemCall);
 }
 
 #[derive(Debug, Clone, Copy)]
 pub struct Clocks {
     pub monotonic: Duration,
-    /// Since the Unix epoch.
+    /// The wall time since the Unix epoch.
     pub wall: Duration,
 }
 
@@ -45,7 +45,7 @@ pub trait Listener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Box<dyn Stream>>>;
 }
 
-/// One end of a TCP connection. Drop closes it.
+/// One end of a TCP connection. Dropping it closes it.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// The address of the other end.
     fn peer(&self) -> Ipv4Addr;
@@ -53,11 +53,11 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin {
     /// The port of the end that has connected.
     fn ephemeral_port(&self) -> u16;
 
-    /// With `None`, an idle connection never notices that its other end is gone.
+    /// Sets the keepalive probes. With `None`, an idle connection never notices that its other end is gone.
     fn set_keep_alive(&mut self, keep_alive: Option<KeepAlive>);
 }
 
-/// TCP's probes of an idle connection.
+/// The settings of TCP keepalive probes (see `tcp(7)`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeepAlive {
     pub idle: Duration,
@@ -73,10 +73,10 @@ pub enum Output {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SystemCall {
-    /// The threads of a process are counted from 0.
+    /// The number of the calling thread, counted from 0.
     pub thread: u32,
     pub name: &'static str,
-    /// Negative for an error.
+    /// The call's result, which is negative for an error.
     pub result: i64,
     /// A hash of the bytes that the call has taken from the guest, or given to it.
     pub digest: u64,

@@ -1,15 +1,15 @@
-//! What becomes of a system call.
+//! The possible outcomes of a system call.
 use crate::{Error, Exit};
 
-/// What the call returns, or why it does not.
+/// What the system call returns, or why it does not return.
 pub type Answer<T = i64> = Result<T, Halt>;
 
 pub enum Halt {
-    /// The call fails with this number.
+    /// The call fails with this `errno`.
     Errno(i32),
-    /// The call is answered anew when the wait is over.
+    /// The call waits, and is answered again from the start when the wait is over.
     Wait(Wait),
-    /// The process is over.
+    /// The process has ended.
     End(Ending),
 }
 
@@ -18,22 +18,22 @@ pub type Ending = Result<Exit, Error>;
 #[derive(Debug, Clone, Copy)]
 pub struct Wait {
     pub on: WaitOn,
-    /// On the monotonic clock.
+    /// When the wait ends at the latest, on the monotonic clock.
     pub deadline_ns: Option<u64>,
-    /// Whether the call goes on after a handler with `SA_RESTART`.
+    /// Whether the call is restarted after a signal handler with `SA_RESTART` (see `signal(7)`).
     pub restarts: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitOn {
     Time,
-    /// Any simulated descriptor changes. The number is that of the changes so far.
+    /// Waits until any simulated descriptor changes. The number counts the changes so far.
     Files(u64),
     Futex {
         address: u64,
         bits: u32,
     },
-    /// One signal of this set is pending.
+    /// Waits until a signal of this set is pending.
     Signals(u64),
 }
 
@@ -41,10 +41,10 @@ pub fn errno<T>(number: i32) -> Answer<T> {
     Err(Halt::Errno(number))
 }
 
-/// Ends the guest, because any answer would be a lie.
+/// Ends the guest because of a call that is not simulated. Any answer to it would be wrong.
 pub fn not_simulated<T>(call: impl Into<String>, advice: &'static str) -> Answer<T> {
     Err(Halt::End(Err(Error::NotSimulated { call: call.into(), advice })))
 }
 
-/// The advice if there is no better one.
+/// The default advice, for calls that have no better one.
 pub const TURN_OFF: &str = "Turn off the part of the program that makes this call";

@@ -1,4 +1,4 @@
-//! Starts the real process, so that nothing of the real machine reaches it but through a traced call.
+//! Starts the real process, so that nothing of the real machine reaches it except through a traced call.
 use std::{
     io, mem,
     os::unix::process::CommandExt,
@@ -9,7 +9,7 @@ use std::{
 use super::{ptrace::Tracee, vdso};
 use crate::{Command, Control, Error, Exit, HOME, Mounts};
 
-/// These never stop the guest, because their results follow from what it did before.
+/// The system calls that never stop the guest, because their results follow from what it did before.
 const UNTRACED: [i64; 11] = [
     libc::SYS_mmap,
     libc::SYS_munmap,
@@ -24,22 +24,22 @@ const UNTRACED: [i64; 11] = [
     libc::SYS_set_robust_list,
 ];
 
-/// What every guest has, unless its command says otherwise.
+/// The environment variables that every guest has, unless its command says otherwise.
 const VARIABLES: [(&str, &str); 8] = [
     ("PATH", "/usr/local/bin:/usr/bin:/bin"),
     ("HOME", HOME),
     ("TMPDIR", "/machine/.temporary"),
     ("TZ", "UTC"),
     ("LANG", "C.UTF-8"),
-    // A second run would find the compiled files of the first.
+    // Otherwise a second run would find the compiled files of the first.
     ("PYTHONDONTWRITEBYTECODE", "1"),
     ("PYTHONUNBUFFERED", "1"),
-    // OpenSSL and its forks would draw numbers with the instructions `rdrand` and `rdseed`.
+    // Otherwise OpenSSL and its forks would get random numbers from the instructions `rdrand` and `rdseed`.
     ("OPENSSL_ia32cap", "~0x4000000000000000:~0x40000"),
 ];
 
 /// # Errors
-/// No guest can run on this machine.
+/// Fails if no guest can run on this machine.
 pub fn check_host() -> Result<(), Error> {
     let mut trial = process::Command::new("/");
     // SAFETY: `isolate` is safe between fork and exec. The error that follows it keeps the child from the exec.
@@ -50,7 +50,8 @@ pub fn check_host() -> Result<(), Error> {
     }
 }
 
-/// The process stands at its first instruction. `random` are the bytes that the kernel gives to each new program.
+/// Starts the process, and stops it at its first instruction. `random` are the bytes that the kernel gives to each new
+/// program (`AT_RANDOM` in `getauxval(3)`).
 pub fn launch(command: &Command, mounts: &Mounts, control: Control, random: &[u8; 16]) -> Result<Tracee, Error> {
     stay_on_core();
     let mut child = process::Command::new(&command.program);
@@ -72,7 +73,8 @@ fn died(exit: Exit) -> Error {
     Error::Start(format!("it ends before its first instruction, with {exit}"))
 }
 
-/// A switch to a process on the same core takes a fraction of the time that waking another core does.
+/// Pins this thread to its current core, because a switch to a process on the same core takes a fraction of the time
+/// that waking another core does.
 fn stay_on_core() {
     // SAFETY: a set of cores may be zero, and the pointer is valid. After an error the guest is only slower.
     unsafe {
@@ -84,7 +86,7 @@ fn stay_on_core() {
     }
 }
 
-/// Runs in the child. Afterwards it does not depend on how the simulator was started.
+/// Runs in the child, and makes it independent of how the simulator was started.
 fn isolate() -> io::Result<()> {
     let check = |result: i64| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
     // SAFETY: these are plain system calls with valid pointers.
@@ -94,7 +96,8 @@ fn isolate() -> io::Result<()> {
         check(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
         check(libc::personality(libc::ADDR_NO_RANDOMIZE as _).into())?;
         libc::umask(0o022);
-        // The first moves all addresses. After an error the hard limit is lower, and the guest keeps what it has.
+        // The stack limit affects all addresses. If a call fails, the hard limit is lower, and the guest keeps the
+        // limit that it has.
         for (resource, limit) in [(libc::RLIMIT_STACK, 8 << 20), (libc::RLIMIT_NOFILE, 4096)] {
             libc::setrlimit(resource, &libc::rlimit { rlim_cur: limit, rlim_max: limit });
         }
@@ -106,13 +109,13 @@ fn isolate() -> io::Result<()> {
         let none: libc::sigset_t = mem::zeroed();
         libc::sigprocmask(libc::SIG_SETMASK, &raw const none, ptr::null_mut());
         check(libc::prctl(libc::PR_SET_TSC, libc::PR_TSC_SIGSEGV).into())?;
-        check(libc::syscall(libc::SYS_ptrace, 0, 0, 0, 0)) // PTRACE_TRACEME
+        check(libc::syscall(libc::SYS_ptrace, 0, 0, 0, 0)) // Request 0 is `PTRACE_TRACEME`.
     }
 }
 
-/// Gives our clock and random bytes to a program that stands at its first instruction.
+/// Gives our clock and random bytes to a program that is stopped at its first instruction.
 pub fn prepare_program(tracee: &mut Tracee, random: &[u8; 16]) -> Result<(), Error> {
-    /// The code segment of programs with 64 bits.
+    /// The code segment of 64-bit programs.
     const CODE_64: u64 = 0x33;
     let registers = tracee.registers(tracee.first_thread());
     if registers.cs != CODE_64 {
@@ -133,7 +136,8 @@ pub fn prepare_program(tracee: &mut Tracee, random: &[u8; 16]) -> Result<(), Err
         tracee.read(at, &mut bytes);
         u64::from_le_bytes(bytes)
     };
-    // The stack holds the number of arguments, the arguments, a zero, the variables, a zero, and then pairs up to AT_NULL.
+    // The stack holds the number of arguments, the arguments, a zero, the variables, a zero, and then the pairs of the
+    // auxiliary vector up to `AT_NULL` (see `getauxval(3)`).
     let variables = registers.rsp + 8 * (word(registers.rsp) + 2);
     let pairs = (variables..).step_by(8).find(|at| word(*at) == 0).expect("the range has no end") + 8;
     for pair in (pairs..).step_by(16).take_while(|pair| word(*pair) != libc::AT_NULL) {
@@ -146,7 +150,8 @@ pub fn prepare_program(tracee: &mut Tracee, random: &[u8; 16]) -> Result<(), Err
     Ok(())
 }
 
-/// From now on each call stops the guest, except those of [`UNTRACED`]. One for 32 bits kills it.
+/// Installs the `seccomp(2)` filter. From now on each call stops the guest, except the calls in [`UNTRACED`]. A 32-bit
+/// call kills it.
 fn install_filter(tracee: &mut Tracee) -> Result<(), Error> {
     const AUDIT_ARCH_X86_64: u32 = 0xc000_003e;
     const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;

@@ -1,6 +1,7 @@
-//! A guest on Linux on x86-64. A part may use those before it:
+//! A guest on Linux on x86-64. Each module may use the ones listed before it:
 //!
-//! 1. `ptrace` stops and resumes the real threads. `vdso` is the clock that a guest reads without a call. `launch` starts the process.
+//! 1. `ptrace` stops and resumes the real threads. `vdso` is the clock that a guest reads without a call. `launch`
+//!    starts the process.
 //! 2. `answer` is what becomes of a call. `files` has the simulated descriptors, `signals` the handlers.
 //! 3. `process` is the state of a guest.
 //! 4. `calls` answers each system call.
@@ -26,7 +27,7 @@ use crate::{Command, Control, Error, Exit, Machine, Mounts};
 /// The calling thread stays on its core from now on, and the guest shares that core, because they take turns.
 ///
 /// # Errors
-/// The program does not start, or does something that is not simulated.
+/// Fails if the program does not start, or does something that is not simulated.
 pub async fn run(
     command: &Command,
     mounts: Mounts,

@@ -1,4 +1,4 @@
-//! The state of a guest, and the steps from which each system call is answered.
+//! The state of a guest, and the helpers with which each system call is answered.
 use std::{collections::BTreeMap, mem, rc::Rc, slice};
 
 use rand_xoshiro::{
@@ -17,14 +17,14 @@ use super::{
 use crate::{Command, Control, Error, Exit, Machine, Mounts};
 
 pub const SECOND_NS: u64 = 1_000_000_000;
-/// What the monotonic clock shows when a run begins. Programs take 0 for "never".
+/// What the monotonic clock shows when a run begins. It is not 0, because programs use 0 to mean "never".
 const UPTIME_NS: u64 = 1_000 * SECOND_NS;
 
 pub struct Process {
     pub tracee: Tracee,
     pub machine: Rc<dyn Machine>,
     pub mounts: Mounts,
-    /// The id that the guest sees. Those of its threads follow it.
+    /// The process id that the guest sees. The ids of its threads follow it.
     pub pid: i32,
     pub threads: BTreeMap<ThreadNumber, Thread>,
     threads_started: u32,
@@ -34,35 +34,37 @@ pub struct Process {
     pub signals: Signals,
     pub clock: Clock,
     random: Xoshiro256PlusPlus,
-    /// Of the call that is being answered.
+    /// The digest of the call that is being answered.
     pub digest: u64,
 }
 
-/// Counts the threads of a process from 0.
+/// The number of a thread in its process, counted from 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ThreadNumber(pub u32);
 
 pub struct Thread {
     pub tid: Tid,
-    /// `None` if it stands elsewhere.
+    /// The system call at which the thread is stopped. `None` if it is stopped elsewhere.
     pub call: Option<Call>,
-    /// At its end, a zero is written here and the futex is woken.
+    /// When the thread exits, a zero is written to this address and its futex is woken (`clear_child_tid` in
+    /// `set_tid_address(2)`).
     pub clears: u64,
-    /// It gets these when it runs next.
+    /// The signals that the thread gets when it runs next.
     pub signals: Vec<i32>,
-    /// One of them has a handler, so a call that waits must return. True if that handler lets it restart.
+    /// Set if one of these signals has a handler, so that a waiting call must return. It is true if that handler lets
+    /// the call restart.
     pub interrupt: Option<bool>,
 }
 
-/// A call at which a thread stands.
+/// A system call at which a thread is stopped.
 pub struct Call {
     pub registers: Registers,
-    /// When it was first answered. Timeouts count from then.
+    /// When the call was first answered. Timeouts count from then.
     pub began_ns: Option<u64>,
     pub wait: Option<Wait>,
-    /// Another thread has woken its futex.
+    /// Whether another thread has woken the call's futex.
     pub is_woken: bool,
-    /// How many bytes it has read or written so far.
+    /// How many bytes the call has read or written so far.
     pub done: usize,
     /// See [`Process::file_of_call`].
     file: Option<Rc<File>>,
@@ -73,7 +75,7 @@ impl Call {
         Call { registers, began_ns: None, wait: None, is_woken: false, done: 0, file: None }
     }
 
-    /// Whether nothing else keeps its file open.
+    /// Whether this call is the only thing that keeps its file open.
     pub fn closes_file(&self) -> bool {
         self.file.as_ref().is_some_and(|file| Rc::strong_count(file) == 1)
     }
@@ -83,7 +85,7 @@ impl Call {
 pub struct Clock {
     /// The monotonic time. It is ahead of the machine's while the guest is busy.
     pub now_ns: u64,
-    /// The wall time less the monotonic time, modulo 2^64.
+    /// The wall time minus the monotonic time, modulo 2^64.
     pub wall_offset_ns: u64,
     /// The wall time at the start of the process.
     pub started_s: u64,
@@ -111,13 +113,13 @@ impl Clock {
     }
 }
 
-/// A type that the kernel and a guest exchange.
+/// A type that the kernel and a guest exchange as raw bytes.
 ///
 /// # Safety
-/// Any bytes are a value of it, and it has no padding.
+/// Every bit pattern must be a valid value of the type, and the type must have no padding.
 pub unsafe trait Plain: Copy {}
 
-// SAFETY: integers, and arrays and structs of them without gaps.
+// SAFETY: these are integers, and arrays and structs of integers without padding.
 unsafe impl Plain for u8 {}
 unsafe impl Plain for i32 {}
 unsafe impl Plain for u32 {}
@@ -196,7 +198,8 @@ impl Process {
         self.thread().call.as_mut().expect("the current thread is in a call")
     }
 
-    /// What the first argument stands for, if that is simulated. A call that waits keeps it, also if another thread closes the number.
+    /// The simulated file to which the call's first argument refers, if there is one. A waiting call keeps the file,
+    /// even if another thread closes the descriptor.
     pub fn file_of_call(&mut self) -> Option<Rc<File>> {
         if self.call().wait.is_none() {
             let fd = self.call().registers.rdi as i32;
@@ -221,7 +224,7 @@ impl Process {
         Err(Halt::Wait(Wait { on: WaitOn::Files(self.files.changes()), deadline_ns, restarts }))
     }
 
-    /// A number less than `bound`.
+    /// A random number less than `bound`.
     pub fn draw(&mut self, bound: usize) -> usize {
         (self.random.next_u64() % bound as u64) as usize
     }
@@ -232,7 +235,7 @@ impl Process {
         bytes
     }
 
-    /// Lets the kernel make the current call, or another one in its place.
+    /// Lets the kernel perform the current call, or another one in its place.
     pub fn pass_on_as(&mut self, number: i64, args: [u64; 6]) -> Answer {
         let tid = self.thread().tid;
         let registers = Registers { orig_rax: number as u64, ..with_arguments(self.call().registers, args) };
@@ -261,7 +264,8 @@ impl Process {
         self.digest = xxh3_64_with_seed(bytes, self.digest);
     }
 
-    /// Reads what may differ between two runs that are the same, such as the bytes between the fields of a struct.
+    /// Reads guest memory without adding it to the digest. This is for bytes that may differ between two identical
+    /// runs, such as the padding of a struct.
     pub fn peek_all<T: Plain>(&self, address: u64, count: usize) -> Answer<Vec<T>> {
         let mut values = vec![zeroed::<T>(); count];
         // SAFETY: see `Plain`.
@@ -273,7 +277,8 @@ impl Process {
         Ok(self.peek_all(address, 1)?[0])
     }
 
-    /// Writes what may differ between two runs that are the same.
+    /// Writes guest memory without adding it to the digest. This is for bytes that may differ between two identical
+    /// runs.
     pub fn poke<T: Plain>(&self, address: u64, value: T) -> Answer<()> {
         if self.tracee.write(address, bytes_of(&[value])) { Ok(()) } else { errno(libc::EFAULT) }
     }
@@ -295,7 +300,7 @@ impl Process {
         if bytes.is_empty() || self.tracee.write(address, bytes) { Ok(()) } else { errno(libc::EFAULT) }
     }
 
-    /// Does nothing if the address is 0, as for a result that the caller does not want.
+    /// Writes a value to guest memory. Does nothing if the address is 0, as for a result that the caller does not want.
     pub fn put<T: Plain>(&mut self, address: u64, value: T) -> Answer<()> {
         if address == 0 { Ok(()) } else { self.put_bytes(address, bytes_of(&[value])) }
     }

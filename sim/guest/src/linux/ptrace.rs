@@ -1,4 +1,4 @@
-//! The real process of a guest, whose threads stand still unless one is resumed.
+//! The real process of a guest, whose threads are stopped unless one is resumed. See `ptrace(2)`.
 //!
 //! The process leads a group of its own. So a wait for that group reports all its threads, and no other child.
 use std::{
@@ -15,20 +15,20 @@ pub type Registers = libc::user_regs_struct;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tid(pub i32);
 
-/// Why a thread that was resumed stands still again.
+/// Why a thread that was resumed has stopped again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// It is about to make a call.
+    /// The thread is about to make a system call.
     Call,
-    /// The kernel has made the call.
+    /// The kernel has performed the call.
     Return,
     /// The call has created a thread.
     Cloned(Tid),
     /// The call has replaced the program.
     Executed,
-    /// It is about to get a signal.
+    /// The thread is about to get a signal.
     Signal(i32),
-    /// It has ended alone.
+    /// The thread has exited, but the process has not.
     Ended,
 }
 
@@ -38,17 +38,17 @@ pub enum Until {
     Return,
 }
 
-/// Drop kills it.
+/// A traced process, which is killed when this is dropped.
 pub struct Tracee {
     pid: i32,
     control: Control,
-    /// New threads whose first stop was seen before the call that made them was.
+    /// New threads whose first stop was seen before the call that created them.
     born: BTreeSet<Tid>,
     is_gone: bool,
 }
 
 impl Tracee {
-    /// Takes over a child that has asked to be traced, and waits until it stands at its first instruction.
+    /// Takes over a child that has asked to be traced, and waits until it stops at its first instruction.
     pub fn adopt(pid: i32, control: Control) -> Result<Tracee, Exit> {
         control.set_pid(Some(pid));
         let mut tracee = Tracee { pid, control, born: BTreeSet::new(), is_gone: false };
@@ -66,7 +66,7 @@ impl Tracee {
         Tid(self.pid)
     }
 
-    /// Lets a thread run, with this signal or 0. An error means that the process has died behind our back.
+    /// Lets a thread run, with this signal or 0. An error means that the process has died unexpectedly.
     pub fn resume(&mut self, thread: Tid, until: Until, signal: i32) -> Result<Stop, Exit> {
         let how = match until {
             Until::NextCall => libc::PTRACE_CONT,
@@ -105,7 +105,8 @@ impl Tracee {
         }
     }
 
-    /// `None` once the process is gone. The end of its first thread is reported last.
+    /// Waits for the next status of any thread. Returns `None` once the process is gone. The end of its first thread is
+    /// reported last.
     fn next_status(&mut self) -> Option<(Tid, c_int)> {
         while !self.is_gone {
             let mut status = 0;
@@ -142,13 +143,13 @@ impl Tracee {
         caught.is_none_or(|caught| caught & 1 << (signal - 1) != 0)
     }
 
-    /// The thread gets the signal when it is resumed.
+    /// Sends a signal, which the thread gets when it is resumed.
     pub fn send_signal(&self, thread: Tid, signal: i32) {
         // SAFETY: the call touches no memory.
         unsafe { libc::syscall(libc::SYS_tgkill, self.pid, thread.0, signal) };
     }
 
-    /// If the signal that a thread is about to get came from [`Tracee::send_signal`], it gets this sender.
+    /// Sets the sender of the signal that a thread is about to get, if that signal came from [`Tracee::send_signal`].
     pub fn set_sender(&self, thread: Tid, pid: i32) {
         const CODE: usize = 2;
         const SENDER: usize = 4;
@@ -159,7 +160,7 @@ impl Tracee {
         }
     }
 
-    /// Returns how many bytes could be read.
+    /// Reads the guest's memory, and returns how many bytes could be read.
     pub fn read(&self, address: u64, into: &mut [u8]) -> usize {
         let own = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
         let theirs = libc::iovec { iov_base: address as *mut c_void, iov_len: into.len() };
@@ -167,7 +168,7 @@ impl Tracee {
         unsafe { libc::process_vm_readv(self.pid, &raw const own, 1, &raw const theirs, 1, 0) }.max(0) as usize
     }
 
-    /// Returns whether all bytes could be written.
+    /// Writes to the guest's memory, and returns whether all bytes could be written.
     pub fn write(&self, address: u64, bytes: &[u8]) -> bool {
         let own = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
         let theirs = libc::iovec { iov_base: address as *mut c_void, iov_len: bytes.len() };
@@ -176,9 +177,9 @@ impl Tracee {
         written == bytes.len() as isize
     }
 
-    /// Makes the first thread, which is in no call, make this one.
+    /// Makes the first thread perform this system call. The thread must not be in a call already.
     pub fn inject(&mut self, number: i64, args: [u64; 6]) -> Result<i64, Exit> {
-        /// `syscall; int3`
+        /// The machine code of `syscall; int3`.
         const CODE: usize = 0xcc_05_0f;
         let thread = self.first_thread();
         let before = self.registers(thread);
@@ -208,13 +209,13 @@ pub fn with_arguments(registers: Registers, [rdi, rsi, rdx, r10, r8, r9]: [u64; 
     Registers { rdi, rsi, rdx, r10, r8, r9, ..registers }
 }
 
-/// A request fails only if the thread was killed. Then the next wait tells.
+/// Makes a ptrace request. It fails only if the thread was killed, which the next wait reports.
 fn request(what: c_uint, thread: Tid, address: usize, data: usize) {
     // SAFETY: where `data` is a pointer, the caller has given one to the type of this request.
     unsafe { libc::syscall(libc::SYS_ptrace, u64::from(what), i64::from(thread.0), address, data) };
 }
 
-/// `T` is what this request writes, and consists of integers.
+/// Makes a ptrace request that writes a `T`. The type must consist of integers.
 fn fetch<T>(what: c_uint, thread: Tid, address: usize) -> T {
     // SAFETY: integers may be zero.
     let mut value: T = unsafe { mem::zeroed() };

@@ -1,9 +1,9 @@
 //! Runs one thread at a time, from one system call to the next. The seed chooses the thread.
 //!
 //! Invariants:
-//! - Between two polls every thread stands still, at a call, after `rdtsc`, or before its first instruction.
-//! - A step takes simulated time. The next one waits until the machine's clock has caught up, so the rest of the simulation runs
-//!   in between.
+//! - Between two polls every thread is stopped: at a call, after `rdtsc`, or before its first instruction.
+//! - A step takes simulated time. The next one waits until the machine's clock has caught up, so the rest of the
+//!   simulation runs in between.
 use std::{
     mem,
     task::{Context, Poll},
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{Control, Error, Exit, SystemCall};
 
-/// A thread that could go on gives way after one in so many calls.
+/// A thread that could continue yields to another after one in this many calls.
 const CALLS_PER_SWITCH: usize = 16;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
@@ -116,12 +116,12 @@ impl Scheduler {
         let name = calls::name(registers.orig_rax);
         process.machine.returned(SystemCall { thread: process.current.0, name, result, digest: process.digest });
         let Some(thread) = process.threads.get_mut(&process.current) else { return Ok(()) };
-        // It has no call any more if it runs another program now.
+        // The thread has no call any more if it has just replaced its program.
         if let Some(call) = thread.call.take() {
             if call.closes_file() {
                 process.files.changed();
             }
-            // With -1 for the number, the kernel skips the call if it has not made it yet.
+            // With -1 for the number, the kernel skips the call if it has not performed it yet.
             let registers = match restarts {
                 true => Registers { rax: registers.orig_rax, rip: registers.rip - SYSCALL_BYTES, ..registers },
                 false => Registers { rax: result as u64, ..registers },
@@ -154,7 +154,7 @@ impl Scheduler {
         Ok(())
     }
 
-    /// The guest's reads of the clock advance it.
+    /// Lets a thread run until its next stop. Each time that the guest reads the clock, the clock advances.
     fn resume(&mut self, tid: Tid, signal: i32) -> Result<Stop, Exit> {
         let Process { tracee, clock, .. } = &mut self.process;
         let page: ClockPage = [clock.now_ns, clock.wall_offset_ns, vdso::READS_MAX];
@@ -166,7 +166,8 @@ impl Scheduler {
         Ok(stop)
     }
 
-    /// Returns the signal that the thread gets, or 0. A deadly one never reaches the kernel, which would end all threads at once.
+    /// Returns the signal that the thread gets, or 0. A fatal signal never reaches the kernel, which would end all
+    /// threads at once.
     fn admit(&mut self, tid: Tid, signal: i32) -> Result<i32, Ending> {
         let process = &mut self.process;
         match process.signals.action(signal) {
@@ -185,7 +186,8 @@ impl Scheduler {
         }
     }
 
-    /// The instructions that read the processor's clock trap. Ours counts nanoseconds. Returns false after any other one.
+    /// Emulates the instructions that read the CPU's time-stamp counter, which trap. The simulated counter counts
+    /// nanoseconds. Returns false if the trap came from any other instruction.
     fn answer_rdtsc(&mut self, tid: Tid) -> bool {
         let Process { tracee, clock, .. } = &mut self.process;
         let registers = tracee.registers(tid);

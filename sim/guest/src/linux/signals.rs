@@ -1,11 +1,13 @@
-//! What a process does with each signal. The kernel runs the handlers, but the simulator decides when.
+//! What a process does with each signal. The kernel runs the handlers, but the simulator decides when. See
+//! `sigaction(2)`.
 
-/// The signals are 1 to this.
+/// The highest signal number. The lowest is 1.
 pub const SIGNAL_MAX: i32 = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
-    /// Also for the signals that would stop the process, because only a fault pauses a guest.
+    /// The signal is ignored. This includes the signals that would stop the process, because only a fault pauses a
+    /// guest.
     Ignore,
     Terminate,
     Handle {
@@ -15,13 +17,13 @@ pub enum Action {
 }
 
 pub struct Signals {
-    /// `None` for the default.
+    /// The action for each signal. `None` stands for the default action.
     actions: [Option<Action>; SIGNAL_MAX as usize + 1],
-    /// Sent to the process, and not yet to one of its threads.
+    /// The signals that were sent to the process, and not yet assigned to one of its threads.
     pub pending: u64,
 }
 
-/// The signal in a set.
+/// The bit that stands for this signal in a signal set.
 pub fn bit(signal: i32) -> u64 {
     1 << (signal - 1)
 }
@@ -43,7 +45,7 @@ impl Signals {
         })
     }
 
-    /// The kernel has accepted these fields of a `sigaction`.
+    /// Records these fields of a `sigaction` that the kernel has accepted.
     pub fn set(&mut self, signal: i32, handler: u64, flags: u64) {
         let has = |flag: i32| flags as i32 & flag != 0;
         self.actions[signal as usize] = match handler as usize {
@@ -53,12 +55,13 @@ impl Signals {
         };
     }
 
-    /// A handler begins to run.
+    /// Records that a handler begins to run, which resets a handler with `SA_RESETHAND`.
     pub fn handled(&mut self, signal: i32) {
         self.actions[signal as usize].take_if(|action| matches!(action, Action::Handle { is_once: true, .. }));
     }
 
-    /// Another program has replaced the one with the handlers.
+    /// Resets all handlers, because another program has replaced this one. Ignored signals stay ignored, as in
+    /// `execve(2)`.
     pub fn forget_handlers(&mut self) {
         for action in &mut self.actions {
             action.take_if(|action| *action != Action::Ignore);

@@ -1,4 +1,4 @@
-//! The clock that a guest reads without a system call. It takes the place of the kernel's vDSO.
+//! The clock that a guest reads without a system call. It takes the place of the kernel's vDSO (see `vdso(7)`).
 //!
 //! Most calls of a program only read the clock, and a traced call costs a thousand times as much as this function.
 //!
@@ -10,20 +10,22 @@ use std::{arch::global_asm, slice};
 const PAGE: u64 = 4096;
 pub const BASE: u64 = 0x7e00_0000_0000;
 pub const CODE_BYTES: u64 = PAGE;
-/// Holds a [`ClockPage`].
+/// The address of the [`ClockPage`].
 pub const CLOCK: u64 = BASE + CODE_BYTES;
-/// Two places, each for a path of any length.
+/// The addresses of two buffers, each with room for a path of any length.
 pub const SCRATCH: [u64; 2] = [CLOCK + PAGE, CLOCK + 3 * PAGE];
 pub const BYTES: u64 = 6 * PAGE;
 /// The time that a guest needs for a read of the clock, and for a call. Computing takes no time.
 pub const STEP_NS: u64 = 1_000;
-/// After so many reads the next is a real call, so that a thread that waits for the clock lets others run.
+/// After this many reads of the clock, the next one is a real system call, so that a thread that spins on the clock
+/// lets others run.
 pub const READS_MAX: u64 = 64;
 
-/// The monotonic time, the wall time less that, and the reads that are left.
+/// The monotonic time, the wall time minus the monotonic time, and the number of reads that are left.
 pub type ClockPage = [u64; 3];
 
-// `clock_gettime(edi, rsi)`. The bits are the clocks from CLOCK_REALTIME (0) to CLOCK_BOOTTIME (7), without those of CPU time.
+// This implements `clock_gettime(edi, rsi)`. The bit mask selects the clocks from CLOCK_REALTIME (0) to CLOCK_BOOTTIME
+// (7), except the CPU-time clocks.
 global_asm!(
     ".pushsection .rodata",
     ".globl detcd_guest_clock_begin, detcd_guest_clock_end",
@@ -73,7 +75,7 @@ fn code() -> &'static [u8] {
     unsafe { slice::from_raw_parts(begin, end.addr() - begin.addr()) }
 }
 
-/// An ELF file with one symbol of one version. It has only what glibc, musl and Go look at.
+/// Builds an ELF file (see `elf(5)`) with one symbol of one version. It has only what glibc, musl and Go look at.
 pub fn image() -> Vec<u8> {
     const HEADERS: u64 = 0x40;
     const DYNAMIC: u64 = 0x100;
@@ -90,7 +92,8 @@ pub fn image() -> Vec<u8> {
     let mut image = vec![0; CODE_BYTES as usize];
     let mut put = |at: u64, bytes: &[u8]| image[at as usize..][..bytes.len()].copy_from_slice(bytes);
     put(0, b"\x7fELF\x02\x01\x01");
-    // Type, machine, version, entry, program headers, no sections, flags, and the sizes and numbers of headers.
+    // The ELF header has the type, machine, version, entry, program headers, no sections, flags, and the sizes and
+    // numbers of headers.
     put(
         16,
         &fields(&[(3, 2), (62, 2), (1, 4), (0, 8), (HEADERS, 8), (0, 8), (0, 4), (64, 2), (56, 2), (2, 2), (64, 2)]),
@@ -112,11 +115,12 @@ pub fn image() -> Vec<u8> {
     let load = segment(libc::PT_LOAD, libc::PF_R | libc::PF_X, 0, CODE_BYTES);
     put(HEADERS, &[load, segment(libc::PT_DYNAMIC, libc::PF_R, DYNAMIC, size_of_val(&dynamic) as u64)].concat());
     put(DYNAMIC, &dynamic.as_flattened().iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>());
-    // One bucket and two symbols, of which the first is always empty.
+    // The hash table has one bucket and two symbols, of which the first is always empty.
     put(HASH, &fields(&[(1, 4), (2, 4), (1, 4), (0, 4), (0, 4)]));
-    // Name, global function, visibility, any section, address and size.
+    // The symbol has a name, the type of a global function, a visibility, an arbitrary section, an address and a size.
     put(SYMBOLS + SYMBOL_BYTES, &fields(&[(1, 4), (0x12, 1), (0, 1), (1, 2), (CODE, 8), (code().len() as u64, 8)]));
-    // Format, flags, number, one name, its hash, where it is, and no next version. Then that name, and no next one.
+    // The version definition has its format, flags, number, one name, the name's hash, the name's offset, and no next
+    // version. Then comes that name, with no next name.
     put(
         VERSIONS,
         &fields(&[(1, 2), (0, 2), (2, 2), (1, 2), (VERSION_HASH, 4), (20, 4), (0, 4), (VERSION_NAME, 4), (0, 4)]),
@@ -127,7 +131,7 @@ pub fn image() -> Vec<u8> {
     image
 }
 
-/// Each value with so many bytes.
+/// Encodes each value in little-endian order, with the given number of bytes.
 fn fields(values: &[(u64, usize)]) -> Vec<u8> {
     values.iter().flat_map(|(value, bytes)| value.to_le_bytes().into_iter().take(*bytes)).collect()
 }

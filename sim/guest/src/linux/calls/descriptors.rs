@@ -8,7 +8,7 @@ use crate::linux::{
     process::Process,
 };
 
-/// The time of an fsync. The kernel does not make it, because no fault takes the files of a guest.
+/// The duration of an fsync. The real kernel does not perform it, because no fault destroys the files of a guest.
 const SYNC_NS: u64 = 500_000;
 
 pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> {
@@ -49,14 +49,15 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
 }
 
 impl Process {
-    /// Of `flags`, those count that all calls share: `O_CLOEXEC` and `O_NONBLOCK`.
+    /// Opens a simulated descriptor. Only the flags that all calls share have an effect, which are `O_CLOEXEC` and
+    /// `O_NONBLOCK`.
     pub fn open_simulated(&mut self, kind: Kind, flags: i32) -> Answer {
         let fd = self.pass_on_as(libc::SYS_eventfd2, [0, (flags & libc::O_CLOEXEC) as u64, 0, 0, 0, 0])?;
         self.files.add(fd as i32, kind, flags & libc::O_NONBLOCK != 0);
         Ok(fd)
     }
 
-    /// Writes both numbers to this address.
+    /// Opens two simulated descriptors, and writes their numbers to this address, as `pipe(2)` and `socketpair(2)` do.
     pub fn open_pair(&mut self, ends: [PipeEnd; 2], address: u64, flags: i32) -> Answer {
         self.pass_on_as(libc::SYS_pipe2, [address, (flags & libc::O_CLOEXEC) as u64, 0, 0, 0, 0])?;
         for (fd, end) in self.get::<[i32; 2]>(address)?.into_iter().zip(ends) {

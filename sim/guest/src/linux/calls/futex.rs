@@ -1,4 +1,4 @@
-//! Futexes, from which every lock and condition variable is made.
+//! Futexes, from which every lock and condition variable is made. See `futex(2)`.
 use syscalls::Sysno;
 
 use super::Args;
@@ -22,13 +22,13 @@ impl Process {
             libc::FUTEX_WAIT_BITSET | libc::FUTEX_WAKE_BITSET if third as u32 == 0 => errno(libc::EINVAL),
             libc::FUTEX_WAIT => self.wait_on(address, value as u32, ALL_BITS, timeout, None),
             libc::FUTEX_WAIT_BITSET => self.wait_on(address, value as u32, third as u32, timeout, Some(clock)),
-            // Linux wakes one even if it is asked for none.
+            // Linux wakes one waiter even if it is asked to wake none.
             libc::FUTEX_WAKE => Ok(self.wake(address, count(value).max(1), ALL_BITS)),
             libc::FUTEX_WAKE_BITSET => Ok(self.wake(address, count(value).max(1), third as u32)),
             libc::FUTEX_CMP_REQUEUE if self.peek::<u32>(address)? != third as u32 => errno(libc::EAGAIN),
             libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => {
                 let woken = self.wake(address, count(value), ALL_BITS);
-                // The second count comes in place of a timeout.
+                // The second count is passed in the timeout argument.
                 let moved = self.change_waiters(address, count(timeout), ALL_BITS, |call| {
                     if let Some(Wait { on: WaitOn::Futex { address, .. }, .. }) = &mut call.wait {
                         *address = other;
@@ -64,7 +64,7 @@ impl Process {
         self.change_waiters(address, max, bits, |call| call.is_woken = true)
     }
 
-    /// Chooses up to `max` threads that wait on a futex. Linux promises no order.
+    /// Applies `change` to up to `max` threads that wait on a futex. Linux promises no order.
     fn change_waiters(&mut self, address: u64, max: usize, bits: u32, change: impl Fn(&mut Call)) -> i64 {
         let waits = |call: &Call| match call.wait.map(|wait| wait.on) {
             Some(WaitOn::Futex { address: own, bits: wanted }) => {

@@ -7,10 +7,11 @@ use crate::linux::{
     process::{Process, SECOND_NS},
 };
 
-/// A bit for each core.
+/// The CPU affinity mask, with a bit for each core.
 const CORES: u64 = 0b11;
 const MEMORY_BYTES: u64 = 8 << 30;
-/// `getrandom` may return less than was asked for, but some programs do not expect that below this.
+/// The most bytes that one call of `getrandom(2)` returns. The call may return less than was asked for, but some
+/// programs do not expect that below this size.
 const RANDOM_BYTES_MAX: u64 = 32 << 20;
 
 pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> {
@@ -24,16 +25,17 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
         getcpu => process.put(a, 0u32).and_then(|()| process.put(b, 0u32)).and(Ok(0)),
         sched_getaffinity => process.put(c, CORES).and(Ok(size_of_val(&CORES) as i64)),
         sched_getparam => process.put(b, 0i32).and(Ok(0)),
-        // The kernel returns 20 less the niceness.
+        // The raw system call returns 20 minus the nice value (see `getpriority(2)`).
         getpriority => Ok(20),
-        // One thread runs at a time, so none of these matters.
+        // One thread runs at a time, so none of these calls matters.
         sched_setaffinity | sched_getscheduler | sched_setscheduler | sched_setparam | setpriority | setpgid => Ok(0),
         sched_get_priority_min | sched_get_priority_max => process.pass_on(args),
         setsid => errno(libc::EPERM),
         uname => process.put_names(a),
         sysinfo => {
             let uptime_s = process.clock.now_ns / SECOND_NS;
-            // Uptime, loads, total and free memory, four other amounts, processes, high memory, and the unit of them all.
+            // These are the fields of `sysinfo(2)`: uptime, loads, total and free memory, four other amounts,
+            // processes, high memory, and the memory unit.
             process.put(a, [uptime_s, 0, 0, 0, MEMORY_BYTES, MEMORY_BYTES / 2, 0, 0, 0, 0, 1, 0, 0, 1]).and(Ok(0))
         }
         prlimit64 if a == 0 || a as i32 == process.pid => process.pass_on([0, b, c, args[3], 0, 0]),
@@ -66,13 +68,14 @@ impl Process {
         match args[0] as i32 {
             libc::PR_SET_NAME | libc::PR_GET_NAME | libc::PR_SET_VMA | libc::PR_CAPBSET_READ => self.pass_on(args),
             libc::PR_GET_DUMPABLE | libc::PR_SET_NO_NEW_PRIVS | libc::PR_GET_NO_NEW_PRIVS => self.pass_on(args),
-            // The first would hide its memory from the simulator, and the second would let it outlive its run.
+            // Both options are ignored. The first would hide the guest's memory from the simulator, and the second
+            // would let the guest outlive its run.
             libc::PR_SET_DUMPABLE | libc::PR_SET_PDEATHSIG => Ok(0),
             libc::PR_SET_TIMERSLACK | libc::PR_SET_THP_DISABLE | libc::PR_GET_THP_DISABLE => Ok(0),
             libc::PR_SET_TSC | libc::PR_SET_SECCOMP => {
                 not_simulated(format!("prctl with the option {}", args[0]), TURN_OFF)
             }
-            // As a kernel that does not know the option.
+            // This is what a kernel that does not know the option returns (see `prctl(2)`).
             _ => errno(libc::EINVAL),
         }
     }

@@ -1,12 +1,13 @@
-//! Answers the system call at which the current thread stands. Each file has one family of calls.
+//! Answers the system call at which the current thread is stopped. Each file has one family of calls.
 //!
 //! A call is in one of four classes:
 //! - It is simulated.
-//! - The kernel makes it, because it concerns real files or the process alone.
-//! - It fails as on a kernel that lacks it, because every program that makes it has another way.
+//! - The real kernel performs it, because it concerns only real files or the process itself.
+//! - It fails as on a kernel that lacks it, because every program that makes it has a fallback.
 //! - It is not known here. That ends the guest.
 //!
-//! A call that has waited is answered anew from its beginning. So it must change nothing until it knows that it will not wait.
+//! A call that has waited is answered anew from its beginning. So it must change nothing until it knows that it will
+//! not wait.
 mod descriptors;
 mod futex;
 mod identity;
@@ -27,10 +28,10 @@ use super::{
 };
 
 type Args = [u64; 6];
-/// Returns `None` for the calls of other families.
+/// A function that answers one family of calls. It returns `None` for the calls of other families.
 type Family = fn(&mut Process, Sysno, Args) -> Option<Answer>;
 
-/// The most frequent come first.
+/// The families of calls, with the most frequent first.
 const FAMILIES: [Family; 11] = [
     futex::answer,
     time::answer,
@@ -58,7 +59,7 @@ pub fn name(number: u64) -> &'static str {
     Sysno::new(number as usize).map_or("unknown", |call| call.name())
 }
 
-/// What an older kernel, or one in a container, does not have.
+/// Answers the calls that an older kernel, or one in a container, does not have.
 fn lacking(_: &mut Process, call: Sysno, _: Args) -> Option<Answer> {
     use Sysno::*;
     match call {

@@ -49,7 +49,7 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
     })
 }
 
-/// What follows the folder in this path, with its slash.
+/// The rest of the path after this folder, including the slash.
 fn below<'a>(path: &'a [u8], folder: &[u8]) -> Option<&'a [u8]> {
     path.strip_prefix(folder).filter(|rest| matches!(rest, [] | [b'/', ..]))
 }
@@ -66,7 +66,8 @@ impl Process {
         Ok(path)
     }
 
-    /// The address of the path that the kernel gets for the one at this address. `slot` tells the paths of one call apart.
+    /// Translates the guest's path at this address, and returns the address of the path that the real kernel gets.
+    /// `slot` tells the paths of one call apart.
     pub fn real_path(&mut self, address: u64, slot: usize) -> Answer<u64> {
         if address == 0 {
             return Ok(0);
@@ -85,13 +86,14 @@ impl Process {
         Ok(SCRATCH[slot])
     }
 
-    /// What the guest calls a path that the kernel has returned.
+    /// Translates a path that the kernel has returned into the path that the guest sees.
     fn seen_path(&self, real: &[u8]) -> Vec<u8> {
         below(real, self.mounts.home.as_os_str().as_bytes())
             .map_or(real.to_vec(), |rest| [HOME.as_bytes(), rest].concat())
     }
 
-    /// `paths` are the places of the arguments that are paths.
+    /// Passes the call on to the kernel with translated paths. `paths` are the positions of the arguments that are
+    /// paths.
     fn pass_on_paths(&mut self, mut args: Args, paths: &[usize]) -> Answer {
         for (slot, place) in paths.iter().enumerate() {
             args[*place] = self.real_path(args[*place], slot)?;
@@ -119,7 +121,7 @@ impl Process {
         self.put_bytes(address, &path).and(Ok(path.len() as i64))
     }
 
-    /// The buffer and its length follow the path.
+    /// Answers `readlink(2)` and `readlinkat(2)`. The buffer and its length are the two arguments after the path.
     fn read_link(&mut self, args: Args, path: usize) -> Answer {
         let mut real = args;
         real[path + 1] = SCRATCH[1];
@@ -137,7 +139,7 @@ impl Process {
         }
     }
 
-    /// Of a simulated descriptor.
+    /// Writes the `stat` structure of a simulated descriptor (see `stat(2)`).
     pub fn put_status(&mut self, kind: &Kind, address: u64) -> Answer {
         let mut status: libc::stat = zeroed();
         status.st_mode = 0o600
@@ -153,7 +155,8 @@ impl Process {
         self.put(address, status).and(Ok(0))
     }
 
-    /// The kernel has written a `stat` here. A file that was changed during the run gets the time at which the process began.
+    /// Rewrites the `stat` structure that the kernel has written at this address. A file that was changed during the
+    /// run gets the time at which the process began.
     pub fn hide_real_status(&mut self, address: u64) -> Answer {
         let mut status: libc::stat = self.peek(address)?;
         let created = self.mounts.created.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -173,7 +176,7 @@ impl Process {
         self.poke(address, status).and(Ok(0))
     }
 
-    /// 64 GiB, half of them free.
+    /// Writes the `statfs(2)` result of a file system with 64 GiB, half of which is free.
     pub fn put_file_system(&mut self, address: u64) -> Answer {
         let mut status: libc::statfs = zeroed();
         status.f_type = libc::EXT4_SUPER_MAGIC as _;

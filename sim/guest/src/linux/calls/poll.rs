@@ -1,4 +1,4 @@
-//! Waits for many descriptors: epoll, poll and select.
+//! The calls that wait for many descriptors. See `epoll(7)`, `poll(2)` and `select(2)`.
 use std::rc::Rc;
 
 use syscalls::Sysno;
@@ -13,7 +13,7 @@ use crate::linux::{
     process::{Process, bytes_of, zeroed},
 };
 
-/// More descriptors than a process can have.
+/// A number that is larger than the number of descriptors that a process can have.
 const DESCRIPTORS_MAX: u64 = 1 << 20;
 const TROUBLE: u32 = (libc::POLLERR | libc::POLLHUP) as u32;
 
@@ -36,19 +36,19 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
 }
 
 impl Process {
-    /// A negative time is for ever.
+    /// The deadline for a timeout in milliseconds. A negative timeout means no deadline.
     fn after_ms(&mut self, ms: u64) -> Option<u64> {
         u64::try_from(ms as i32).ok().map(|ms| self.began_ns() + ms * 1_000_000)
     }
 
-    /// A real file is always ready.
+    /// The events for which a descriptor is ready. A real file is always ready.
     fn events_of(&self, fd: i32) -> u32 {
         self.files.get(fd).map_or(READABLE | WRITABLE, |file| file.readiness().events)
     }
 
     fn control_epoll(&mut self, [epoll, operation, fd, event, ..]: Args) -> Answer {
         let Some(epoll) = self.files.get(epoll as i32) else { return errno(libc::EINVAL) };
-        // As for a regular file.
+        // `epoll_ctl(2)` fails with this error for a regular file.
         let Some(file) = self.files.get(fd as i32) else { return errno(libc::EPERM) };
         let wanted = if operation as i32 == libc::EPOLL_CTL_DEL { zeroed() } else { self.peek(event)? };
         let Kind::Epoll(interests) = &mut *epoll.kind.borrow_mut() else { return errno(libc::EINVAL) };

@@ -1,6 +1,6 @@
-//! Sends signals within a guest, and waits for them.
+//! Sends signals within a guest, and waits for them. See `signal(7)`.
 //!
-//! A signal reaches a thread when that runs next, so always right after a call.
+//! A signal reaches a thread when the thread next runs, which is always right after a system call.
 use syscalls::Sysno;
 
 use super::Args;
@@ -41,7 +41,7 @@ impl Process {
         Ok(0)
     }
 
-    /// To the thread with this id, or to the process.
+    /// Sends a signal to the thread with this id or, without an id, to the process, as `tgkill(2)` and `kill(2)` do.
     fn send(&mut self, id: Option<i32>, signal: i32) -> Answer {
         let thread = id.map(|id| ThreadNumber(id.wrapping_sub(self.pid) as u32));
         match (thread, signal) {
@@ -59,7 +59,7 @@ impl Process {
         self.signals.pending |= bit(signal);
     }
 
-    /// An error means that the signal ends the process.
+    /// Sends a signal to one thread. An error means that the signal ends the process.
     pub fn signal_thread(&mut self, number: ThreadNumber, signal: i32) -> Result<(), Exit> {
         if self.is_waiting_for(number, signal) {
             self.signal_process(signal);
@@ -77,7 +77,7 @@ impl Process {
         Ok(())
     }
 
-    /// Gives each signal of the process to the first thread that does not block it, unless one waits for it.
+    /// Gives each signal of the process to the first thread that does not block it, unless a thread is waiting for it.
     pub fn assign_signals(&mut self) -> Result<(), Exit> {
         if self.signals.pending == 0 {
             return Ok(());
@@ -116,7 +116,8 @@ impl Process {
         self.put(info, fields).and(Ok(signal.into()))
     }
 
-    /// Some calls replace the mask of signals while they wait.
+    /// Ends the guest if a call asks for a different signal mask while it waits, as `ppoll(2)` and similar calls may.
+    /// That is not simulated.
     pub fn expect_same_mask(&mut self, call: Sysno, mask: u64) -> Answer<()> {
         let tid = self.thread().tid;
         if mask != 0 && self.peek::<u64>(mask)? != self.tracee.signal_mask(tid) {

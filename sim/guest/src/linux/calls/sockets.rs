@@ -1,4 +1,5 @@
 //! Sockets. A simulated machine has TCP over IPv4, and pairs of sockets. Other kinds fail as on a kernel without them.
+//! See `socket(7)` and `tcp(7)`.
 use std::net::{Ipv4Addr, SocketAddrV4};
 
 use syscalls::Sysno;
@@ -10,7 +11,7 @@ use crate::linux::{
     process::{Process, bytes_of, zeroed},
 };
 
-/// The ports that a listener gets if it asks for none. Those of connections are above them.
+/// The ports that a listener gets if it asks for port 0. The ephemeral ports of connections are above them.
 const FREE_PORTS: std::ops::Range<u16> = 20_000..32_768;
 const TYPE_BITS: i32 = 0xf;
 
@@ -28,7 +29,7 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
         socketpair if b & TYPE_BITS == libc::SOCK_STREAM => process.open_pair(PipeEnd::socket_pair(), args[3], b),
         socketpair => errno(libc::EPROTONOSUPPORT),
         bind | listen | accept | accept4 | connect | shutdown | getsockname | getpeername | setsockopt | getsockopt => {
-            // The kernel knows the error for a real file.
+            // The real kernel returns the right error for a real file.
             let Some(file) = process.file_of_call() else { return Some(process.pass_on(args)) };
             process.on_socket(&file, call, args)
         }
@@ -76,7 +77,7 @@ impl Process {
                 return self.open_simulated(Kind::Socket(accepted), flags);
             }
             Sysno::connect => {
-                // A call that waits must not wake others each time that it looks.
+                // A waiting call must not wake other threads each time that it is retried.
                 if self.call().wait.is_none() {
                     self.files.changed();
                 }
@@ -122,7 +123,7 @@ impl Process {
         Ok(0)
     }
 
-    /// A port is in use if something listens there.
+    /// Answers `bind(2)`. A port counts as in use only if something listens on it.
     fn bind(&mut self, socket: &mut Socket, mut local: SocketAddrV4) -> Answer<()> {
         if !local.ip().is_unspecified() && !local.ip().is_loopback() && *local.ip() != self.machine.address() {
             return errno(libc::EADDRNOTAVAIL);
@@ -170,7 +171,8 @@ impl Process {
         self.put_sized(address, len, bytes_of(&[fields]))
     }
 
-    /// At `len` the guest says how much room there is, and learns how much is needed.
+    /// Writes a result whose length is a value-result argument, as in `getsockname(2)`. At `len` the guest says how
+    /// much room there is, and learns how much is needed.
     fn put_sized(&mut self, address: u64, len: u64, bytes: &[u8]) -> Answer<()> {
         if address == 0 {
             return Ok(());
@@ -181,7 +183,7 @@ impl Process {
     }
 }
 
-/// If these arguments name an option that is a timeout.
+/// The direction of the timeout, if these arguments name `SO_RCVTIMEO` or `SO_SNDTIMEO`.
 fn timeout_of(args: Args) -> Option<Direction> {
     match (args[1] as i32, args[2] as i32) {
         (libc::SOL_SOCKET, libc::SO_RCVTIMEO) => Some(Direction::In),

@@ -1,4 +1,4 @@
-//! The start and the end of threads, and of the program.
+//! The start and the end of threads, and of the program. See `clone(2)`, `_exit(2)` and `execve(2)`.
 use std::path::Path;
 
 use syscalls::Sysno;
@@ -55,18 +55,18 @@ impl Process {
 
     fn end_thread(&mut self) -> Answer {
         let thread = self.threads.remove(&self.current).expect("the current thread lives");
-        // The first thread only stands still, because its id is needed to reach the memory of the others.
+        // The first thread is only left stopped, because its id is needed to reach the memory of the others.
         if thread.tid != self.tracee.first_thread() {
             self.tracee.resume(thread.tid, Until::NextCall, 0)?;
         }
         if thread.clears != 0 {
-            let _ = self.poke(thread.clears, 0u32); // a detached thread may have freed it
+            let _ = self.poke(thread.clears, 0u32); // A detached thread may have freed this memory.
             self.wake(thread.clears, 1, ALL_BITS);
         }
         Ok(0)
     }
 
-    /// As `env` does for the first line of a script.
+    /// Answers `execve(2)`, which `env` calls for the first line of a script.
     fn execute(&mut self, mut args: Args) -> Answer {
         let tid = self.thread().tid;
         if self.threads.len() > 1 || tid != self.tracee.first_thread() {

@@ -1,4 +1,4 @@
-//! Clocks, sleeps and timers.
+//! Clocks, sleeps and timers. See `clock_gettime(2)`, `nanosleep(2)` and `timerfd_create(2)`.
 use syscalls::Sysno;
 
 use super::Args;
@@ -8,11 +8,12 @@ use crate::linux::{
     process::{Process, SECOND_NS},
 };
 
-/// Linux ends a sleep so much later.
+/// How much later than requested a sleep ends. This is Linux's default timer slack (`PR_SET_TIMERSLACK` in `prctl(2)`).
 const TIMER_SLACK_NS: u64 = 50_000;
-/// A thread that yields lets others run for this time. Otherwise a loop that yields would take a million calls a second.
+/// The time for which a thread that yields lets others run. Without it, a loop that yields would make a million calls a
+/// second.
 const YIELD_NS: u64 = 20_000;
-/// The unit of `times`.
+/// The clock tick in which `times(2)` counts.
 const TICK_NS: u64 = 10_000_000;
 
 pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> {
@@ -45,7 +46,7 @@ pub fn timeval(ns: u64) -> [u64; 2] {
 }
 
 impl Process {
-    /// Negative ids are those of the CPU time of a certain thread or process.
+    /// Reads a clock. Negative ids stand for the CPU time of a particular thread or process.
     fn read_clock(&self, clock: i32) -> u64 {
         match clock {
             libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE | libc::CLOCK_TAI => self.clock.wall_ns(),
@@ -54,7 +55,8 @@ impl Process {
         }
     }
 
-    /// Reads a `timespec` if the unit is 1, and a `timeval` if it is 1,000. Centuries are cut short, so that sums fit.
+    /// Reads a `timespec` if the unit is 1, and a `timeval` if it is 1,000. Times of centuries are capped, so that sums
+    /// do not overflow.
     pub fn get_time_ns(&mut self, address: u64, unit_ns: u64) -> Answer<u64> {
         let [seconds, fraction]: [i64; 2] = self.get(address)?;
         if seconds < 0 || !(0..(SECOND_NS / unit_ns) as i64).contains(&fraction) {
@@ -63,7 +65,8 @@ impl Process {
         Ok((seconds as u64).min(1 << 32) * SECOND_NS + fraction as u64 * unit_ns)
     }
 
-    /// When the monotonic clock ends the `timespec` at this address, which is a time on `clock` or a span. `None` for the address 0.
+    /// Converts the `timespec` at this address to a deadline on the monotonic clock. The `timespec` is an absolute time
+    /// on `clock`, or a duration if there is no clock. Returns `None` for a null address.
     pub fn deadline_ns(&mut self, address: u64, clock: Option<i32>) -> Answer<Option<u64>> {
         if address == 0 {
             return Ok(None);
@@ -88,7 +91,7 @@ impl Process {
         Err(Halt::Wait(Wait { on: WaitOn::Time, deadline_ns: Some(deadline_ns + TIMER_SLACK_NS), restarts: false }))
     }
 
-    /// For a call that takes this time and cannot fail. A signal ends it early.
+    /// Answers a call that takes this much time and cannot fail. A signal ends it early.
     pub fn take_time(&mut self, ns: u64) -> Answer {
         let deadline_ns = Some(self.began_ns() + ns);
         if self.has_passed(deadline_ns) || self.thread().interrupt.is_some() {
@@ -97,7 +100,8 @@ impl Process {
         Err(Halt::Wait(Wait { on: WaitOn::Time, deadline_ns, restarts: false }))
     }
 
-    /// Both addresses are those of an interval and a time.
+    /// Sets or reads a timerfd. `new` and `old` each point to an `itimerspec`, which is an interval and a time (see
+    /// `timerfd_settime(2)`).
     fn set_timer(&mut self, fd: i32, flags: i32, new: Option<u64>, old: u64) -> Answer {
         const TIME: u64 = size_of::<libc::timespec>() as u64;
         let Some(file) = self.files.get(fd) else { return errno(libc::EINVAL) };

@@ -1,4 +1,4 @@
-//! Reads and writes.
+//! Reads and writes. See `read(2)`, `write(2)`, `recv(2)` and `send(2)`.
 use std::mem::offset_of;
 
 use syscalls::Sysno;
@@ -10,7 +10,7 @@ use crate::linux::{
     process::Process,
 };
 
-/// So much of a write is taken from the guest's memory at a time.
+/// How much of a write is copied from the guest's memory at a time.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The address and the length of each part of the guest's buffer.
@@ -69,7 +69,7 @@ impl Process {
             Direction::In => self.receive(&file, &parts, flags)?,
             Direction::Out => self.transmit(&file, &parts, flags)?,
         };
-        // A stream has no sender's address, and nothing beside its bytes.
+        // A stream has no sender's address, and no ancillary data.
         match call {
             Sysno::recvfrom => self.put(args[5], 0u32)?,
             Sysno::recvmsg => {
@@ -93,7 +93,7 @@ impl Process {
         Ok(bytes)
     }
 
-    /// With `MSG_WAITALL` a call that may block goes on until the buffer is full.
+    /// Reads from a simulated descriptor. With `MSG_WAITALL`, a blocking call continues until the buffer is full.
     fn receive(&mut self, file: &File, parts: &Parts, flags: i32) -> Answer {
         let len = parts.iter().map(|[_, len]| *len as usize).fold(0, usize::saturating_add);
         loop {
@@ -125,7 +125,7 @@ impl Process {
         }
     }
 
-    /// A call that has moved some bytes returns their number in place of an error.
+    /// Ends a transfer. A call that has already moved some bytes returns their number instead of an error.
     fn end_transfer(&mut self, halt: Answer) -> Answer {
         let waits = matches!(halt, Err(Halt::Wait(_))) && self.thread().interrupt.is_none();
         match self.call().done {
@@ -134,7 +134,7 @@ impl Process {
         }
     }
 
-    /// A call that may block goes on until it has written everything.
+    /// Writes to a simulated descriptor. A blocking call continues until it has written everything.
     fn transmit(&mut self, file: &File, parts: &Parts, flags: i32) -> Answer {
         loop {
             let written = self.call().done;
@@ -160,7 +160,7 @@ impl Process {
         }
     }
 
-    /// A transfer has changed what another thread of this guest may wait for.
+    /// Notes a transfer that has changed something for which another thread of this guest may be waiting.
     fn local_change(&mut self, file: &File) {
         if matches!(*file.kind.borrow(), Kind::Pipe(_) | Kind::Counter { .. }) {
             self.files.changed();

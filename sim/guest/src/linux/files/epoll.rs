@@ -1,4 +1,4 @@
-//! The descriptors that an epoll watches.
+//! The descriptors that an epoll instance watches. See `epoll(7)`.
 use std::{cell::Cell, collections::BTreeMap, rc::Weak};
 
 use libc::epoll_event;
@@ -11,26 +11,27 @@ pub trait Pollable {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Readiness {
-    /// As `poll` reports them.
+    /// The ready events, as `poll(2)` reports them.
     pub events: u32,
-    /// Grows whenever the kernel would wake a waiter.
+    /// A counter for edge-triggered epoll. It grows whenever the kernel would wake a waiter.
     pub edges: u64,
 }
 
-/// By descriptor. An interest ends with its file.
+/// The interest list of an epoll instance, by descriptor. An interest ends when its file is closed.
 #[derive(Default)]
 pub struct Interests {
     all: BTreeMap<i32, Interest>,
-    /// The search for events begins here, so that busy descriptors do not hide the others.
+    /// The descriptor at which the next search for events begins, so that busy descriptors do not hide the others.
     next: i32,
-    /// Its readiness is being found, so a question for it comes from a circle of epolls.
+    /// Whether this instance's readiness is being computed. A nested request for it then means that epoll instances
+    /// form a cycle.
     is_asked: Cell<bool>,
 }
 
 struct Interest {
     file: Weak<dyn Pollable>,
     wanted: epoll_event,
-    /// The edges of the file when it was last reported.
+    /// The file's edge count when it was last reported.
     reported: Option<u64>,
 }
 
@@ -73,7 +74,7 @@ impl Interests {
         due.into_iter().map(report).collect()
     }
 
-    /// That of the epoll itself.
+    /// The readiness of the epoll instance itself.
     pub fn readiness(&self) -> Readiness {
         if self.is_asked.replace(true) {
             return Readiness { events: 0, edges: 0 };

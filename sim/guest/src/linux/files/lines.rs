@@ -3,7 +3,7 @@ use std::{mem, rc::Rc};
 
 use crate::{Machine, Output};
 
-/// A longer line is printed in parts.
+/// The longest line that is printed in one piece.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
 pub struct Lines {

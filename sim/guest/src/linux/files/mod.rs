@@ -1,9 +1,10 @@
 //! The simulated descriptors of a guest: TCP sockets, pipes, counters, timers, epoll, its output, and random bytes.
 //!
-//! For each of them the real process holds a placeholder that is never read or written. So the kernel chooses the numbers, and
-//! `dup` and close-on-exec work as always. A number that is not in this table is a real file.
+//! For each of them the real process holds a placeholder that is never read or written. So the kernel chooses the
+//! numbers, and `dup` and close-on-exec work as usual. A number that is not in this table is a real file.
 //!
-//! Nothing here waits. What cannot be done now fails with `EAGAIN`, and a caller that blocks tries again after the next change.
+//! Nothing here waits. What cannot be done now fails with `EAGAIN`, and a caller that blocks tries again after the next
+//! change.
 mod epoll;
 mod lines;
 mod pipe;
@@ -35,14 +36,14 @@ pub struct Files {
     table: BTreeMap<i32, Rc<File>>,
     machine: Rc<dyn Machine>,
     changes: u64,
-    /// Rings when the network has news for any socket.
+    /// Signals that the network has activity for any socket.
     bell: Arc<Bell>,
-    /// Also those whose numbers are closed while a call waits for them.
+    /// All sockets, including those whose descriptors were closed while a call waits for them.
     sockets: Vec<Weak<File>>,
     timers: Vec<Weak<File>>,
 }
 
-/// What one or more descriptors stand for.
+/// An open file description, to which one or more descriptors refer (see `open(2)`).
 pub struct File {
     pub kind: RefCell<Kind>,
     pub is_nonblocking: Cell<bool>,
@@ -51,7 +52,7 @@ pub struct File {
 pub enum Kind {
     Output(Lines),
     Random,
-    /// An eventfd. `writes` counts the edges for epoll.
+    /// An `eventfd(2)`. `writes` counts the edges for epoll.
     Counter {
         count: u64,
         is_semaphore: bool,
@@ -104,7 +105,7 @@ impl Files {
         self.set(fd, Some(file));
     }
 
-    /// With `None` the number is free, or that of a real file.
+    /// Assigns a file to a descriptor. `None` means that the number is free, or belongs to a real file.
     pub fn set(&mut self, fd: i32, file: Option<Rc<File>>) {
         let before = match file {
             Some(file) => self.table.insert(fd, file),
@@ -118,7 +119,7 @@ impl Files {
         self.changed();
     }
 
-    /// Counts everything after which a descriptor may be ready that was not.
+    /// A count of all events after which a descriptor may have become ready.
     pub fn changes(&self) -> u64 {
         self.changes
     }
@@ -127,7 +128,7 @@ impl Files {
         self.changes += 1;
     }
 
-    /// Takes in what has arrived from the network, and lets timers expire. The next news wake this task.
+    /// Takes in what has arrived from the network, and lets timers expire. The next network activity wakes this task.
     pub fn refresh(&mut self, now_ns: u64, task: &Waker) {
         if self.bell.has_rung(task) {
             for file in self.sockets.iter().filter_map(Weak::upgrade) {
@@ -151,7 +152,7 @@ impl Files {
         self.timers.iter().filter_map(Weak::upgrade).filter_map(next).min()
     }
 
-    /// Prints the lines that have no end.
+    /// Prints the lines that have no final newline.
     pub fn flush_output(&self) {
         for file in self.table.values() {
             if let Kind::Output(lines) = &mut *file.kind.borrow_mut() {
@@ -162,7 +163,7 @@ impl Files {
 }
 
 impl Kind {
-    /// Up to `len` bytes. None at the end of a stream. Random bytes are drawn by the caller.
+    /// Reads up to `len` bytes. The result is empty at the end of a stream. The caller itself generates random bytes.
     pub fn read(&mut self, len: usize, is_peek: bool) -> Answer<Vec<u8>> {
         match self {
             Kind::Pipe(pipe) => pipe.read(len, is_peek),
@@ -180,7 +181,7 @@ impl Kind {
         }
     }
 
-    /// Returns how many bytes were taken.
+    /// Writes bytes, and returns how many were accepted.
     pub fn write(&mut self, bytes: &[u8]) -> Answer<usize> {
         match self {
             Kind::Output(lines) => lines.write(bytes),
@@ -211,7 +212,7 @@ impl Kind {
 impl Pollable for File {
     fn readiness(&self) -> Readiness {
         let readable_if = |is_readable: bool| if is_readable { READABLE } else { 0 };
-        // Only an epoll that watches itself, through others, is borrowed now.
+        // The file can be borrowed now only if it is an epoll instance that watches itself through other instances.
         match self.kind.try_borrow().as_deref() {
             Ok(Kind::Output(_)) => Readiness { events: WRITABLE, edges: 0 },
             Ok(Kind::Random) => Readiness { events: READABLE | WRITABLE, edges: 0 },

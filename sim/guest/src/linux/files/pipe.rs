@@ -1,10 +1,10 @@
-//! Pipes and pairs of sockets, both of whose ends are in the same guest.
+//! Pipes and pairs of sockets, both of whose ends are in the same guest. See `pipe(7)` and `socketpair(2)`.
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
 use super::epoll::Readiness;
 use crate::linux::answer::{Answer, errno};
 
-/// That of a pipe in Linux.
+/// The capacity of a pipe, which is Linux's default (see `pipe(7)`).
 const CAPACITY: usize = 64 << 10;
 
 pub struct PipeEnd {
@@ -15,15 +15,15 @@ pub struct PipeEnd {
 #[derive(Default)]
 struct Pipe {
     bytes: VecDeque<u8>,
-    /// One of its ends is closed.
+    /// Whether one of the pipe's ends is closed.
     is_broken: bool,
-    /// Count the edges for the reader and for the writer.
+    /// The number of writes, which are the edges for the reader. `reads` counts the edges for the writer.
     writes: u64,
     reads: u64,
 }
 
 impl PipeEnd {
-    /// The end that reads, and the one that writes.
+    /// Creates a pipe, and returns its read end and its write end.
     pub fn pipe() -> [PipeEnd; 2] {
         let pipe = Some(Rc::default());
         [PipeEnd { inbound: pipe.clone(), outbound: None }, PipeEnd { inbound: None, outbound: pipe }]
@@ -63,7 +63,7 @@ impl PipeEnd {
         if pipe.is_broken {
             return errno(libc::EPIPE);
         }
-        // A short write is never split.
+        // A write of up to `PIPE_BUF` bytes is never split (see `pipe(7)`).
         if pipe.room() < bytes.len().min(libc::PIPE_BUF) {
             return errno(libc::EAGAIN);
         }

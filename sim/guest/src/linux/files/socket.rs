@@ -1,7 +1,7 @@
-//! A TCP socket on the simulated network.
+//! A TCP socket on the simulated network. See `tcp(7)`.
 //!
-//! A guest asks whether a socket is ready before it uses it, and the network only tells by doing. So a socket reads and accepts
-//! ahead, whenever the network has woken it.
+//! A guest asks whether a socket is ready before it uses it, but the simulated network reveals that only when an
+//! operation is tried. So a socket reads and accepts ahead, whenever the network has woken it.
 use std::{
     collections::{BTreeMap, VecDeque},
     io, mem,
@@ -25,7 +25,7 @@ use crate::{
     linux::answer::{Answer, errno},
 };
 
-/// A socket reads ahead by this much.
+/// How many bytes a socket reads ahead.
 const INBOX_BYTES: usize = 64 << 10;
 /// The options that have an effect or a default other than 0, each with its level.
 const KEEP_ALIVE: (i32, i32) = (libc::SOL_SOCKET, libc::SO_KEEPALIVE);
@@ -33,7 +33,7 @@ const IDLE: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE);
 const INTERVAL: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPINTVL);
 const PROBES: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPCNT);
 
-/// Tells the task of a guest that one of its sockets has news.
+/// Wakes the task of a guest when one of its sockets has activity.
 #[derive(Default)]
 pub struct Bell {
     has_rung: AtomicBool,
@@ -41,7 +41,7 @@ pub struct Bell {
 }
 
 impl Bell {
-    /// Since the last call.
+    /// Whether any socket has had activity since the last call.
     pub fn has_rung(&self, task: &Waker) -> bool {
         self.task.register(task);
         self.has_rung.swap(false, Relaxed)
@@ -67,11 +67,11 @@ pub struct Socket {
     state: State,
     pub local: SocketAddrV4,
     peer: SocketAddrV4,
-    /// Reported once, by the next call or by `SO_ERROR`.
+    /// The pending error. It is reported once, by the next call or by `SO_ERROR` (see `socket(7)`).
     error: Option<i32>,
-    /// By level and name.
+    /// The socket options, by level and name.
     options: BTreeMap<(i32, i32), i32>,
-    /// `SO_RCVTIMEO` and `SO_SNDTIMEO`.
+    /// The values of `SO_RCVTIMEO` and `SO_SNDTIMEO`.
     pub timeouts_ns: [Option<u64>; 2],
     edges: u64,
 }
@@ -87,11 +87,11 @@ enum State {
 struct Connection {
     stream: Box<dyn Stream>,
     inbox: VecDeque<u8>,
-    /// Nothing more will arrive.
+    /// Whether nothing more will arrive.
     has_ended: bool,
     is_shut_down: bool,
     is_broken: bool,
-    /// The last write found the window full.
+    /// Whether the last write found the window full.
     is_full: bool,
 }
 
@@ -115,14 +115,14 @@ impl Socket {
         Waker::from(self.news.clone())
     }
 
-    /// Returns whether there were news.
+    /// Takes in what the network has for this socket. Returns whether that changed anything.
     pub fn refresh(&mut self) -> bool {
         if !self.news.has_any.swap(false, Relaxed) {
             return false;
         }
         let before = (self.readiness().events, self.unread());
         if let State::Connected(connection) = &mut self.state {
-            connection.is_full = false; // the next write tells
+            connection.is_full = false; // The next write finds out whether the window is still full.
         }
         self.look_ahead();
         let has_changed = before != (self.readiness().events, self.unread());
@@ -184,7 +184,7 @@ impl Socket {
         Ok(())
     }
 
-    /// The new socket inherits the options.
+    /// Answers `accept(2)`. The new socket inherits the listener's options.
     pub fn accept(&mut self) -> Answer<Socket> {
         let State::Listening { next, .. } = &mut self.state else { return errno(libc::EINVAL) };
         let Some(stream) = next.take() else { return errno(libc::EAGAIN) };
@@ -205,7 +205,7 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Begins to connect, or tells what became of that.
+    /// Answers `connect(2)`. It begins to connect, or reports the state of an earlier attempt.
     pub fn connect(&mut self, to: SocketAddrV4) -> Answer<()> {
         match self.state {
             State::Fresh => {}
@@ -225,7 +225,7 @@ impl Socket {
         errno(libc::EINPROGRESS)
     }
 
-    /// The other end, also if the connection has broken since.
+    /// The address of the other end, even if the connection has broken since.
     pub fn remote(&self) -> SocketAddrV4 {
         self.peer
     }
@@ -278,7 +278,8 @@ impl Socket {
             State::Connecting(_) => return errno(libc::EAGAIN),
             _ => return errno(libc::EPIPE),
         };
-        // After a short write, a program that waits for edges does not try again. So this goes on until the window is full.
+        // After a short write, a program with edge-triggered epoll does not try again. So this loop continues until the
+        // window is full.
         let mut written = 0;
         while written < bytes.len() {
             match Pin::new(&mut connection.stream).poll_write(&mut Context::from_waker(&waker), &bytes[written..]) {
@@ -303,7 +304,8 @@ impl Socket {
             State::Connected(connection) if !connection.is_broken => {
                 connection.has_ended |= how != libc::SHUT_WR;
                 if how != libc::SHUT_RD && !mem::replace(&mut connection.is_shut_down, true) {
-                    let _ = Pin::new(&mut connection.stream).poll_shutdown(&mut Context::from_waker(&waker)); // it never waits
+                    // A shutdown never has to wait.
+                    let _ = Pin::new(&mut connection.stream).poll_shutdown(&mut Context::from_waker(&waker));
                 }
             }
             State::Listening { .. } => self.state = State::Fresh,

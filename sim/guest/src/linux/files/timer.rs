@@ -1,12 +1,12 @@
-//! A timerfd.
+//! A timerfd. See `timerfd_create(2)`.
 
 pub struct Timer {
     pub clock: i32,
-    /// On the monotonic clock. `None` if it is not armed.
+    /// The next expiration, on the monotonic clock. `None` if the timer is not armed.
     pub next_ns: Option<u64>,
-    /// 0 if it expires once.
+    /// The period of the timer, or 0 if it expires only once.
     pub interval_ns: u64,
-    /// Since the last read.
+    /// The number of expirations since the last read.
     pub expirations: u64,
     pub edges: u64,
 }
@@ -16,7 +16,7 @@ impl Timer {
         Timer { clock, next_ns: None, interval_ns: 0, expirations: 0, edges: 0 }
     }
 
-    /// Returns whether it has expired.
+    /// Advances the timer to this time, and returns whether it has expired.
     pub fn refresh(&mut self, now_ns: u64) -> bool {
         let Some(due_ns) = self.next_ns.take_if(|next_ns| *next_ns <= now_ns) else { return false };
         let times = 1 + (now_ns - due_ns).checked_div(self.interval_ns).unwrap_or(0);
