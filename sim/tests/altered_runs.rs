@@ -15,7 +15,7 @@ run_ms = 8_000
 recovery_phase_ms = 6_000
 cluster = { heartbeat_ms = 20, election_ms = 200, upkeep.retention_ms = 1_000 }
 workload = { watchers = 0, timeout_ms = 1_000, mix = { lease = 25, contest = 60, maintenance = 60, rare = 30 } }";
-/// No client raises it.
+/// An alarm that no client raises.
 const ALARM: Alarm = Alarm { kind: AlarmKind::NoSpace, member: 9 };
 
 static RUN: LazyLock<(CheckerConfig, Vec<Stamped>)> = LazyLock::new(|| {

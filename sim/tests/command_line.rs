@@ -45,7 +45,7 @@ fn commands_of_the_readme_print_what_it_shows() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let readme = fs::read_to_string(root.join("README.md")).expect("there is a README");
     let mut commands = commands(&readme);
-    // These need a compiler of their language, so `examples/run-programs` compares them.
+    // These commands need a compiler for their language, so `examples/run-programs` compares them instead.
     commands.retain(|(arguments, _)| !arguments.iter().any(|argument| argument.starts_with("examples/")));
     assert!(commands.len() >= 2, "{commands:?}");
     for (arguments, expected) in commands {
@@ -54,7 +54,8 @@ fn commands_of_the_readme_print_what_it_shows() {
     }
 }
 
-/// Runs the scenario with this text. Returns the exit code, the report and the errors. On a busy machine those have lines of progress.
+/// Runs the scenario with this text. Returns the exit code, the report and the errors. On a busy machine the errors
+/// include progress lines.
 fn run_text(name: &str, scenario: &str) -> (Option<i32>, String, String) {
     let file = folder(name).join("scenario.toml");
     fs::write(&file, format!("claim = 'Any.'\n{scenario}")).expect("it can be written");
@@ -211,7 +212,8 @@ fn options_change_the_limit_and_the_initial_value() {
     check_history(&["--initial", "0", "--limit", "0"], read, 2);
 }
 
-/// The bug strikes after the second election. Of dozens of faults only one causes that, so the smallest run is known.
+/// The bug strikes after the second election. Only one of dozens of faults causes that election, so the smallest run is
+/// known.
 #[test]
 fn a_shrunk_run_fails_until_its_bug_is_mended() {
     const SCENARIO: &str = "claim = 'Any.'
@@ -228,13 +230,13 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     let file = concat!(env!("CARGO_TARGET_TMPDIR"), "/repro.toml");
     let bug = ["--inject-bug", "lost-proposal"];
     let exit_code = |args: &[&str], more: &[&str]| cargo_sim(&[args, more].concat()).status.code();
-    // In which runs the bug shows changes with the node.
+    // Which seeds show the bug changes with the node's code.
     let fails = |seed: &String| exit_code(&["run", scenario, "--seed", seed, "--no-save"], &bug) == Some(1);
     let seed = (1..=30).map(|seed| seed.to_string()).find(fails).expect("most runs fail");
     assert_eq!(exit_code(&["shrink", scenario, "--seed", &seed, "--out", file, "--time", "30s"], &bug), Some(0));
     let repro = || fs::read_to_string(file).expect("it was written");
     let is_small = || repro().matches("kind = ").count() == 1;
-    // On a busy machine the time is over early. A user would go on, too.
+    // On a busy machine `shrink` runs out of time early. A user would run it again, too.
     for _ in (0..6).take_while(|_| !is_small()) {
         assert_eq!(exit_code(&["shrink", file, "--out", file], &[]), Some(0));
     }
@@ -243,7 +245,7 @@ fn a_shrunk_run_fails_until_its_bug_is_mended() {
     assert_eq!(exit_code(&["run", file], &["--inject-bug", "none"]), Some(0));
 }
 
-/// So a run stays the same up to a moment if the faults after it are left out.
+/// Because of this, a run stays the same up to a moment if the faults after that moment are left out.
 #[test]
 fn a_fault_changes_nothing_before_it_begins() {
     let folder = folder("prefix");
@@ -285,11 +287,12 @@ fn a_sweep_stops_at_the_first_violation() {
     assert!(text.starts_with("runs       1: 0 hold, 1 violated"), "{text}");
 }
 
-/// As a developer who goes on working meanwhile.
+/// This happens when a developer keeps working during a sweep.
 #[test]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");
-    // Children of other tests would inherit a file that this process writes, and a file that is open for writing cannot be run.
+    // The copy is made by `cp`, because children of other tests would inherit a file that this process writes, and a
+    // file that is open for writing cannot be run.
     let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_detcd-sim")).arg(&program).status();
     assert!(copied.expect("cp starts").success());
     let mut sweep = Command::new(&program);
@@ -304,7 +307,7 @@ fn a_sweep_goes_on_when_its_program_is_built_anew() {
 /// An empty folder for this test.
 fn folder(name: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let _ = fs::remove_dir_all(&folder); // there is one after an earlier run
+    let _ = fs::remove_dir_all(&folder); // The folder exists only after an earlier run.
     fs::create_dir_all(&folder).expect("it can be created");
     folder
 }
@@ -358,7 +361,7 @@ fn the_parts_of_a_sweep_make_one_report() {
     assert!(text(&results.join("junit.xml")).contains("failures=\"1\""));
 }
 
-/// The whole way from a sweep to the cause, as `docs/guides/debugging.md` shows it.
+/// Follows the whole way from a sweep to the cause, as `docs/guides/debugging.md` shows it.
 #[test]
 fn a_sweep_leads_to_the_cause() {
     let results = folder("cause");

@@ -1,4 +1,5 @@
-//! The fast world finds every injected bug that lies in the core or in its storage, and its storms reach the rare cases.
+//! The fast world finds every injected bug that lies in the core or in its storage, and its storms reach the rare
+//! cases.
 use std::{
     cmp::Ordering::{Equal, Greater, Less},
     collections::BTreeMap,
@@ -19,7 +20,8 @@ use detcd_sim_core::{
 const SCENARIOS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../scenarios");
 const SEEDS: &str = "1..200";
 
-/// The scenario that finds it. `None` if it is a bug of the network, of the driver, of a service, or of the simulator.
+/// The scenario that finds this bug. `None` if it is a bug of the network, of the driver, of a service, or of the
+/// simulator.
 fn scenario(bug: InjectedBug) -> Option<&'static str> {
     match bug {
         DeafMember | SecondCluster | IgnoredPreview | WrongPreview => None,
@@ -27,9 +29,10 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // The watchers of the fast world take their events at once.
         UnboundedWatch => None,
-        // One watchdog finds the first two in both worlds, and takes long for it. The others need two runs.
+        // The same watchdog finds the first two bugs in both worlds, and takes long to do so. The other two need two
+        // runs.
         Hang | MemoryLeak | GlobalCounter | AddressOrder => None,
-        // `storms_find_bugs_by_the_rules_that_they_break` has these.
+        // `storms_find_bugs_by_the_rules_that_they_break` tests these bugs.
         _ if bug.storm().is_some() => None,
         BlockingCommand => Some("fast/long-commands"),
         LostSnapshotReport => Some("fast/lost-snapshots"),
@@ -164,12 +167,12 @@ fn storms_break_no_promise_and_reach_the_rare_cases() {
 #[derive(Default)]
 struct Cases {
     seen: Vec<&'static str>,
-    /// By node: its member, and the last index that it has appended.
+    /// For each node, its member and the last index that it has appended.
     nodes: BTreeMap<usize, (u64, u64)>,
     leader: u64,
     /// The index of the latest conf change, and the voters and learners after it.
     config: (u64, Vec<u64>, Vec<u64>),
-    /// What each request of an operator counts as if it succeeds.
+    /// The cases that each operator request counts as if it succeeds.
     requests: BTreeMap<u64, &'static [&'static str]>,
 }
 

@@ -7,8 +7,8 @@ use detcd_sim_core::injected_bugs::{DETECTIONS, Detection, FoundBy};
 const SEEDS_MAX: u64 = 100;
 const CALM: &str = "scenarios/mixed/calm.toml";
 
-/// The first seed with which this checker reports this bug, with this part in its message; and all checkers that report
-/// a violation with that seed.
+/// The first seed with which this checker reports this bug with `message` in its text. Also returns all checkers that
+/// report a violation with that seed.
 fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) -> (u64, Vec<String>) {
     for seed in 1..=SEEDS_MAX {
         for scenario in scenarios {
@@ -18,7 +18,7 @@ fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) 
             let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
             let why = row["why"].as_array().expect("a list of reasons");
             let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
-            // A client may ask for the time of a lease before the ignored renewal lets it expire.
+            // A client may ask for the TTL of a lease before the ignored renewal lets it expire.
             let is_early_sign = |why: &&str| bug == "ignored-renewal" && why.contains("time to live of lease");
             if let Some(why) = why.next().filter(|why| !is_early_sign(why)) {
                 assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");

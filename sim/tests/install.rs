@@ -1,4 +1,5 @@
-//! Both parts that others use are built from a git repository: the simulator, and the library `detcd-test`.
+//! The two parts that other projects use, the simulator and the library `detcd-test`, can be built from a git
+//! repository.
 use std::{
     fs,
     path::Path,
@@ -25,7 +26,7 @@ fn committed() -> (String, String) {
 fn an_installed_simulator_has_its_scenarios() {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("install");
     let (root, empty) = (folder.join("root"), folder.join("empty"));
-    let _ = fs::remove_dir_all(&empty); // there may be none
+    let _ = fs::remove_dir_all(&empty); // The folder may not exist.
     fs::create_dir_all(&empty).expect("it can be created");
     let (repository, commit) = committed();
     let mut install = Command::new("cargo");
@@ -73,7 +74,8 @@ fn the_documented_test_finds_its_bug_in_a_crate_elsewhere() {
     }
     let mut test = Command::new("cargo");
     test.arg("test").env("CARGO_TARGET_DIR", concat!(env!("CARGO_MANIFEST_DIR"), "/../target")).current_dir(&folder);
-    test.env_remove("CARGO_PROFILE_DEV_OPT_LEVEL"); // it is meant for the test that runs, and takes minutes here
+    // This variable is meant for the outer test, and would make this build take minutes.
+    test.env_remove("CARGO_PROFILE_DEV_OPT_LEVEL");
     let Output { stdout, stderr, .. } = test.output().expect("it starts");
     let [out, error] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     assert!(out.contains("check: report: a writes with token 2, after b has written with token 4"), "{out}\n{error}");

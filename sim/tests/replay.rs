@@ -1,14 +1,15 @@
-//! `cargo sim replay` with what three real members wrote on another machine, when their leader panicked under load.
+//! Tests `cargo sim replay` with the recordings that three real members wrote on another machine, when their leader
+//! panicked under load.
 //!
-//! The recordings of every released format must stay replayable. After you have raised `flight::FORMAT`, add those of the new
-//! format: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
+//! The recordings of every released format must stay replayable. After you have raised `flight::FORMAT`, add those of
+//! the new format: `DETCD_REWRITE=1 cargo test --test it recordings::a_member_that_panics`.
 use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-/// Its exit code, and all that it prints.
+/// Runs the simulator, and returns its exit code and everything that it prints.
 fn cargo_sim(args: &[&str], dir: &Path) -> (Option<i32>, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_detcd-sim")).args(args).current_dir(dir).output().expect("it starts");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
@@ -17,7 +18,7 @@ fn cargo_sim(args: &[&str], dir: &Path) -> (Option<i32>, String) {
 /// A new folder with the recordings of this format.
 fn folder(name: &str, format: u64) -> PathBuf {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    let _ = fs::remove_dir_all(&dir); // it may not exist
+    let _ = fs::remove_dir_all(&dir); // The folder may not exist.
     fs::create_dir_all(&dir).unwrap();
     let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/recordings/format-{format}"));
     for file in fs::read_dir(recordings).unwrap().map(Result::unwrap) {

@@ -13,7 +13,7 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_detcd-sim");
-/// How long a call may take, with all its repetitions.
+/// How long a call may take, including all its retries.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 struct Server {
@@ -25,7 +25,7 @@ struct Server {
 }
 
 impl Server {
-    /// The runs of each test are saved in a folder of its own.
+    /// Starts a server. The runs of each test are saved in a folder of its own.
     fn start(test: &str, args: &[&str]) -> Server {
         let mut command = Command::new(PROGRAM);
         command.args(["serve", "--verbose", "--until-stdin-closes", "--runs"]).arg(folder(test)).args(args);
@@ -43,7 +43,7 @@ impl Server {
         request(&self.control, method, path, body)
     }
 
-    /// Calls a member's JSON gateway. Repeats the call while the cluster has no leader.
+    /// Calls a member's JSON gateway. Retries the call while the cluster has no leader.
     fn call(&self, member: usize, path: &str, body: &Value) -> Value {
         let begun = Instant::now();
         while begun.elapsed() < PATIENCE {
@@ -67,7 +67,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let _ = self.process.kill(); // it may have ended
+        let _ = self.process.kill(); // The process may have ended already.
         let _ = self.process.wait();
     }
 }
@@ -80,7 +80,7 @@ fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_TARGET_TMPDIR")).join("serve").join(name)
 }
 
-/// One HTTP request, and the status and the JSON of its answer. The status is 0 if the connection broke.
+/// Makes one HTTP request, and returns the status and the JSON of its answer. The status is 0 if the connection broke.
 fn request(url: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
     let address = url.strip_prefix("http://").expect("a URL");
     let head = format!("{method} {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n");
@@ -121,7 +121,7 @@ fn a_write_outlives_a_power_loss_that_was_asked_for() {
     assert!(report.contains("verdict   holds"), "{report}");
 }
 
-/// With this bug members lose what they have confirmed.
+/// With this bug members lose what they have acknowledged.
 #[test]
 fn a_violation_is_reported_saved_and_in_the_exit_code() {
     let server = Server::start("violation", &["--inject-bug", "early-durable", "--seed", "1"]);

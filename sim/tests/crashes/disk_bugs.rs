@@ -17,11 +17,11 @@ pub enum DiskBug {
     /// Never syncs files in this directory whose name has this ending when they are opened. New segments are
     /// opened under a temporary name, so with `.wal` there is also no space for new ones.
     NoSync(&'static str, &'static str),
-    /// Renames the files of a snapshot only after the next sync of the log, which is that of the snapshot record.
+    /// Renames the files of a snapshot only after the next sync of the WAL, which is the sync of the snapshot record.
     LateRename,
-    /// No bug, but there is no space for new segments.
+    /// This is not a bug. The disk only has no space for new segments.
     NoSpaceForSegment,
-    /// Never cuts the log's tail. There is no space for new segments either.
+    /// Never truncates the tail of the WAL. There is no space for new segments either.
     NoTruncate,
     /// Removes old segments as soon as the snapshot has its name, before the snapshot record is durable.
     EarlySegmentRemoval,

@@ -9,7 +9,7 @@
 //! - Each of these starts is crashed at its own steps in the same two ways, and so are the starts after those, until no
 //!   disk is new ([`digest`]). All of them must find the same state. A start after a completed start must not change
 //!   the disk.
-//! - From each state the member continues as its leader would have it: it appends the committed entries, which replace
+//! - From each state the member continues as its leader would make it: it appends the committed entries, which replace
 //!   any others in its log. Crashes during that must not bring the replaced entries back.
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,7 +36,7 @@ use crate::{
     script::{Action, Bounds, ExpectedStates, MemberState, Script},
 };
 
-/// Up to this many sectors, or names and lengths, every subset is tried.
+/// Up to this many sectors, or names and lengths, every subset of them is tried.
 const EVERY_SUBSET_MAX: usize = 8;
 
 /// How much was explored.
@@ -98,7 +98,8 @@ pub async fn explore(script: &Script, bug: Option<DiskBug>) -> Result<Counts, Ex
 /// The bootstrap of the log is left out: if the sync of a new directory fails, its name may never become durable,
 /// because no later operation changes it.
 ///
-/// The next start has `room`. If the member refuses it for that reason, it gets all the room that it needs.
+/// The next start has only `room` free. If the member refuses to start for that reason, it gets all the room that it
+/// needs.
 pub async fn fail_each_sync(script: &Script, room: Room) -> Result<u64, String> {
     let mut explorer = Explorer::new(script, None);
     let bootstrapped = {
@@ -153,8 +154,8 @@ pub enum Room {
     None,
 }
 
-/// Equal for disks that make no difference to a start: the content of temporary files does not count, because a start
-/// ignores it. Only the first of such disks is explored.
+/// A digest that is equal for disks that a start cannot tell apart. The content of temporary files does not count,
+/// because a start ignores it. Only the first of such disks is explored.
 fn digest(image: &Image) -> u64 {
     image.digest_where(&|name| !name.ends_with(".tmp"))
 }
@@ -169,7 +170,7 @@ struct Explorer<'a> {
     starts: BTreeMap<u64, Start>,
     /// The disk after each completed start and the state that the start found, by the disk's digest.
     completed_starts: BTreeMap<u64, (Image, MemberState)>,
-    /// The script failed, or did not reach its crash point.
+    /// Whether the script failed, or did not reach its crash point.
     script_failed: bool,
 }
 
@@ -456,7 +457,7 @@ impl Explorer<'_> {
         Ok(())
     }
 
-    /// The next actions of a member whose leader sends it all committed entries. Ends with a checkpoint.
+    /// The next actions of a member whose leader sends it all committed entries. They end with a checkpoint.
     fn next_actions(&self, found: &MemberState) -> Vec<Action> {
         let history = &self.script.history;
         let (last, known) = (history.last(), found.hard_state.commit.0.max(found.snapshot));
@@ -518,8 +519,8 @@ fn check_same(found: &MemberState, expected: &MemberState) -> Result<(), String>
 }
 
 /// The power losses to try, as masks for [`SimDisk::image_after_loss`]: every subset of the names and lengths, combined
-/// with every subset of the sectors. If there are too many, only all, none, each single one, and all but each single
-/// one.
+/// with every subset of the sectors. If there are too many items, the subsets are only: all, none, each single item,
+/// and all but one item.
 fn power_loss_masks(pending: &[Unsynced]) -> BTreeSet<u64> {
     let bits = |sectors: bool| {
         let of_kind = pending.iter().enumerate();

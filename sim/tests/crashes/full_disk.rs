@@ -1,4 +1,4 @@
-//! Starts on a full disk, after the last process has failed.
+//! Tests starts on a full disk, after the last process has failed.
 use std::{path::Path, sync::Arc};
 
 use detcd_node::{
@@ -17,7 +17,7 @@ fn empty_disk() -> SimDisk {
     SimDisk::new(1, SimTime::current(), DiskTiming::default(), Seed(1), Arc::<EventLog>::default())
 }
 
-/// Peers remember the run. Without it they would take the directory for an old copy.
+/// Peers remember the run. If the directory lost it, they would mistake the directory for an old copy.
 #[test]
 fn a_run_that_a_member_continues_is_durable() {
     Executor::new(1).block_on(async {

@@ -21,13 +21,13 @@ pub struct History {
     initial_members: Vec<Member>,
     entries: Vec<Entry>,
     snapshots: Vec<Snapshot>,
-    /// The result of `hash_snapshot` for each of them.
+    /// The result of `hash_snapshot` for each snapshot.
     hashes: Vec<u64>,
 }
 
 impl History {
-    /// Adds three initial members, then puts a value for each element, which is the entry's term and the value's length
-    /// in bytes.
+    /// Creates a history that adds three initial members, and then puts a value for each element of `puts`. An element
+    /// is the entry's term and the value's length in bytes.
     pub fn new(puts: &[(u64, usize)]) -> History {
         let member = |number| Member::initial(&format!("n{number}"), vec![format!("http://n{number}:2380")], "token");
         let mut initial_members: Vec<_> = (1..=3).map(member).collect();
@@ -144,7 +144,7 @@ pub fn batch(entries: Vec<Entry>, hard_state: Option<HardState>) -> Persist {
     Persist { id: PersistId(0), hard_state, entries, snapshot: None, sync: true }
 }
 
-/// A batch without entries that need not be synced at once.
+/// A batch that has no entries and need not be synced at once.
 pub fn unsynced(hard_state: HardState) -> Persist {
     Persist { sync: false, ..batch(Vec::new(), Some(hard_state)) }
 }

@@ -9,7 +9,7 @@
 //! - `process.rs` performs the actions with the node's own storage code.
 //! - `explore.rs` crashes them.
 //! - `disk_bugs.rs` has bugs that the exploration must find, to show that it can.
-//! - `full_disk.rs` has starts on a full disk.
+//! - `full_disk.rs` tests starts on a full disk.
 mod disk_bugs;
 mod explore;
 mod full_disk;
@@ -80,7 +80,7 @@ fn state_found_after_a_failed_sync_is_durable() {
     assert!(failed > 300, "only {failed} syncs failed");
 }
 
-/// A start then continues with the last segment, because it cannot create a new one.
+/// Without space, a start continues with the last segment, because it cannot create a new one.
 #[test]
 fn crashed_append_without_space_for_a_segment_leaves_a_prefix() {
     for script in scripts::append() {

@@ -23,7 +23,7 @@ pub enum Action {
     WriteCheckpoint(u64),
     /// Makes a written checkpoint the one from which the next start begins.
     AdoptCheckpoint(u64),
-    /// Writes and adopts the last checkpoint before the member stops. It may be of the same index as the one before.
+    /// Writes and adopts the last checkpoint before the member stops. It may have the same index as the previous one.
     Stop(u64),
     /// Receives a snapshot from the leader.
     ReceiveSnapshot(u64),

@@ -24,7 +24,7 @@ fn install_snapshot(history: &History, index: u64, term: u64) -> Persist {
 }
 
 pub fn append() -> Vec<Script> {
-    // Batches of up to six sectors, and batches that change only a part of a sector.
+    // There are batches of up to six sectors, and batches that change only a part of a sector.
     let history = Arc::new(History::new(&[(2, 40), (2, 700), (2, 30), (2, 900), (3, 400), (3, 500), (3, 450)]));
     let of = |indices: std::ops::RangeInclusive<u64>| history.entries(indices);
     let large = 1 << 14;
@@ -200,8 +200,8 @@ pub fn install() -> Vec<Script> {
     let with_size =
         |size| Arc::new(History::new(&[(2, size), (2, 700), (2, 30), (2, 400), (3, 600), (3, 500), (3, 50)]));
     let mut scripts = installing(&with_size(300));
-    // Also with logs in which a sector ends between the snapshot record and the commit index that makes the record
-    // valid, or within the latter.
+    // Also try WALs in which a sector ends between the snapshot record and the commit index that makes the record
+    // valid, or inside that commit index.
     for script in 0..3 {
         let with_size = |size| installing(&with_size(size)).swap_remove(script);
         for into_record in [0, 8, 16, 24] {
