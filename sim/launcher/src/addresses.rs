@@ -32,7 +32,7 @@ impl Addresses {
         Addresses { members: (0..members).map(|i| Address::reserve(&format!("m{i}"), false)).collect() }
     }
 
-    /// The same with TLS for clients and peers.
+    /// Like `reserve`, but with TLS for clients and peers.
     pub fn reserve_tls(members: usize) -> Addresses {
         assert!(members > 0);
         Addresses { members: (0..members).map(|i| Address::reserve(&format!("m{i}"), true)).collect() }
@@ -66,14 +66,14 @@ impl Address {
         format!("{}://{}", self.scheme(), self.peer)
     }
 
-    /// For `etcdctl --endpoints`. Without a scheme `etcdctl` does not use TLS.
+    /// The value for `etcdctl --endpoints`. Without a scheme, `etcdctl` does not use TLS.
     pub fn endpoint(&self) -> String {
         if self.tls { self.client_url() } else { self.client.to_string() }
     }
 }
 
 /// # Panics
-/// If no port is free.
+/// Panics if no port is free.
 pub fn free_port() -> SocketAddr {
     try_free_port().unwrap_or_else(|error| panic!("{error}"))
 }

@@ -7,7 +7,8 @@ use std::{fmt::Display, path::Path};
 pub struct Flags(Vec<String>);
 
 impl Flags {
-    /// Only the member's data directory and where it listens. The variables that `etcdctl member add` prints say the rest.
+    /// Only the flags for the member's data directory and listen addresses. The variables that `etcdctl member add`
+    /// prints supply the rest.
     pub fn location(address: &Address, data_dir: &Path) -> Flags {
         let mut flags = Flags(Vec::new());
         flags.set("data-dir", data_dir.display());
@@ -17,7 +18,7 @@ impl Flags {
         flags
     }
 
-    /// For an initial member of a new cluster.
+    /// The flags of an initial member of a new cluster.
     pub fn initial(address: &Address, data_dir: &Path, cluster: &Addresses, token: &str) -> Flags {
         let mut flags = Flags::location(address, data_dir);
         flags.set("name", &address.name);
@@ -28,7 +29,7 @@ impl Flags {
         flags
     }
 
-    /// Replaces the flag's old value, if it has one.
+    /// Sets a flag, and replaces its old value if it has one.
     pub fn set(&mut self, name: &str, value: impl Display) {
         let start = format!("--{name}=");
         self.0.retain(|arg| !arg.starts_with(&start));

@@ -1,6 +1,7 @@
 //! Starts members as real processes of any program that has etcd's flags. It uses no other crate of detcd.
 //!
-//! A member has an [`Address`], the [`Flags`] that follow from it, a [`Log`] and a [`Process`]. The caller decides when a member is ready.
+//! A member has an [`Address`], the [`Flags`] that follow from it, a [`Log`] and a [`Process`]. The caller decides when
+//! a member is ready.
 #![cfg(target_os = "linux")]
 mod addresses;
 mod flags;

@@ -36,7 +36,7 @@ impl Log {
         String::from_utf8_lossy(bytes.get(self.start..).unwrap_or_default()).into_owned()
     }
 
-    /// The line that best says why the process has ended: that of a panic, or else the last one.
+    /// The line that best says why the process has ended: the line of a panic, or else the last line.
     pub fn last_words(&self) -> Option<String> {
         let text = self.text();
         text.lines().rfind(|line| line.starts_with("panic")).or(text.lines().last()).map(str::to_owned)

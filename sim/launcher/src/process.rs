@@ -1,4 +1,5 @@
-//! Child processes that end when they are dropped, and with this process at the latest. Signals go to these children only.
+//! Child processes that end when they are dropped, and at the latest when this process ends. Signals go to these
+//! children only.
 use std::{
     env, io,
     mem::MaybeUninit,
@@ -18,7 +19,7 @@ const POLL: Duration = Duration::from_millis(5);
 pub struct Process {
     child: Child,
     leads_group: bool,
-    /// Until this is read, the kernel gives the id to no other process or group.
+    /// The exit status. Until it has been read, the kernel gives the id to no other process or group.
     status: Option<ExitStatus>,
 }
 
@@ -46,7 +47,8 @@ impl Process {
         Ok(Process { child: answer.recv().expect("the spawner answers")?, leads_group: false, status: None })
     }
 
-    /// The same in a process group of its own. Signals go to the whole group, so they reach a member that a script has started.
+    /// Like `spawn`, but in a process group of its own. Signals go to the whole group, so they reach a member that a
+    /// script has started.
     pub fn spawn_group(mut command: Command) -> io::Result<Process> {
         command.process_group(0);
         let mut process = Process::spawn(command)?;
@@ -66,13 +68,13 @@ impl Process {
         self.child.stdout.take()
     }
 
-    /// The exit status, or `None` while it runs.
+    /// The exit status, or `None` while the process runs.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.status = self.child.try_wait().expect("a child can be waited for");
         self.status
     }
 
-    /// Waits until it ends; `None` if it still runs after `bound`.
+    /// Waits until the process ends. Returns `None` if it still runs after `bound`.
     pub fn wait(&mut self, bound: Duration) -> Option<ExitStatus> {
         let start = Instant::now();
         loop {
@@ -84,7 +86,7 @@ impl Process {
         }
     }
 
-    /// Does nothing if the process has ended.
+    /// Sends a signal, unless the process has ended.
     pub fn signal(&mut self, signal: i32) {
         if self.status.is_none() {
             let id = self.id() as libc::pid_t;
