@@ -1,4 +1,4 @@
-//! Parts of a file, and the error that names one.
+//! Excerpts of a file, and the error that quotes one.
 
 /// How much of a wrong part an error shows, in characters.
 const FOUND_MAX: usize = 200;
@@ -41,7 +41,8 @@ impl<'a> Excerpt<'a> {
         self.lines().find(|line| line.line == number).unwrap_or(Excerpt { line: number, text: "", ..self })
     }
 
-    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte order mark.
+    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte
+    /// order mark.
     pub fn lines(self) -> impl Iterator<Item = Excerpt<'a>> {
         let numbered = (self.line..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
         let filled = numbered.filter(|(_, text)| !text.is_empty());

@@ -18,11 +18,12 @@ pub enum Order {
     Time,
 }
 
-/// Where and when a call or its end is.
+/// The position and the time of a call or of its end.
 #[derive(Debug, Clone)]
 pub struct Stamp {
     pub line: u64,
-    /// Rises with each event: its line, or the position of the event before it plus 1, whichever is greater.
+    /// A number that rises with each event. It is the event's line, or the previous event's position plus 1, whichever
+    /// is greater.
     pub position: u64,
     pub time: Option<Time>,
 }
@@ -30,15 +31,15 @@ pub struct Stamp {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
     Ok,
-    /// It certainly had no effect.
+    /// The operation certainly had no effect.
     Failed,
-    /// It may have an effect, or not.
+    /// The operation may or may not have had an effect.
     Unknown,
 }
 
 #[derive(Debug)]
 pub struct Call<O> {
-    /// An index of [`History::clients`].
+    /// An index into [`History::clients`].
     pub client: usize,
     pub op: O,
     pub called: Stamp,
@@ -50,7 +51,7 @@ impl<O> Call<O> {
         self.end.as_ref().map(|(outcome, _)| *outcome)
     }
 
-    /// Its end, if that has an answer. No other end limits when it took effect.
+    /// The call's end, if that has an answer. No other kind of end limits when the call took effect.
     pub fn returned(&self) -> Option<&Stamp> {
         self.end.as_ref().filter(|(outcome, _)| *outcome == Outcome::Ok).map(|(_, stamp)| stamp)
     }
@@ -74,7 +75,8 @@ pub struct History<O> {
 
 /// The operations of a history in one [`Order`].
 pub struct Timeline<O> {
-    /// Without those that failed. `client` is an index of [`History::calls`], by which a report finds name and lines.
+    /// The operations that did not fail. `client` is an index into [`History::calls`], with which a report finds the
+    /// name and the lines.
     pub operations: Vec<Operation<O>>,
     /// How many calls have the time of another operation's return.
     pub ties: usize,
@@ -86,7 +88,7 @@ impl<O: Clone> History<O> {
         if order == Order::Time {
             events.extend(self.calls.iter().flat_map(|call| call.stamps().zip([false, true])));
         }
-        // At one time the calls come first, because then the operations are concurrent.
+        // At equal times the calls come first, because the operations are then concurrent.
         let key = |(stamp, is_return): &(&Stamp, bool)| (stamp.time.clone(), *is_return, stamp.position);
         events.sort_by_key(key);
         let position = |stamp: &Stamp, is_return| match order {
@@ -113,7 +115,7 @@ impl<O: Clone> History<O> {
         self.calls.iter().filter(|call| call.outcome() != Some(Outcome::Failed)).filter(is_tied).count()
     }
 
-    /// Whether a report names events by their lines, and not by their positions.
+    /// Whether a report names events by their lines, rather than by their positions.
     pub fn shows_lines(&self, order: Order) -> bool {
         order == Order::Time || self.has_whole_lines
     }
@@ -161,12 +163,12 @@ pub struct Counts {
     pub failed: usize,
     pub unknown: usize,
     pub without_end: usize,
-    /// The operations with an answer that could be wrong: reads, compare-and-sets, and writes with a version.
+    /// The number of operations with an answer that could be wrong: reads, compare-and-sets, and writes with a version.
     pub observed: usize,
 }
 
 impl Counts {
-    /// Why any store would pass with such a history.
+    /// If any store would pass with this history, says why.
     pub fn nothing_to_decide(&self) -> Option<&'static str> {
         if self.operations == 0 {
             Some("the history has no operation of a client; check that it was recorded")

@@ -15,9 +15,9 @@ use crate::{
 pub struct Options<'a> {
     /// The first value of every key or register, as the file writes it.
     pub initial: Option<&'a str>,
-    /// Without one, it grows with the history.
+    /// The search budget. By default it grows with the history.
     pub budget: Option<Budget>,
-    /// Without one, the file must make it clear.
+    /// Whether lines or times order the history. If this is not set, the file must make it clear.
     pub order: Option<Order>,
 }
 
@@ -26,11 +26,11 @@ pub struct Judgement {
     pub verdict: Verdict,
     pub counts: Counts,
     pub order: Order,
-    /// What the user must know of how the file was read.
+    /// What the user must know about how the file was read.
     pub notes: Vec<String>,
 }
 
-/// `has_answer` tells whether an operation has an answer that could be wrong.
+/// Checks a history. `has_answer` says whether an operation has an answer that could be wrong.
 pub fn judge<M: Model<Op: Clone>>(
     text: Excerpt,
     model: &M,

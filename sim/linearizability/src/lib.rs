@@ -16,10 +16,10 @@
 //!
 //! - `operation.rs` defines operations and models, `models.rs` has the models of a register and of a key-value store.
 //! - `search` is the search, and `verdict.rs` its result.
-//! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines or times
-//!   order it, and `judge.rs` gives it a verdict with counts.
+//! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines
+//!   or times order it, and `judge.rs` gives it a verdict with counts.
 //!
-//! Uses no other crate of detcd.
+//! This crate uses no other crate of detcd.
 mod excerpt;
 mod formats;
 mod history;

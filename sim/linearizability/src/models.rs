@@ -16,7 +16,7 @@ pub type Value = Option<Arc<str>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterOp {
-    /// `None` if there is only one register.
+    /// The register's key. `None` if there is only one register.
     pub key: Option<Arc<str>>,
     pub action: RegisterAction,
     /// The version that was read or written.
@@ -59,18 +59,18 @@ impl fmt::Display for RegisterOp {
     }
 }
 
-/// `initial` is the first value of every register.
+/// The model of registers. `initial` is the first value of every register.
 #[derive(Debug, Clone, Default)]
 pub struct Registers {
     pub initial: Value,
-    /// Each write makes a new version, from 1.
+    /// Whether each write makes a new version, counted from 1.
     pub has_versions: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RegisterState {
     pub value: Value,
-    /// `None` if the registers have no versions.
+    /// The register's version. `None` if the registers have no versions.
     pub version: Option<u64>,
 }
 
@@ -122,7 +122,7 @@ pub struct KvOp {
     pub action: KvAction,
 }
 
-/// `None` stands for the value of a key that does not exist.
+/// An action on a key. `None` stands for the value of a key that does not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum KvAction {
     Get {
@@ -131,7 +131,7 @@ pub enum KvAction {
     Put {
         value: String,
     },
-    /// Creates the key if it does not exist.
+    /// Appends to the value, and creates the key if it does not exist.
     Append {
         value: String,
     },
@@ -265,7 +265,7 @@ mod tests {
         check("nil", read("nil"), Some("nil"));
         check("nil", read("1"), None);
         check("1", read("1"), Some("1"));
-        check("1", read("\"1\""), None); // a text is no number
+        check("1", read("\"1\""), None); // A text does not equal a number.
         check("1", write("2"), Some("2"));
         check("1", write("nil"), Some("nil"));
         check("1", cas("1", "2", true), Some("2"));
@@ -303,7 +303,7 @@ mod tests {
         use KvAction::{Append, Cas, Delete, Get, Put};
         let text = |value: &str| Some(value.to_owned());
         check(None, Get { result: Some(None) }, Some(None));
-        check(None, Get { result: Some(text("")) }, None); // a missing key is not an empty value
+        check(None, Get { result: Some(text("")) }, None); // A missing key is not the same as an empty value.
         check(Some("x"), Get { result: Some(text("x")) }, Some(Some("x")));
         check(Some("x"), Put { value: "y".into() }, Some(Some("y")));
         check(Some("x"), Append { value: "y".into() }, Some(Some("xy")));

@@ -21,15 +21,15 @@ pub trait Model {
         None
     }
 
-    /// The right answer to `op` in `state`, for a report.
+    /// Describes the right answer to `op` in `state`, for a report.
     fn expected(&self, state: &Self::State, op: &Self::Op) -> String;
 
-    /// An operation with its client and its events, for a report.
+    /// Describes an operation with its client and its events, for a report.
     fn describe(&self, operation: &Operation<Self::Op>) -> String {
         operation.to_string()
     }
 
-    /// The return at this position, for a report.
+    /// Names the return at this position, for a report.
     fn name_of_event(&self, position: u64) -> String {
         format!("event {position}")
     }
@@ -43,14 +43,15 @@ pub trait Model {
 /// Invariant: `called_at <= returned_at`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation<O> {
-    /// For reports. The search uses only the positions.
+    /// The client, which only reports show. The search uses only the positions.
     pub client: u64,
     pub op: O,
     pub called_at: u64,
-    /// `None` if the operation is pending: its outcome is unknown, and it may take effect later or never.
+    /// When the operation returned. `None` if it is pending, which means that its outcome is unknown and it may take
+    /// effect later or never.
     pub returned_at: Option<u64>,
-    /// The position at which it probably took effect. Of concurrent operations, the search tries the one with the
-    /// smallest guess first. A wrong guess costs time, but never changes the verdict.
+    /// The position at which the operation probably took effect. Among concurrent operations, the search tries the one
+    /// with the smallest guess first. A wrong guess costs time, but never changes the verdict.
     pub guess: u64,
 }
 

@@ -1,7 +1,8 @@
 //! Decides whether the lines of a history or its times tell what came first.
 //!
-//! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a client takes the
-//! time before it writes its line, the lines are right. Only ids of calls that repeat tell the two apart.
+//! Times that go back have two usual causes. In logs that were joined, the times are right. Where clocks differ, or a
+//! client takes the time before it writes its line, the lines are right. Only repeated call ids can tell the two cases
+//! apart.
 use crate::{
     excerpt::{Excerpt, ParseError},
     history::{History, Order, Stamp},
@@ -11,7 +12,8 @@ use crate::{
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Choice {
     Only(Order),
-    /// The time goes back in this line, and the file has logs that each count their calls. So the times count.
+    /// The time goes back in this line, and the file consists of joined logs that each number their own calls. So the
+    /// times decide the order.
     Joined(u64),
     /// The time goes back in this line, and either order may be the right one.
     Either(u64),
@@ -62,7 +64,8 @@ fn check_times<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError>
     Ok(())
 }
 
-/// In the other form of JSON lines, `call` and `return` are the number of a call. Read as times, numbers would give any verdict.
+/// Checks that `call` and `return` really are times. In the other form of JSON lines they are the number of a call, and
+/// reading such numbers as times could give any verdict.
 fn check_whole_lines<O>(text: Excerpt, history: &History<O>) -> Result<(), ParseError> {
     let returned = || history.calls.iter().filter_map(|call| Some((call, &call.returned()?.time)));
     let Some((second, _)) = returned().nth(1) else { return Ok(()) };

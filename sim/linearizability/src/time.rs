@@ -5,14 +5,14 @@ use serde_json::Value;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
-/// Only times of one kind can be compared.
+/// The time of an event. Only times of the same kind can be compared.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Time {
-    /// Billionths of any unit. Not a float, which would round nanoseconds since 1970.
+    /// A number, in billionths of any unit. It is not a float, because a float would round nanoseconds since 1970.
     Number(i128),
-    /// Nanoseconds of a date with a time zone.
+    /// A date with a time zone, in nanoseconds.
     Zoned(i128),
-    /// Nanoseconds of a date without one.
+    /// A date without a time zone, in nanoseconds.
     Local(i128),
     /// Anything else. The order of such texts is only a hint.
     Other(String),
@@ -79,7 +79,7 @@ fn digits(text: &str) -> Option<i128> {
     text.parse().ok().filter(|_| text.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
-/// The number of a day. Its years begin in March, so that a leap day is the last one.
+/// The number of a day. Years begin in March here, so that a leap day is the last day of its year.
 fn days(year: i128, month: i128, day: i128) -> i128 {
     let year = if month <= 2 { year - 1 } else { year };
     let months = (month + 9) % 12;

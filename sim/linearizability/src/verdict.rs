@@ -28,7 +28,7 @@ pub struct Violation {
     pub partition: Option<String>,
     /// The first return that no linearization explains.
     pub at: u64,
-    /// That return as the reader knows it, such as "event 7" or "line 3".
+    /// The name of that return for the user, such as "event 7" or "line 3".
     pub event: String,
     /// The operation that returned at `at`, then the other operations that do not fit after `order`. Never empty.
     pub stuck: Vec<Stuck>,
@@ -39,11 +39,11 @@ pub struct Violation {
 /// An operation whose answer fits nowhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
-    /// Client, operation, answer, and the positions of its call and return.
+    /// The client, the operation, its answer, and the positions of its call and return.
     pub op: String,
-    /// The right answers in the states in which the search tried it.
+    /// The right answers in the states in which the search tried the operation.
     pub expected: Vec<String>,
-    /// There are more right answers than `expected` lists.
+    /// Whether there are more right answers than `expected` lists.
     pub more_expected: bool,
 }
 

@@ -14,25 +14,25 @@ use crate::{
 /// How an operation ended for its client.
 pub enum Ending<O> {
     Answered(O),
-    /// It certainly had no effect.
+    /// The operation certainly had no effect.
     NoEffect,
-    /// It may have an effect, or not.
+    /// The operation may or may not have had an effect.
     Unknown,
 }
 
-/// An event in its file.
+/// The position of an event in its file.
 pub struct Place<'a> {
     pub excerpt: Excerpt<'a>,
     pub time: Option<Time>,
 }
 
-/// Matches calls and returns by an id: that of a call, or of a process, which has one open call at a time. After an
-/// unknown outcome, the next call with the id of a process is that of a new process.
+/// Matches calls and returns by an id. The id belongs either to a call, or to a process, which has one open call at a
+/// time. After an unknown outcome, the next call with a process's id belongs to a new process.
 pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
     open: BTreeMap<String, usize>,
-    /// Ids that must not be used again: by these clients, or by any.
+    /// The ids that must not be used again, each with the clients to which that applies. `None` stands for all clients.
     used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
     last_position: u64,
 }
@@ -48,7 +48,6 @@ impl<O> HistoryBuilder<O> {
         }
     }
 
-    /// Adds a call.
     pub fn call(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         if self.open.insert(id.to_owned(), self.history.calls.len()).is_some() {
             return Err(place.excerpt.expected(format!(
@@ -60,8 +59,8 @@ impl<O> HistoryBuilder<O> {
         Ok(())
     }
 
-    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only with times,
-    /// because nothing else orders them.
+    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only if
+    /// they have times, because nothing else orders them.
     pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         let scope = place.time.is_some().then(|| self.client(client));
         let users = self.used_ids.entry(id.to_owned()).or_default();
@@ -120,8 +119,8 @@ impl<O> HistoryBuilder<O> {
     }
 }
 
-/// The history of processes. `operation` reads the operation of an event, and the return of a successful one repeats the
-/// call.
+/// Builds the history from the events of processes. `operation` reads the operation of an event. The return of a
+/// successful operation repeats its call.
 pub fn history_of<O: PartialEq + Display>(
     events: &[Event],
     operation: impl Fn(&Event) -> Result<O, ParseError>,

@@ -1,12 +1,13 @@
 //! Reads EDN, the notation of Clojure's data, in which Jepsen writes histories.
 //!
-//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those that
-//! it needs. So unknown fields cost little, also large ones.
+//! A form is an [`Excerpt`] and not a tree: [`Forms`] finds where each form ends, and the caller looks only into those
+//! that it needs. So unknown fields cost little, even large ones.
 //!
-//! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at once.
+//! Invariant: every bracket in a form that [`Forms`] returned is closed, and at most [`DEPTH_MAX`] of them are open at
+//! once.
 use crate::excerpt::{Excerpt, ParseError};
 
-/// [`canonical`] calls itself for each level.
+/// The deepest nesting that is allowed, because [`canonical`] calls itself for each level.
 const DEPTH_MAX: usize = 100;
 
 /// The forms of a text, one after another. Blanks, comments and forms that `#_` discards are skipped.
@@ -52,12 +53,12 @@ fn after(excerpt: Excerpt, len: usize) -> Excerpt {
 }
 
 enum Token {
-    /// A bracket, with the one that closes it.
+    /// An opening bracket, with the bracket that closes it.
     Open(char),
     Close(char),
-    /// Belongs to the form after it, such as `#inst`.
+    /// A tag such as `#inst`, which belongs to the form after it.
     Tag,
-    /// `#_`
+    /// The mark `#_`, which discards the next form.
     Discard,
     /// A number, text, keyword or symbol.
     Atom,
@@ -100,7 +101,7 @@ fn atom_len(text: &str) -> usize {
     text.find(ends).unwrap_or(text.len())
 }
 
-/// The length of a text with its quotation marks; `None` if it does not end.
+/// The length of a string with its quotation marks; `None` if it does not end.
 fn text_len(text: &str) -> Option<usize> {
     let mut escaped = false;
     let end = text.bytes().skip(1).position(|byte| {
@@ -111,7 +112,7 @@ fn text_len(text: &str) -> Option<usize> {
     end.map(|end| end + 2)
 }
 
-/// The length of the first form. That of a discarded form includes its `#_`.
+/// The length of the first form. For a discarded form, this includes its `#_`.
 fn form_len(from: Excerpt) -> Result<usize, ParseError> {
     let (mut at, mut closers) = (0, Vec::new());
     let mut missing_forms = usize::from(!from.text.starts_with("#_"));
@@ -246,7 +247,7 @@ fn unescaped(escape: &str) -> Option<(u16, usize)> {
     Some((plain as u16, 1))
 }
 
-/// A text that is the same for all forms of one value: `[1 "a"]` for `( 1N, "\u0061" )`.
+/// A canonical text that is the same for all ways to write one value, such as `[1 "a"]` for `( 1N, "\u0061" )`.
 pub fn canonical(form: Excerpt) -> Result<String, ParseError> {
     let body = untagged(form);
     let tags = &form.text[..form.text.len() - body.text.len()];

@@ -1,28 +1,29 @@
 //! The calls and returns in the files of Jepsen and Porcupine.
 //!
-//! `history.edn` has a record for each, and perhaps a vector around all. The fields have any order, and more of them do not
-//! matter:
+//! `history.edn` has a record for each event, and perhaps a vector around all of them. The fields may come in any
+//! order, and further fields are ignored:
 //!
 //! ```text
 //! {:process 3, :type :invoke, :f :cas, :value [1 2], :index 7, :time 1209}
 //! ```
 //!
-//! `history.txt` has a line for each, with the process, the phase, the function, the value and perhaps an error. In
-//! `jepsen.log`, the time and the logger come before them, and other lines are between them:
+//! `history.txt` has a line for each event, with the process, the phase, the function, the value and perhaps an error.
+//! In `jepsen.log`, the time and the logger come before them, and other lines are between them:
 //!
 //! ```text
 //! 3  :invoke  :cas  [1 2]
 //! INFO  jepsen.util - 3  :invoke  :cas  [1 2]
 //! ```
 //!
-//! A process is a number, a text or a keyword. `:nemesis` is no client, and neither is another keyword unless it calls a function of
-//! a store. Their events are left out.
+//! A process is a number, a text or a keyword. `:nemesis` is not a client, and neither is another keyword unless it
+//! calls a function of a store. Their events are left out.
 use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
 const FUNCTIONS: [&str; 7] = ["read", "write", "cas", "get", "put", "append", "delete"];
 
-/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found nothing.
+/// Fields in which other programs write the answer of a read. If they were ignored, the read would seem to have found
+/// nothing.
 pub const OTHER_NAMES_OF_VALUE: [&str; 12] =
     ["result", "res", "output", "out", "response", "val", "values", "v", "data", "read", "got", "ret"];
 
@@ -32,7 +33,7 @@ pub enum Phase {
     Ok,
     /// The operation had no effect.
     Fail,
-    /// The operation may have an effect, or not. An event of a process without an open call is only a remark.
+    /// The operation may or may not have had an effect. An event of a process without an open call is only a remark.
     Info,
 }
 
@@ -54,16 +55,16 @@ pub struct Event<'a> {
     pub process: String,
     pub phase: Phase,
     pub function: &'a str,
-    /// Only Porcupine's files have this field.
+    /// The key, which only Porcupine's files have.
     pub key: Option<Excerpt<'a>>,
     pub value: Option<Excerpt<'a>>,
-    /// In a line, more follows the value.
+    /// Whether more text follows the value in the event's line.
     pub has_more: bool,
-    /// `None` also if an `:index` confirms the order of the records.
+    /// The event's time. It is also `None` if an `:index` confirms the order of the records.
     pub time: Option<&'a str>,
 }
 
-/// The name of a client; `None` if the process is no client.
+/// The name of a client; `None` if the process is not a client.
 fn client(event: Excerpt, process: &str, function: &str) -> Result<Option<String>, ParseError> {
     if process.starts_with(':') {
         let uses_store = edn::name(function).is_some_and(|name| FUNCTIONS.contains(&name));
@@ -100,7 +101,7 @@ pub fn of_records<'a>(text: Excerpt<'a>) -> Result<Vec<Event<'a>>, ParseError> {
     Ok(events)
 }
 
-/// The event, if its process is a client, and its index.
+/// Reads a record. Returns its event, if its process is a client, and its index.
 fn of_record(record: Excerpt) -> Result<(Option<Event>, Option<i128>), ParseError> {
     let fields = edn::fields(record).ok_or_else(|| record.expected("`{:process 0, :type :invoke, :f :read}`"))??;
     let field = |name: &str| {
@@ -143,7 +144,8 @@ fn function<'a>(event: Excerpt, keyword: &'a str) -> Result<&'a str, ParseError>
     edn::name(keyword).ok_or_else(|| event.expected(format!("a function such as :read instead of `{keyword}`")))
 }
 
-/// In a `history.txt`, each line must be an event. In a log, which begins in another way, other lines are skipped.
+/// Reads the events in lines. In a `history.txt`, each line must be an event. In a log, which begins in another way,
+/// other lines are skipped.
 pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     let mut events = Vec::new();
     let first = text.lines().next();
@@ -164,13 +166,13 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     Ok(events)
 }
 
-/// Whether a line that is no event begins like one. Without it the history would be another one.
+/// Whether a line that is not an event begins like one. Skipping such a line would change the history.
 fn is_damaged_event(line: &str) -> bool {
     let mut words = line.split_whitespace();
     words.next().and_then(edn::integer).is_some() && words.next().is_some_and(|word| word.starts_with(':'))
 }
 
-/// Where the process stands that a phase and a function follow.
+/// The offset of the first process in the line that is followed by a phase and a function.
 fn event_start(line: &str) -> Option<usize> {
     const BLANKS: [char; 2] = [' ', '\t'];
     let is_phase = |at: usize| {

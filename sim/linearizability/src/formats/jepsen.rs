@@ -2,10 +2,11 @@
 //!
 //! - `:read` returns a value. `:write` has a value, and `:cas` a pair `[from to]`.
 //! - `jepsen.independent` puts each value in a pair with its key: `[7 [from to]]`.
-//! - Jepsen's test of etcd puts each value in a pair with its version, which a call does not know: `[7 [nil [from to]]]`.
+//! - Jepsen's test of etcd puts each value in a pair with its version, which a call does not know:
+//!   `[7 [nil [from to]]]`.
 //!
-//! The calls tell which pairs there are. `:fail` says that an operation had no effect, but not why. So a `:cas` that
-//! fails says nothing about the value.
+//! The calls show which of these pairs a history uses. `:fail` says that an operation had no effect, but not why. So a
+//! `:cas` that fails says nothing about the value.
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
@@ -27,7 +28,8 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// The call of the first read shows the pairs, because its own value is nil. Without reads, the first compare-and-set does.
+    /// Detects the pairs. The call of the first read shows them, because its own value is nil. If there are no reads,
+    /// the first compare-and-set shows them.
     pub fn of(events: &[Event]) -> Pairs {
         let call = |function| {
             let mut calls = events.iter().filter(|event| event.phase == Phase::Invoke);
@@ -109,7 +111,8 @@ pub fn value_of(form: Excerpt) -> Result<Value, ParseError> {
     Ok(Some(edn::canonical(form)?).filter(|value| value != "nil").map(Arc::from))
 }
 
-/// A key that is not in a pair would be dropped or taken for a value, and all keys would be one register.
+/// Refuses a history whose keys are not in pairs. Such a key would be dropped or mistaken for a value, and all keys
+/// would become one register.
 fn refuse_other_keys(events: &[Event]) -> Result<(), ParseError> {
     const ADVICE: &str =
         "for a register for each key, write every value as `[key value]`, and `[key nil]` in the call of a read";

@@ -1,4 +1,5 @@
-//! Reads histories with a JSON object on each line. At first, no key exists. The simulator writes a line for each event:
+//! Reads histories with a JSON object on each line. At first, no key exists. The simulator writes a line for each
+//! event:
 //!
 //! ```text
 //! {"client":3,"call":17,"op":"put","key":"a","value":"b"}
@@ -19,8 +20,8 @@
 //! - `value`: a text or null. Only for a `get` that is `ok`.
 //! - `swapped`: true or false. Only for a `cas` that is `ok`. A `cas` that found another value is `ok`, too.
 //!
-//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of both. Then `call`
-//! and `return` are times.
+//! Both may have a `time`. If no line is a return alone, a line may be a whole operation instead, with the fields of
+//! both. Then `call` and `return` are times.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
@@ -39,10 +40,11 @@ use crate::{
 /// All fields that have a meaning.
 const NAMES: [&str; 10] = ["client", "call", "op", "key", "value", "from", "to", "return", "outcome", "swapped"];
 
-/// The names of an event's time, in any case.
+/// The possible names of an event's time field, in upper or lower case.
 const NAMES_OF_TIME: [&str; 9] =
     ["time", "timestamp", "@timestamp", "ts", "t", "time_s", "time_ms", "time_us", "time_ns"];
-/// If a `cas` had one of these in the place of `from` or `to`, it would seem to create or to delete its key.
+/// Other names for `from`, and below for `to`. If a `cas` had one of these instead, it would seem to create or to
+/// delete its key.
 const OTHER_NAMES_OF_FROM: [&str; 7] = ["old", "old_value", "expect", "expected", "prev", "previous", "compare"];
 const OTHER_NAMES_OF_TO: [&str; 4] = ["value", "new", "new_value", "set"];
 
@@ -60,7 +62,8 @@ pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
 
 fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     let mut history = HistoryBuilder::new(false);
-    // Open calls that have more than a call needs. That does not matter if their end has it, too.
+    // These are open calls with more fields than a call needs. That does not matter if their return has these fields,
+    // too.
     let mut with_end = BTreeMap::new();
     let mut with_answer = BTreeSet::new();
     for line in text.lines() {
@@ -109,7 +112,7 @@ fn of_whole_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
         let place = |time: Option<&Value>| Place { excerpt: line, time: time.map(Time::of_json) };
         history.call(place(called), ID, &fields.name("client")?, fields.operation()?)?;
         if returned.is_some() || fields.has("outcome") {
-            // A text after a number is more likely what the call returned than when.
+            // If `call` is a number and `return` a text, the text is more likely the call's result than its time.
             let time =
                 returned.filter(|returned| called.is_some_and(|called| called.is_string() == returned.is_string()));
             history.end(place(time), ID, |called| fields.ending(called))?;
@@ -135,7 +138,8 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    /// Tables that became JSON have null in the columns that a row does not use.
+    /// The value of a field. Null counts as missing, because tables that were converted to JSON have null in the
+    /// columns that a row does not use.
     fn get(&self, name: &str) -> Option<&Value> {
         self.fields.get(name).filter(|value| !value.is_null())
     }
@@ -156,7 +160,7 @@ impl<'a> Fields<'a> {
         NAMES_OF_TIME.iter().find_map(named).map(|(_, value)| Time::of_json(value))
     }
 
-    /// The name that the line has in the place of the field `meant`.
+    /// Which of the names in `others` the line uses instead of the field `meant`, if any.
     fn in_place_of(&self, meant: &str, others: &[&'static str]) -> Option<&'static str> {
         others.iter().copied().find(|other| !self.fields.contains_key(meant) && self.has(other))
     }
@@ -165,7 +169,8 @@ impl<'a> Fields<'a> {
         Ok(KvOp { key: self.text("key")?, action: self.action()? })
     }
 
-    /// `Value` is no further field, but a wrong `value`, which would count as missing.
+    /// Refuses field names in the wrong case. `Value` is not an extra field but a misspelled `value`, which would count
+    /// as missing.
     fn check_names(&self) -> Result<(), ParseError> {
         for name in self.fields.keys() {
             let meant = NAMES.iter().find(|meant| meant.eq_ignore_ascii_case(name) && *meant != name);
@@ -227,7 +232,7 @@ impl<'a> Fields<'a> {
         if let Some(Value::String(text)) = value {
             return Ok(text.replace(char::is_control, " "));
         }
-        // Tables that became JSON have `17.0` for 17.
+        // Tables that were converted to JSON have `17.0` for 17.
         let whole =
             |number: f64| ((0.0..2f64.powi(53)).contains(&number) && number.fract() == 0.0).then_some(number as u64);
         let number = value.and_then(|value| value.as_u64().or_else(|| whole(value.as_f64()?)));

@@ -79,7 +79,7 @@ fn is_json(text: &str) -> bool {
     text.strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'))
 }
 
-/// [`check_file`] with only the verdict.
+/// Like [`check_file`], but returns only the verdict.
 pub fn check_text(
     file: &str,
     text: &str,

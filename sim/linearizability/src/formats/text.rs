@@ -6,7 +6,7 @@ use flate2::read::MultiGzDecoder;
 
 use crate::excerpt::{Excerpt, ParseError};
 
-/// How files begin that are not read, and what to do.
+/// The first bytes of file formats that are not supported, each with advice.
 const OTHERS: [(&[u8], &str); 5] = [
     (b"JEPSEN", "a text instead of Jepsen's own format, such as the file history.edn in the same folder"),
     (b"PK\x03\x04", "a text instead of a ZIP archive: unpack it first, for example with `unzip -p`"),
@@ -15,10 +15,10 @@ const OTHERS: [(&[u8], &str); 5] = [
     (b"\x28\xb5\x2f\xfd", "a text instead of a file of zstd: unpack it first, for example with `zstdcat`"),
 ];
 
-/// The size of a history, also after unpacking.
+/// The largest size of a history, even after unpacking.
 const BYTES_MAX: u64 = 2 << 30;
 
-/// Reads a history's bytes, up to its limit.
+/// Reads a history's bytes, up to the size limit.
 pub fn read_all(source: impl Read) -> io::Result<Vec<u8>> {
     read_up_to(source, BYTES_MAX)
 }
@@ -34,10 +34,11 @@ fn read_up_to(source: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     }
 }
 
-/// `file` is the file's name in errors.
+/// Decodes the text of a file. `file` is the file's name in errors.
 pub fn decode(file: &str, bytes: Vec<u8>) -> Result<String, ParseError> {
     let text = characters(file, bytes)?;
-    // If a carriage return alone ends the lines, all but the first event of a history.txt would be taken for its error.
+    // Lines that end with only a carriage return are converted. Otherwise all later events of a history.txt would be
+    // read as the error text of its first event.
     Ok(if text.contains('\r') && !text.trim_end().contains('\n') { text.replace('\r', "\n") } else { text })
 }
 

@@ -7,7 +7,7 @@ use std::{
 };
 
 /// A configuration consists of the linearized operations, the linearized pending operations, and the state after them.
-/// The map has the sets of pending operations for each of the other two.
+/// The map lists the sets of pending operations for each combination of the other two parts.
 ///
 /// Invariant: no set in a list contains another one.
 pub struct Cache<S> {
@@ -41,7 +41,7 @@ impl<S: Clone + Eq + Hash> Cache<S> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BitSet {
     words: Box<[u64]>,
-    /// The first words, in which every number is in the set.
+    /// The number of leading words that are full.
     full_words: usize,
     /// The number of words up to the last one that is not empty.
     used_words: usize,
@@ -52,7 +52,7 @@ impl BitSet {
         BitSet { words: vec![0; capacity.div_ceil(64)].into(), full_words: 0, used_words: 0 }
     }
 
-    /// Returns false if the number was in the set already.
+    /// Adds a number. Returns false if it was in the set already.
     pub fn insert(&mut self, number: usize) -> bool {
         let is_new = !self.contains(number);
         self.words[number / 64] |= 1 << (number % 64);
@@ -85,7 +85,7 @@ impl BitSet {
     }
 }
 
-/// A set with all numbers of its first words, then those in `rest`, and no others.
+/// A set that has all numbers of its first `full_words` words, then the numbers in `rest`, and no others.
 #[derive(PartialEq, Eq, Hash)]
 struct CompactSet {
     full_words: usize,
@@ -112,7 +112,7 @@ mod tests {
         assert!(!insert(&[0, 129], &[1, 64], 'a'));
         assert!(!insert(&[0, 129], &[1, 64, 65], 'a'));
         assert!(insert(&[0, 129], &[1, 65], 'a'));
-        assert!(insert(&[0, 129], &[1], 'a')); // replaces both sets
+        assert!(insert(&[0, 129], &[1], 'a')); // This replaces both sets.
         assert!(!insert(&[0, 129], &[1, 65], 'a'));
         assert!(insert(&[0, 129], &[1], 'b'));
         assert!(insert(&[0], &[1], 'a'));

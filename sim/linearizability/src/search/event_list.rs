@@ -28,7 +28,7 @@ impl EventList {
             let returned_at = operation.returned_at.expect("the list has only operations that returned");
             sorted.extend([(operation.called_at, false, op), (returned_at, true, op)]);
         }
-        sorted.sort_unstable(); // at equal positions calls come first, because the operations are concurrent
+        sorted.sort_unstable(); // At equal positions calls come first, because the operations are concurrent.
         // Calls without a return between them are tried in the order of the guesses.
         for calls in sorted.split_mut(|(_, is_return, _)| *is_return) {
             calls.sort_by_key(|(at, _, op)| (operations[*op].guess, *at, *op));

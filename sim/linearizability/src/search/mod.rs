@@ -6,13 +6,13 @@
 //! operation and backtracks. The history is linearizable once the list is empty.
 //!
 //! A pending operation has no return. It may take effect at any time after its call, or never. The search does not keep
-//! pending operations in the list. It tries them only where no other operation leads on, and may leave them out. Three
-//! refinements keep this cheap:
+//! pending operations in the list. It tries them only where no other operation can come next, and may leave them out.
+//! Three refinements keep this cheap:
 //! - A configuration that differs from a cached one only by more pending operations is not tried, because it leads to
 //!   nothing new.
 //! - The search continues with as few pending operations as possible, so that the cheaper configurations are cached
 //!   first.
-//! - Of two equal pending operations, the search uses the one that was called first.
+//! - If two pending operations are equal, the search uses the one that was called first.
 //!
 //! Invariants:
 //! - The verdict depends only on the arguments: there is no clock, no random hash and no thread.
@@ -41,8 +41,8 @@ const STATES_SHOWN: usize = 8;
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// For a history of so many operations. Even if ten clients use one register all the time, a correct history needs less.
-    /// A short history takes a few seconds and a few hundred megabytes at most.
+    /// The default budget for a history of this many operations. Even if ten clients use one register all the time, a
+    /// correct history needs less. A short history takes a few seconds and a few hundred megabytes at most.
     pub fn of(operations: usize) -> Self {
         Budget(1_000_000 + 20 * operations as u64)
     }
@@ -141,7 +141,7 @@ fn assert_linearization<M: Model>(model: &M, part: &Part<M::Op>, order: &[OpRef]
 enum Outcome {
     Linearized(Vec<OpRef>),
     Refuted(Violation),
-    /// The budget ended. `at` is the position of the furthest return that the search reached.
+    /// The budget is used up. `at` is the position of the furthest return that the search reached.
     Exhausted {
         at: u64,
     },
@@ -172,10 +172,10 @@ struct Current<S> {
     pending: BitSet,
 }
 
-/// Linearizes either one operation that returned, or some pending ones.
+/// A step of the search, which linearizes either one operation that returned, or some pending ones.
 struct Step<S> {
     ops: Vec<OpRef>,
-    /// The number of operations in the steps before it.
+    /// The number of operations in the steps before this one.
     ops_before: usize,
     before: Current<S>,
     /// What to try after this step is undone.
@@ -187,33 +187,34 @@ struct Step<S> {
 enum Cursor {
     /// The operation that is called at this slot of the event list.
     Event(usize),
-    /// No operation in the list leads on from the latest dead end: the next pending operations.
+    /// The next pending operations, because no operation in the list can follow the latest dead end.
     Pending,
 }
 
-/// A configuration from which only pending operations can lead on. The search tries small sets of them first, and a
-/// larger set only after the smaller ones have failed.
+/// A configuration that only pending operations can follow. The search tries small sets of them first, and a larger set
+/// only after the smaller ones have failed.
 struct DeadEnd<S> {
     /// The position of the return that the search reached. Operations that were called later cannot help.
     until: u64,
     /// The configurations that pending operations led to, with these operations. The first one is the dead end itself.
     reached: Vec<(Current<S>, Vec<OpRef>)>,
-    /// The next attempt: from this configuration in `reached`, with this pending operation.
+    /// The next attempt starts from this configuration in `reached`, and adds the pending operation `next`.
     from: usize,
     next: usize,
 }
 
 /// The furthest return that the search has reached and never got past.
 struct Furthest<S> {
-    /// Its slot in the event list; 0 before the first dead end.
+    /// The return's slot in the event list; 0 before the first dead end.
     event: usize,
-    /// The states in which the search reached it.
+    /// The states in which the search reached the return.
     states: Vec<S>,
     more_states: bool,
     /// The longest order that ends there, and its number of steps.
     order: Vec<OpRef>,
     steps: usize,
-    /// How many steps of the search `order` begins with. Only the others are copied, because a search has many steps.
+    /// How many of the search's current steps `order` begins with. Only the other steps are copied, because a search
+    /// has many.
     shared_steps: usize,
 }
 
@@ -393,7 +394,7 @@ impl<'a, M: Model> Search<'a, M> {
         let fits = |state| self.model.step(state, &self.part.returned[culprit].op).is_some();
         assert!(!states.iter().any(fits), "the search gets past a return whose answer is right");
         let mut stuck = vec![describe(culprit, &states, more_states)];
-        // The other operations that could come next in the longest order if their answers were right.
+        // Find the other operations that could come next in the longest order if their answers were right.
         let last = order.iter().fold(self.model.initial(), |state, &op_ref| {
             self.model.step(&state, &self.part.at(op_ref).op).expect("the search found this order")
         });

@@ -93,7 +93,7 @@ fn pairs_with_keys_and_versions_are_taken_apart() {
     check(":read [\"a\" nil]", ":cas [\"a\" [1 2]]", keyed);
     check(":read #jepsen.independent.Tuple [\"a\" nil]", ":cas [\"\\u0061\" [1N 2]]", keyed);
     check(":read [\"a\" [nil nil]]", ":cas [\"a\" [nil [1 2]]]", keyed);
-    // Without a read, the compare-and-set tells.
+    // Without a read, the compare-and-set shows the pairs.
     assert_eq!(
         operations("0 :invoke :write [7 1]\n0 :ok :write [7 1]\n1 :invoke :cas [7 [1 2]]\n1 :ok :cas [7 [1 2]]\n"),
         "client 0: key 7: write 1 (events 1 to 2)\nclient 1: key 7: cas 1 to 2 -> swapped (events 3 to 4)\n"
@@ -240,7 +240,7 @@ fn errors_have_file_line_and_expectation() {
     lines(&["0 :invoke :read [7 nil]", "1 :invoke :read nil"], "2: expected a pair `[key value]`");
 }
 
-/// A damaged file has a verdict or an error, and both come soon.
+/// A damaged file has a verdict or an error, and gets either quickly.
 #[test]
 fn no_damage_makes_the_reader_panic() {
     const FILES: [&str; 5] = [

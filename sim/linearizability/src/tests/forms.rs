@@ -108,7 +108,7 @@ fn joined_logs_are_ordered_by_their_times() {
     check(&right.replace("\"time\"", "\"node\""), "h:5: expected no call with the id 1 again");
 }
 
-/// Writes each time of two digits in the place of `SS` in `form`.
+/// Rewrites each two-digit time as `form`, in which `SS` stands for the digits.
 fn with_times_as(text: &str, form: &str) -> String {
     let with = |text: String, time: u8| {
         text.replace(&format!(":{time}}}"), &format!(":{}}}", form.replace("SS", &time.to_string())))
@@ -129,7 +129,7 @@ fn a_time_that_goes_back_within_a_log_is_an_error_only_if_it_matters() {
     );
     assert_eq!(outcome(&history("x"), Some(Order::Time)), "linearizable");
     assert_eq!(outcome(&history("x"), Some(Order::Lines)), "violation");
-    // Equal times leave the order to the lines.
+    // With equal times, the lines decide the order.
     check(
         &log(&[(1, 1, "put", "x", ["1", "1"]), (1, 2, "put", "y", ["1", "1"]), (2, 3, "get", "x", ["1", "1"])]),
         "violation",
@@ -142,7 +142,7 @@ fn joined_logs_with_one_count_of_calls_cannot_be_told_from_clocks_that_differ() 
         log(&[(1, 1, "put", "x", ["10", "20"]), (1, 2, "put", "y", ["30", "40"]), (2, 3, "get", "x", ["22", "24"])]);
     check(&history, "h:5: expected no time that goes back");
     assert_eq!(outcome(&history, Some(Order::Time)), "linearizable");
-    // A duration at each end orders nothing.
+    // A duration in each return says nothing about the order.
     check(&log(&[(1, 1, "put", "x", ["null", "11"]), (2, 2, "get", "x", ["null", "6"])]), "linearizable");
 }
 

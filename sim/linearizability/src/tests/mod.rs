@@ -48,7 +48,7 @@ fn name(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// A fiftieth of the default. Correct and recorded histories need less.
+/// A budget that is a fiftieth of the default. Correct and recorded histories need less.
 const SMALL: Budget = Budget(20_000);
 
 #[test]
@@ -226,25 +226,26 @@ fn a_pending_write_takes_effect_late_or_never() {
         let verdict = check_history(&Registers::default(), &by_hand(events), SMALL);
         assert_eq!(name(&verdict), expected, "{verdict:?}");
     }
-    check_events("w1 (, w1 ), w2 (, r2 (, r2 )", "linearizable"); // read at once
-    check_events("w1 (, w1 ), w2 (, r1 (, r1 )", "linearizable"); // never read
-    check_events("w1 (, w1 ), w2 (, r1 (, r1 ), r2 (, r2 )", "linearizable"); // read later
-    check_events("w1 (, w1 ), w2 (, r2 (, r2 ), r1 (, r1 )", "violation"); // read, then lost
-    check_events("w1 (, w1 ), r2 (, r2 ), w2 (", "violation"); // read before it was called
+    check_events("w1 (, w1 ), w2 (, r2 (, r2 )", "linearizable"); // The write is read at once.
+    check_events("w1 (, w1 ), w2 (, r1 (, r1 )", "linearizable"); // The write is never read.
+    check_events("w1 (, w1 ), w2 (, r1 (, r1 ), r2 (, r2 )", "linearizable"); // The write is read later.
+    check_events("w1 (, w1 ), w2 (, r2 (, r2 ), r1 (, r1 )", "violation"); // The write is read, and then lost.
+    check_events("w1 (, w1 ), r2 (, r2 ), w2 (", "violation"); // The write is read before it was called.
     check_events("w1 (, w1 ), w2 (, w2 (, r2 (, r2 ), w1 (, w1 ), r2 (, r2 )", "linearizable");
-    check_events("w1 (, w1 ), w2 (, r2 (, r2 ), w1 (, w1 ), r2 (, r2 )", "violation"); // read twice, written once
-    check_events("w2 (, r1 (", "linearizable"); // no operation returned
+    // The value is read twice, but written once.
+    check_events("w1 (, w1 ), w2 (, r2 (, r2 ), w1 (, w1 ), r2 (, r2 )", "violation");
+    check_events("w2 (, r1 (", "linearizable"); // No operation has returned.
 }
 
 #[test]
 fn many_pending_writes_fit_the_budget() {
-    // Sixty pending writes, and a client that reads every third value.
+    // There are sixty pending writes, and a client that reads every third value.
     let mut events: Vec<String> = (1..=60).map(|value| format!("w{value} (")).collect();
     for value in (1..=60).step_by(3) {
         events.extend([format!("r{value} ("), format!("r{value} )")]);
     }
     assert_eq!(check_history(&Registers::default(), &by_hand(&events.join(", ")), SMALL), Verdict::Linearizable);
-    events.extend(["r4 (".to_owned(), "r4 )".to_owned()]); // its only write took effect before
+    events.extend(["r4 (".to_owned(), "r4 )".to_owned()]); // The only write of this value took effect earlier.
     let verdict = check_history(&Registers::default(), &by_hand(&events.join(", ")), Budget(150_000));
     assert_eq!(name(&verdict), "violation");
 }
@@ -257,7 +258,7 @@ fn operations_that_meet_at_one_position_are_concurrent() {
     assert_eq!(name(&check_history(&Registers::default(), &[write, read(6)], SMALL)), "violation");
 }
 
-/// A set of names. To insert a name is independent of the others, to count the names is not.
+/// A set of names. Inserting a name is independent of the other names, but counting them is not.
 struct Names;
 
 #[derive(PartialEq, Eq)]
@@ -406,7 +407,7 @@ fn prefix<O: Clone>(history: &[Operation<O>], end: u64) -> Vec<Operation<O>> {
 #[derive(Debug, Clone)]
 struct Plan<O> {
     operation: Operation<O>,
-    /// When a correct store would execute it.
+    /// When a correct store would execute the operation.
     executed_at: u64,
     /// Whether the client gets the right answer. Otherwise it gets the random answer in `operation`.
     is_right: bool,
@@ -532,7 +533,7 @@ fn the_verdict_on_a_store_is_that_of_trying_all_orders() {
     ];
     let key = prop_oneof![3 => Just("a".to_owned()), 1 => Just("b".to_owned())];
     let ops = (key, action).prop_map(|(key, action)| KvOp { key, action });
-    // One state for both keys, because the test must not assume that partitions are independent.
+    // Both keys share one state, because the test must not assume that partitions are independent.
     let step = |state: &State, op: &KvOp| {
         let next = Kv::default().step(&of_key(state, &op.key), op)?;
         let mut state = state.clone();
