@@ -20,14 +20,14 @@ use crate::{
 };
 
 const HEALTHY_WITHIN: Duration = Duration::from_secs(60);
-/// A member with much data may need long to start.
+/// The timeout for a restart. It is long because a member with much data starts slowly.
 const RESTARTED_WITHIN: Duration = Duration::from_secs(600);
 const STOPPED_WITHIN: Duration = Duration::from_secs(10);
 /// The timeout of one read from a member that may not serve yet.
 const PROBE: Duration = Duration::from_secs(2);
 /// A member is idle if it uses at most a twentieth of a core during this time.
 const IDLE_TIME: Duration = Duration::from_secs(1);
-/// After this time a cluster counts as idle in any case.
+/// After this time a cluster counts as idle even if it is still busy.
 const IDLE_WITHIN: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -40,11 +40,12 @@ pub struct Cluster {
     dir: TempDir,
     binary: PathBuf,
     environment: Environment,
-    /// Of the clients, once authentication is enabled.
+    /// The token that clients send once authentication is enabled.
     token: Option<http::HeaderValue>,
 }
 
-/// Environment variables with settings. Binaries ignore those that they do not know, unlike unknown flags.
+/// Settings for the members, as environment variables. A binary ignores an unknown variable, whereas it would reject an
+/// unknown flag.
 type Environment = Vec<(&'static str, String)>;
 
 impl Cluster {
@@ -82,8 +83,8 @@ impl Cluster {
         Addresses { members: self.members.iter().map(|member| member.address.clone()).collect() }
     }
 
-    /// Ends the first member's process and starts it again on its data. Returns the time until it ended, and the time
-    /// from there until it served again.
+    /// Ends the first member's process and restarts it on the same data. Returns how long it took to end, and how long
+    /// it then took to serve again.
     pub async fn restart(&mut self, end: End, environment: Environment) -> Result<(Duration, Duration), Failure> {
         self.check_running()?;
         self.environment = environment;
@@ -96,8 +97,9 @@ impl Cluster {
         Ok((ended - begun, ended.elapsed()))
     }
 
-    /// Adds a learner, and returns the time until it had applied what the others had applied when it started. Its
-    /// process is killed when it is dropped, which blocks the thread for some time. It stays in the membership.
+    /// Adds a learner. Returns it together with the time that it needed to apply everything that the others had applied
+    /// when it started. Dropping the learner kills its process, which blocks the thread for some time, but does not
+    /// remove it from the cluster's membership.
     pub async fn add_learner(&mut self) -> Result<(Duration, Member), Failure> {
         let mut first = Connection::open(&self.members[0].endpoint()).await?;
         let address = reserve(self.members.len())?;
@@ -146,7 +148,7 @@ impl Cluster {
         self.members.iter().map(|member| member.endpoint().with_token(self.token.clone())).collect()
     }
 
-    /// Where the members expect TLS.
+    /// The client endpoints at which the members expect TLS.
     pub fn tls_endpoints(&self) -> Vec<Endpoint> {
         self.members.iter().map(|member| Endpoint::loopback(member.tls.port())).collect()
     }
@@ -178,9 +180,9 @@ impl Cluster {
 /// How a process is ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// With SIGTERM.
+    /// The process gets SIGTERM.
     Stop,
-    /// With SIGKILL.
+    /// The process gets SIGKILL.
     Kill,
 }
 
@@ -256,7 +258,7 @@ fn flags(member: &Address, tls: SocketAddr, all: &Addresses, state: &str, dir: &
     flags
 }
 
-/// A self-signed certificate for all members.
+/// Writes one self-signed certificate that all members use.
 fn write_certificate(dir: &Path) -> Result<(), Failure> {
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_string()]).expect("a valid name");
     let written = fs::write(dir.join(CERTIFICATE), pair.cert.pem());
@@ -273,7 +275,7 @@ async fn applied(endpoint: &Endpoint) -> Result<u64, Failure> {
     Ok(status.into_inner().raft_applied_index)
 }
 
-/// A linearizable read, which succeeds only if the member is connected to a leader.
+/// Makes a linearizable read, which succeeds only if the member is connected to a leader.
 async fn probe(endpoint: &Endpoint) -> Result<(), Failure> {
     let mut connection = Connection::open(endpoint).await?;
     let request = RangeRequest { key: "health".into(), ..Default::default() };

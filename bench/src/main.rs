@@ -10,7 +10,7 @@
 //! detcd-bench sim      measures the speed of the simulator
 //! ```
 //!
-//! A part may use those that stand before it here:
+//! Each module may use only the modules that are listed before it:
 //!
 //! - `measure` reads `/proc` and keeps latencies, and `report` writes the table.
 //! - `client` connects to servers, and `cluster` runs them.
@@ -53,7 +53,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Adds where it happened to the message.
+    /// Prefixes the message with the place where the failure happened.
     fn at(self, place: impl std::fmt::Display) -> Failure {
         match self {
             Failure::Usage(what) => Failure::Usage(format!("{place}: {what}")),

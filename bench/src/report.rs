@@ -2,7 +2,8 @@
 //!
 //! A ratio is the median of each round's ratio, because the speed of a machine can change between two rounds.
 //!
-//! The measures of a row are those of the first competitor in the first round. All others must have the same.
+//! The first competitor's first round determines which measures a row has. All other rounds and competitors must have
+//! the same ones.
 //!
 //! `cargo xtask bench-tables` reads this output by the names of its columns and measures.
 use std::{fs, path::Path};
@@ -14,7 +15,7 @@ use crate::{Failure, measure::stats::median};
 pub struct Measure {
     pub name: &'static str,
     pub decimals: usize,
-    /// Whether it is in the table of medians. All measures are in the table of rounds.
+    /// Whether the measure appears in the table of medians. The table of rounds has all measures.
     pub headline: bool,
 }
 
@@ -24,7 +25,7 @@ pub type Reading = (Measure, f64);
 pub struct Report {
     /// The conditions of the measurement, each printed on a line.
     pub facts: Vec<String>,
-    /// Markdown that stands before the medians.
+    /// Markdown that is printed before the table of medians.
     pub summary: String,
     pub competitors: Vec<String>,
     pub rows: Vec<ReportRow>,
@@ -33,7 +34,7 @@ pub struct Report {
 #[derive(Debug)]
 pub struct ReportRow {
     pub name: String,
-    /// Indexed by competitor, then by round.
+    /// The readings, indexed by competitor and then by round.
     pub rounds: Vec<Vec<Vec<Reading>>>,
 }
 
@@ -52,7 +53,8 @@ impl Report {
         format!("{facts}\n{}{}\n{}", self.summary, self.render_medians(), self.render_rounds())
     }
 
-    /// A table of the round in which the first of these measures was highest. It leaves out the rows that lack one.
+    /// Renders a table with each competitor's worst round, which is the one in which the first of `measures` was
+    /// highest. Rows that lack one of the measures are left out.
     pub fn render_worst_rounds(&self, measures: &[Measure]) -> String {
         let names = measures.iter().map(|measure| measure.name.into()).collect();
         let mut table = table_head(&["worst round of", "competitor"], names);
@@ -135,7 +137,7 @@ fn table_line(cells: impl Iterator<Item = String>) -> String {
 /// The median ratio of two competitors' values, which are in the order of the rounds.
 fn ratio(first: &[f64], other: &[f64]) -> String {
     let ratios: Vec<_> = first.iter().zip(other).map(|(first, other)| first / other).collect();
-    // Memory may shrink, and then a ratio says nothing.
+    // A change in memory can be negative, and then a ratio is meaningless.
     if ratios.iter().all(|ratio| ratio.is_finite() && *ratio >= 0.0) {
         format!("{:.2}", median(&ratios))
     } else {
@@ -143,7 +145,7 @@ fn ratio(first: &[f64], other: &[f64]) -> String {
     }
 }
 
-/// Formats a number with commas between thousands. What was not measured is not a number.
+/// Formats a number with commas between thousands. NaN, which means that nothing was measured, becomes a dash.
 fn number(value: f64, decimals: usize) -> String {
     if value.is_nan() {
         return "-".into();

@@ -1,4 +1,4 @@
-//! Exit codes, and errors of one line on stderr, on which scripts rely.
+//! Tests the exit codes and the one-line errors on stderr, on which scripts rely.
 use std::process::Command;
 
 #[track_caller]

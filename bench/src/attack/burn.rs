@@ -1,4 +1,5 @@
-//! Keeps this machine as busy as it was during an attack, to tell what the attack does besides.
+//! Keeps this machine as busy as it was during an attack. A run beside this load shows how much of a slowdown comes
+//! from the lack of CPU time alone.
 use std::{
     hint,
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -8,16 +9,16 @@ use std::{
 
 use crate::{Failure, measure::process::CpuTime};
 
-/// The length of a part in the argument of [`command`].
+/// The time for which each number in the argument of [`command`] applies.
 pub const PART: Duration = Duration::from_millis(100);
-/// In each of these, a thread first burns its share and then sleeps.
+/// In each slice of this length, a thread first spins for its share of the time and then sleeps.
 const SLICE: Duration = Duration::from_millis(10);
 
-/// The subcommand `burn`. `cores` says for each part of the time how many cores shall be busy. Other processes keep some
-/// of them busy, and this one the rest.
+/// Runs the subcommand `burn`. `cores` says how many cores should be busy in each [`PART`]. This process adds the load
+/// that other processes do not already cause.
 pub fn command(cores: &[f64]) -> Result<(), Failure> {
     let threads = thread::available_parallelism().map_or(1, usize::from);
-    // What each thread burns of a slice, in microseconds.
+    // This is how long each thread spins in a slice, in microseconds.
     let share = AtomicU64::new(0);
     let has_ended = AtomicBool::new(false);
     thread::scope(|scope| {
@@ -41,13 +42,13 @@ pub fn command(cores: &[f64]) -> Result<(), Failure> {
     })
 }
 
-/// Calls `burn` at the start of each part, with the number of cores that this process should keep busy then.
+/// Calls `burn` at the start of each [`PART`], with the number of cores that this process should keep busy during it.
 fn steer(cores: &[f64], burn: impl Fn(f64)) -> Result<(), Failure> {
     let measure = || Ok::<_, Failure>((Instant::now(), CpuTime::of_machine()?));
     let (begun, mut before) = (Instant::now(), measure()?);
     let (mut own, mut wanted, mut busy) = (0.0, 0.0, 0.0);
     for (number, cores) in (1..).zip(cores) {
-        // The kernel counts in steps of a tenth of a part, so only half of the last error is corrected.
+        // Only half of the last error is corrected, because the kernel counts CPU time coarsely, in tenths of a `PART`.
         own = f64::max(own + (cores - wanted) + (wanted - busy) / 2.0, 0.0);
         burn(own);
         thread::sleep((PART * number).saturating_sub(begun.elapsed()));

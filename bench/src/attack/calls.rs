@@ -29,22 +29,23 @@ use crate::client::{
     watches::{self, prefix},
 };
 
-/// The keys that the attacks read. `hostile` writes them before.
+/// The prefix of the keys that the attacks read. `hostile` writes these keys beforehand.
 pub const BULK: &str = "bulk/";
-/// A lease with many keys, and their prefix. Its id is short, so that many puts with it fit into a request.
+/// The id of a lease with many keys, which have the prefix `LEASED`. The id is small, so that many puts with it fit
+/// into one request.
 pub const LEASE: i64 = 1;
 pub const LEASED: &str = "leased/";
 /// The prefix of long keys.
 const LONG: &str = "long/";
-/// Keys that get large values, and long keys.
+/// The number of keys that get large values, and also the number of long keys.
 pub const LARGE_KEYS: u64 = TXN_OPS as u64;
-/// Keys of three bytes, so that as many as possible fit into a request.
+/// The number of short keys. Each has three bytes, so that as many as possible fit into one request.
 pub const SHORT_KEYS: u32 = 160_000;
-/// The short keys that [`many_mixed_compares`] reads.
+/// The number of short keys that [`many_mixed_compares`] reads.
 pub const COMPARED_KEYS: u32 = 300_000;
-/// The leases of [`many_leases`]. No other attack uses these ids.
+/// The ids of the leases that [`many_leases`] uses. No other attack uses them.
 pub const MANY_LEASES: Range<i64> = 200_000..304_000;
-/// The length of gRPC's prefix.
+/// The length of the prefix that gRPC puts before each message.
 const PREFIX_BYTES: usize = 5;
 
 pub fn range_of(start: &str) -> RangeRequest {
@@ -56,9 +57,10 @@ pub enum Call {
     Range(RangeRequest),
     Put(PutRequest),
     Txn(TxnRequest),
-    /// A transaction as [`framed`] makes it. Its answer is not decoded, so that the attacker leaves the processors to the servers.
+    /// A transaction that [`framed`] has already encoded. Its response is not decoded, so that the attacker leaves the
+    /// CPUs to the servers.
     FramedTxn(Bytes),
-    /// The same for the method with this path. Only the first part of its answer is awaited.
+    /// An encoded request for the gRPC method with this path. Only the first part of the response is awaited.
     Framed(&'static str, Bytes),
     Delete(DeleteRangeRequest),
     Revoke(i64),
@@ -100,7 +102,7 @@ impl Call {
     }
 }
 
-/// A message with gRPC's prefix.
+/// Encodes a message with the length prefix of gRPC.
 pub fn framed(message: &impl Message) -> Bytes {
     framed_with(message, &[])
 }
@@ -127,7 +129,7 @@ pub fn leader(_: u64) -> Call {
     Call::Framed("/v3electionpb.Election/Leader", framed(&LeaderRequest { name: BULK.trim_end_matches('/').into() }))
 }
 
-/// Each with the path of its method.
+/// Returns requests that are padded with a million unknown fields, each with the path of its gRPC method.
 fn padded_frames() -> [(&'static str, Bytes); 5] {
     let padding = [15 << 3, 0].repeat(1_000_000);
     let watch = WatchRequest { request_union: Some(RequestUnion::CreateRequest(watches::create("none"))) };
@@ -187,7 +189,8 @@ pub fn long_key_put(number: u64) -> PutRequest {
     PutRequest { key: long_bytes(LONG, number), ..Default::default() }
 }
 
-/// Only the last byte depends on the number, and does not ascend with it.
+/// Returns 1.4 MB that begin with `start`. Only the last byte depends on `number`, and it does not sort in the order of
+/// the numbers.
 fn long_bytes(start: &str, number: u64) -> Bytes {
     let mut bytes = Vec::from(start);
     bytes.resize(1_400_000, 7);
@@ -214,7 +217,8 @@ pub fn largest_txn(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// It compares and deletes the keys under [`LEASED`]. With an even number its puts attach other keys to the lease, and otherwise they detach them.
+/// Builds a transaction that compares and deletes the keys under [`LEASED`]. If `number` is even, its puts attach other
+/// keys to the lease. Otherwise they detach those keys.
 pub fn slowest_txn(number: u64) -> Call {
     fn frame(lease: i64) -> Bytes {
         let put = |_, key| Op::RequestPut(PutRequest { lease, prev_kv: lease == 0, ..short_put(key) });
@@ -248,7 +252,8 @@ pub fn many_range_compares(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// The first compare is of all [`COMPARED_KEYS`], and holds. Each of the others is alone in its transaction, so no result spares another compare.
+/// Builds a transaction whose first compare covers all [`COMPARED_KEYS`] and succeeds. Every other compare is alone in
+/// a nested transaction, so that the server cannot skip any of them.
 pub fn many_mixed_compares(_: u64) -> Call {
     fn frame() -> Bytes {
         let mut txn = nest(7, |lowest, at, key| {
@@ -317,7 +322,8 @@ pub fn many_deletions(_: u64) -> Call {
     Call::FramedTxn(FRAME.get_or_init(|| framed(&full_txn(13, |_, key| Op::RequestDeleteRange(range(key))))).clone())
 }
 
-/// etcd's check for duplicate keys overlooks a deletion without an end.
+/// Builds a transaction that deletes keys and then puts them with `ignore_value`. etcd's check for duplicate keys lets
+/// it pass, because it overlooks a deletion whose range has no end.
 pub fn kept_and_deleted(_: u64) -> Call {
     static FRAME: LazyLock<Bytes> = LazyLock::new(|| {
         let mut txn = full_txn(16, |_, key| Op::RequestPut(PutRequest { ignore_value: true, ..short_put(key) }));
@@ -328,7 +334,8 @@ pub fn kept_and_deleted(_: u64) -> Call {
     Call::FramedTxn(FRAME.clone())
 }
 
-/// The leases are in no order, and each key gets another one for an odd number than for an even one.
+/// Builds a transaction that attaches keys to leases in a scattered order. Each key gets one lease if `number` is odd,
+/// and another if it is even.
 pub fn many_leases(number: u64) -> Call {
     fn frame(shift: u32) -> Bytes {
         let lease = |at: u32| MANY_LEASES.start + i64::from(at + shift) * 7_907 % (MANY_LEASES.end - MANY_LEASES.start);
@@ -338,12 +345,14 @@ pub fn many_leases(number: u64) -> Call {
     Call::FramedTxn(FRAMES[number as usize % 2].clone())
 }
 
-/// `make` gets the place of an operation, and a number in no order.
+/// Builds a nested transaction that is full of operations. `make` receives the position of an operation and a scattered
+/// key number.
 fn full_txn(each: u32, make: impl Fn(u32, u32) -> Op) -> TxnRequest {
     nest(each, |lowest, at, key| lowest.success.push(op(make(at, key))))
 }
 
-/// Each compare holds if its keys exist. `end` gives the end of its range.
+/// Builds a nested transaction that is full of compares, each of which succeeds if its keys exist. `end` returns the
+/// end of a compare's range.
 fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
     let result = CompareResult::NotEqual as i32;
     let compare = |key| Compare {
@@ -358,7 +367,8 @@ fn full_of_compares(each: u32, end: fn(u32) -> Bytes) -> TxnRequest {
     txn
 }
 
-/// Three levels of 20 transactions. `add` is called `each` times for each of the lowest.
+/// Nests transactions three levels deep, with 20 in each parent. `add` is called `each` times for every innermost
+/// transaction.
 fn nest(each: u32, add: impl Fn(&mut TxnRequest, u32, u32)) -> TxnRequest {
     let mut txns = vec![TxnRequest::default(); 8_000];
     (0..8_000 * each).for_each(|at| add(&mut txns[(at / each) as usize], at, at * 7_919 % SHORT_KEYS));
@@ -377,7 +387,7 @@ pub fn short_put(number: u32) -> PutRequest {
     PutRequest { key: short_key(number), ..Default::default() }
 }
 
-/// The puts of so many keys. They differ for each `number`.
+/// Builds a transaction that puts `keys` keys. Each `number` gives different keys.
 fn puts(start: &str, number: u64, keys: usize) -> TxnRequest {
     let keys = (0..keys as u64).map(|n| format!("{start}/{:08}", number * TXN_OPS as u64 + n));
     let puts = keys.map(|key| PutRequest { key: key.into(), value: "a value".into(), ..Default::default() });
@@ -388,13 +398,14 @@ pub fn large_txn(number: u64) -> Call {
     Call::Txn(puts("txn", number, TXN_OPS))
 }
 
-/// A nested transaction may have as many operations as its parent leaves of the limit.
+/// Builds 64 nested transactions of 64 puts each, because a nested transaction may only use what its parent leaves of
+/// the limit on operations.
 pub fn nested_txn(_: u64) -> Call {
     let nested = (0..TXN_OPS as u64 / 2).map(|number| op(Op::RequestTxn(puts("nested", number, TXN_OPS / 2))));
     Call::Txn(TxnRequest { success: nested.collect(), ..Default::default() })
 }
 
-/// All compares hold, and no two have the same range or operand.
+/// Builds a transaction whose compares all succeed, and in which no two compares have the same range or operand.
 pub fn wide_compares(number: u64) -> Call {
     let compare = (0..TXN_OPS as i64).map(|at| {
         let (target, operand) = match at % 4 {

@@ -1,4 +1,4 @@
-//! Many leases that end together, each with a key.
+//! This attack makes many leases expire at the same time. Each lease has one key.
 use std::time::{Duration, Instant, SystemTime};
 
 use detcd_node::proto::etcdserverpb::{
@@ -14,22 +14,23 @@ use crate::{
 };
 
 const LEASES: u64 = 100_000;
-/// Other attacks use ids below this one, and from 200,000 on.
+/// The id of the first lease. Other attacks use ids below it, and ids from 200,000 on.
 const FIRST_ID: i64 = 1_000;
-/// The leases that a client grants at a time. Their keys fit into one transaction.
+/// The number of leases that a client grants at a time. Their keys fit into one transaction.
 const BATCH: u64 = 100;
-/// Other leases, which are granted first to learn how long it takes, and end first.
+/// The number of trial leases, which are granted first to measure how long granting takes. They expire before the
+/// others.
 const TRIAL: u64 = 4_000;
 const TRIAL_LIFE: Duration = Duration::from_secs(5);
-/// The servers may become slower, so the leases live for so many times as long as granting them should take.
+/// The leases live this many times as long as granting them is expected to take, because the servers may slow down.
 const RESERVE: u32 = 2;
-/// The preparation ends so long before the leases do. A lease lives for whole seconds, so the first one ends up to a
+/// The preparation ends this long before the leases expire. A TTL has whole seconds, so the first lease expires up to a
 /// second before the last one.
 const BEFORE: Duration = Duration::from_secs(3);
 const KEYS: &str = "expiring/";
 const POLL: Duration = Duration::from_millis(100);
 
-/// Grants the leases and writes their keys. Returns a little before the leases end.
+/// Grants the leases and writes their keys. Returns a little before the leases expire.
 pub async fn prepare(endpoints: &[Endpoint]) -> Result<(), Failure> {
     let grant_all = async |first: u64, count: u64, end| {
         let grant = async |connection: &mut Connection, number| grant(connection, first + number * BATCH, end).await;
@@ -49,7 +50,7 @@ pub async fn prepare(endpoints: &[Endpoint]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Grants a batch of leases. The value of their keys is the time at which they end.
+/// Grants a batch of leases. The value of each lease's key is the time at which the lease expires.
 async fn grant(connection: &mut Connection, first: u64, end: Duration) -> Result<(), Status> {
     let leases = (first..first + BATCH).map(|number| FIRST_ID + number as i64);
     let granted = leases.clone().map(|id| {
@@ -66,7 +67,7 @@ async fn grant(connection: &mut Connection, first: u64, end: Duration) -> Result
     Ok(())
 }
 
-/// Waits until all keys are gone. Returns how long after the end of their leases that was.
+/// Waits until all keys are gone. Returns how long that took after their leases had expired.
 pub async fn wait(endpoint: &Endpoint) -> Result<Duration, Failure> {
     let failed = |status: Status| Failure::Run(format!("cannot read the keys of leases: {}", status.message()));
     let mut connection = Connection::open(endpoint).await?;

@@ -10,9 +10,10 @@ pub enum Attack {
     WatchRecentHistory,
     /// 500 watches start at the first revision, again and again
     WatchLongHistory,
-    /// 10,000 watches have different ranges with all keys and want no puts, while 100 others start at the first revision
+    /// 10,000 watches cover all keys with different ranges and filter out puts, while 100 others start at the first
+    /// revision
     WatchOverlapping,
-    /// 16 watches with different ranges read a history of large values, each with the value before it
+    /// 16 watches with different ranges read a history of large values, each with its previous value
     WatchLargeHistory,
     /// 100 watch streams get large values that their clients do not read
     WatchUnread,
@@ -32,11 +33,11 @@ pub enum Attack {
     Hashes,
     /// 16 clients save snapshots
     Snapshots,
-    /// 16 clients ask for the leader of an election that has all keys
+    /// 16 clients ask for the leader of an election whose prefix covers all keys
     Leaders,
     /// 16 clients pad requests of several methods with a million unknown fields
     Padded,
-    /// The same with gzip, so that each has a few kilobytes
+    /// Like padded, but compressed with gzip, so that each request has only a few kilobytes
     Compressed,
     /// 5,000 connections on which nothing is sent
     IdleConnections,
@@ -54,19 +55,20 @@ pub enum Attack {
     WriteAndReadAll,
     /// 16 clients write 4,096 keys in each transaction, by nesting
     NestedTxns,
-    /// 16 clients write 160,000 keys in each transaction, which is what fits into a request
+    /// 16 clients write 160,000 keys in each transaction, which is as many as fit into a request
     LargestTxns,
-    /// 16 clients change the lease of 128,000 keys in each transaction; the first also compares and deletes 300,000 others
+    /// 16 clients change the lease of 128,000 keys in each transaction; the first transaction also compares and deletes
+    /// 300,000 others
     SlowestTxns,
     /// 16 clients write 64,000 keys in each transaction, and read a range after each
     TxnsWithRanges,
     /// 16 clients compare 128,000 keys in each transaction, one by one, before they write
     ManyCompares,
-    /// The same with 88,000 ranges
+    /// Like many-compares, but with 88,000 ranges
     ManyRangeCompares,
-    /// The same with 56,000 ranges that cover 300,000 keys, and with every field and relation
+    /// Like many-compares, but with 56,000 ranges that cover 300,000 keys, and with every field and operator
     ManyMixedCompares,
-    /// 16 clients nest 368,000 empty transactions in each, before they write
+    /// 16 clients nest 368,000 empty transactions in each request, before they write
     ManyNestedTxns,
     /// 16 clients read 160,000 keys in each transaction, one by one, before they write
     ManyReads,
@@ -74,11 +76,12 @@ pub enum Attack {
     ManyKeptValues,
     /// 16 clients delete 104,000 ranges in each transaction
     ManyDeletions,
-    /// 16 clients keep the values of 128,000 keys in each transaction, which fails because it has deleted some of them
+    /// 16 clients put 128,000 keys with ignore_value in each transaction, which fails because it has deleted some of
+    /// them
     KeptAndDeleted,
     /// 16 clients give each of 104,000 keys a lease of its own in each transaction
     ManyLeases,
-    /// 16 clients write 180 MB with one transaction each, by puts that keep the value
+    /// 16 clients write 180 MB with one transaction each, using puts that keep the existing value
     KeptValues,
     /// 16 clients sort 128 values of 1.4 MB, which differ in their last byte
     SortedLargeValues,
@@ -90,14 +93,15 @@ pub enum Attack {
     RevokeLarge,
     /// One request compacts a million versions
     Compaction,
-    /// 100,000 leases end together, each with a key; the call is the time from then until all keys are gone
+    /// 100,000 leases with one key each expire together; the measured time is from then until all keys are gone
     LeaseExpiry,
     /// 16 clients delete all keys
     DeleteAll,
 }
 
 impl Attack {
-    /// In this order, because the last ones delete the versions and keys that others read, or leave millions of new ones.
+    /// All attacks, in the order in which they run. The last ones must come last, because they delete versions and keys
+    /// that the others read, or leave millions of new ones.
     pub const ALL: [Attack; 46] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,
@@ -152,7 +156,7 @@ impl Attack {
         value.get_name().to_owned()
     }
 
-    /// Whether its endpoints expect TLS.
+    /// Whether the attack needs endpoints that expect TLS.
     pub fn needs_tls(self) -> bool {
         self == Attack::TlsHandshakes
     }

@@ -1,8 +1,8 @@
-//! The attacks of `detcd-bench hostile`: requests that are legal, and that cost a careless server a lot.
+//! The attacks of `detcd-bench hostile` send requests that are valid, but very expensive for a careless server.
 //!
 //! Each attack runs in a process of its own, so that its clients do not delay those that are measured.
 //!
-//! It may use `client` and `measure`.
+//! This module may use `client` and `measure`.
 pub mod burn;
 mod calls;
 pub mod expiry;
@@ -46,14 +46,14 @@ use crate::{
     },
 };
 
-/// Clients that repeat the same expensive call.
+/// The number of clients that repeat the same expensive call.
 const COPIES: u64 = 16;
-/// What does not end by itself, such as an answer that does not come, is given up after this time. etcd needs 100 s to end
-/// the leases of [`Attack::LeaseExpiry`].
+/// The attacker gives up after this time on anything that does not end by itself, such as a response that never comes.
+/// etcd needs 100 s to revoke the leases of [`Attack::LeaseExpiry`].
 const PATIENCE: Duration = Duration::from_secs(180);
-/// Revisions that the watches of [`Attack::WatchRecentHistory`] read.
+/// The number of past revisions that the watches of [`Attack::WatchRecentHistory`] read.
 const RECENT_HISTORY: i64 = 1_000;
-/// The watches on the stream of [`Attack::WatchProgress`].
+/// The number of watches on the stream of [`Attack::WatchProgress`].
 const PROGRESS_WATCHES: usize = 100_000;
 
 #[derive(Debug, Clone)]
@@ -66,7 +66,7 @@ pub struct AttackOptions {
 /// What an attacker reports on stdout, as JSON.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Damage {
-    /// Calls that were answered. What counts as a call of a watch depends on the attack.
+    /// The number of calls that were answered. In attacks with watches, each attack defines what counts as a call.
     pub calls: u64,
     pub failed: u64,
     /// The median and the longest time of a call, in milliseconds.
@@ -74,7 +74,7 @@ pub struct Damage {
     pub longest_ms: f64,
 }
 
-/// The subcommand `attack`.
+/// Runs the subcommand `attack`.
 pub async fn command(options: &AttackOptions) -> Result<(), Failure> {
     let attacker = Attacker {
         endpoints: options.endpoints.clone(),
@@ -185,7 +185,7 @@ impl Attacker {
         }
     }
 
-    /// All clients make the call at the same time.
+    /// Makes the call once from every client, all at the same time.
     async fn once(&self, call: fn() -> Call) -> Result<(), Failure> {
         let connections = self.connections(COPIES).await?;
         let begun = Instant::now();
@@ -196,7 +196,7 @@ impl Attacker {
         Ok(())
     }
 
-    /// So many clients, each with a connection of its own, repeat a call.
+    /// Repeats a call from `clients` clients, each with its own connection, until the attack is over.
     async fn repeat(&self, clients: u64, call: fn(u64) -> Call) -> Result<(), Failure> {
         let numbers = AtomicU64::new(0);
         let clients = (0..clients).map(async |client| {
@@ -239,7 +239,8 @@ impl Attacker {
         Ok(())
     }
 
-    /// Watches that start so many revisions in the past, until each has received an event of now.
+    /// Repeatedly opens watches that start `revisions` revisions in the past, and reads them until each has caught up
+    /// with the present.
     async fn watch_history(&self, watches: u64, revisions: i64) -> Result<(), Failure> {
         let connections = self.connections(watches / WATCHES_PER_CONNECTION).await?;
         while !self.is_over() {
@@ -345,7 +346,7 @@ impl Attacker {
         let connection = Connection::open(self.endpoint(0)).await?;
         let frame = calls::framed(&range_of(BULK));
         let responses = (0..20).map(|_| connection.raw("/etcdserverpb.KV/Range", frame.clone()));
-        // The responses are kept, and nothing reads them.
+        // The responses are kept, but never read.
         let _responses = timeout(Duration::from_secs(30), join_all(responses)).await;
         self.wait_for_end().await;
         Ok(())
@@ -379,11 +380,11 @@ impl Attacker {
     async fn compaction(&self) -> Result<(), Failure> {
         let mut connection = Connection::open(self.endpoint(0)).await?;
         let revision = newest_revision(&connection).await;
-        // The answer comes when the versions are gone.
+        // With `physical`, the response comes only after the old versions have been removed.
         let compaction = CompactionRequest { revision, physical: true };
         let begun = Instant::now();
         self.note(begun, &connection.kv.compact(compaction).await);
-        // The other members may still be at it.
+        // The other members may still be compacting.
         self.wait_for_end().await;
         Ok(())
     }
@@ -395,8 +396,8 @@ impl Attacker {
         Ok(())
     }
 
-    /// The clients trust no certificate. So a client leaves when the server has signed the handshake, which is the expensive
-    /// part.
+    /// Repeats TLS handshakes with clients that trust no certificate. Each client therefore leaves right after the
+    /// server has signed the handshake, which is the expensive part.
     async fn tls_handshakes(&self) -> Result<(), Failure> {
         let config = ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         let connector = TlsConnector::from(Arc::new(config));
@@ -415,7 +416,7 @@ impl Attacker {
     }
 }
 
-/// A client that does not trust the server's certificate has received it.
+/// Counts an untrusted certificate as a success, because that error shows that the client has received the certificate.
 fn unless_untrusted(error: io::Error) -> io::Result<()> {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(_)) => Ok(()),
@@ -423,7 +424,7 @@ fn unless_untrusted(error: io::Error) -> io::Result<()> {
     }
 }
 
-/// The store's revision, or 0 without an answer.
+/// The store's revision, or 0 if the server does not answer.
 async fn newest_revision(connection: &Connection) -> i64 {
     let answer = connection.kv.clone().range(range_of("none")).await;
     answer.ok().and_then(|answer| answer.into_inner().header).map_or(0, |header| header.revision)

@@ -1,6 +1,6 @@
-//! Parses and validates the command line. A mistake becomes a [`Failure::Usage`] of one line.
+//! Parses and validates the command line. A mistake becomes a [`Failure::Usage`] with a one-line message.
 //!
-//! It may use all parts but `commands`.
+//! This module may use all other modules except `commands`.
 use std::{ffi::OsString, fmt, path::PathBuf, str::FromStr, time::Duration};
 
 use clap::{Args, Parser, Subcommand, ValueEnum, error::ErrorKind};
@@ -47,7 +47,7 @@ pub struct CompareOptions {
     pub keys: u64,
     /// Overrides [`default_connections`].
     pub connections: Option<u32>,
-    /// Whether the last competitor is the floor.
+    /// Whether the last competitor is the floor, the minimal server in [`crate::floor`].
     pub has_floor: bool,
     pub dir: PathBuf,
     pub out: Option<PathBuf>,
@@ -74,13 +74,13 @@ impl LargeOptions {
 
 #[derive(Debug, Clone, Args)]
 pub struct GrowthOptions {
-    /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    /// A binary that takes etcd's flags; repeat the option to compare the first binary with each of the others
     #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
     pub competitors: Vec<Competitor>,
     /// Number of rounds; the table shows their medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
-    /// Number of keys at first; there are a tenth as many watches and leases
+    /// Number of keys in the smaller of the two sizes; there are a tenth as many watches and leases
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1_000..=KEYS_MAX / 10))]
     pub keys: u64,
     /// Directory for the data, on a disk [default: the system's directory for temporary files]
@@ -110,7 +110,7 @@ pub struct SimOptions {
     pub out: Option<PathBuf>,
 }
 
-/// A binary that has etcd's flags, and its name in the table.
+/// A binary that takes etcd's flags, and its name in the table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Competitor {
     pub name: String,
@@ -139,7 +139,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Arguments {
-    /// Measure running servers with a closed loop of clients. Only for tests: it overwrites keys, and leaves them behind
+    /// Measure running servers with a closed loop of clients. Use it only on test servers: it overwrites keys and
+    /// leaves them behind
     Load(LoadArguments),
     /// Start clusters of several binaries, one after the other, and compare them
     Compare(CompareArguments),
@@ -148,13 +149,14 @@ enum Arguments {
     Turns(CompareArguments),
     /// Compare binaries with much data in one member: restarts, checkpoints, snapshots, memory
     Large(LargeArguments),
-    /// Compare the memory of a key, a watch and a lease, and how a member does with ten times as many
+    /// Compare the memory that a key, a watch and a lease need, and how a member copes with ten times as many
     Growth(GrowthOptions),
     /// Attack clusters with expensive requests, and measure what ordinary clients notice
     Hostile(HostileArguments),
-    /// Attack running servers with the keys that `hostile` has written. Only for tests: it overwrites, deletes and compacts data
+    /// Attack running servers with the keys that `hostile` has written. Use it only on test servers: it overwrites,
+    /// deletes and compacts data
     Attack(AttackArguments),
-    /// Keep so many cores busy in each tenth of a second
+    /// Keep the given number of cores busy in each tenth of a second
     #[command(hide = true)]
     Burn { cores: Vec<f64> },
     /// Measure the speed of the simulator
@@ -183,7 +185,7 @@ struct LoadArguments {
         value_parser = clap::value_parser!(u64).range(1..=86_400)
     )]
     seconds: u64,
-    /// Measure this number of calls instead of a time
+    /// Measure this number of calls instead of running for a fixed time
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     total: Option<u64>,
     /// Seconds to run before measuring [default: 1, or 0 with --total]
@@ -204,9 +206,9 @@ struct LoadArguments {
 
 #[derive(Args)]
 struct CompareArguments {
-    /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    /// A binary that takes etcd's flags; repeat the option to compare the first binary with each of the others
     ///
-    /// If its name ends in +auth, authentication is on, and the clients show the token of a user.
+    /// If its name ends in +auth, authentication is enabled, and the clients send a user's token.
     #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
     competitors: Vec<Competitor>,
     /// Number of members in each cluster
@@ -215,12 +217,12 @@ struct CompareArguments {
     /// Number of rounds; the table shows their medians
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Measurements, each WORKLOAD-CLIENTS, WORKLOAD-CLIENTS-watched or memory
+    /// Measurements to take, each written as WORKLOAD-CLIENTS, WORKLOAD-CLIENTS-watched or memory
     ///
     /// The workloads are those of `detcd-bench load`.
     ///
-    /// If a row ends in -watched, 20,000 clients watch other keys meanwhile: half of them one prefix, and the others a
-    /// prefix each.
+    /// If a row ends in -watched, 20,000 clients watch other keys during the measurement. Half of them share one
+    /// prefix, and the others each have their own.
     #[arg(
         long,
         value_name = "ROW,...",
@@ -252,7 +254,7 @@ struct CompareArguments {
 
 #[derive(Args)]
 struct LargeArguments {
-    /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    /// A binary that takes etcd's flags; repeat the option to compare the first binary with each of the others
     #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
     competitors: Vec<Competitor>,
     /// Number of rounds; the table shows their medians
@@ -272,7 +274,7 @@ struct LargeArguments {
     /// Number of clients that write during the measurements
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     clients: u32,
-    /// Seconds to write in rows that have no end of their own
+    /// Seconds to write in those measurements that do not end by themselves
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: u64,
     /// Directory for the data, on a disk [default: the system's directory for temporary files]
@@ -285,9 +287,9 @@ struct LargeArguments {
 
 #[derive(Args)]
 struct HostileArguments {
-    /// A binary with etcd's flags; repeat the option, and the first one is compared with each of the others
+    /// A binary that takes etcd's flags; repeat the option to compare the first binary with each of the others
     ///
-    /// If its name ends in +auth, authentication is on. Attacks that need the role root fail then.
+    /// If its name ends in +auth, authentication is enabled. Attacks that need the root role then fail.
     #[arg(long = "competitor", value_name = "NAME=PATH", required = true)]
     competitors: Vec<Competitor>,
     /// Number of rounds; the table shows their medians
@@ -384,7 +386,7 @@ pub fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Command, F
     }
 }
 
-/// The first paragraph of clap's error, which the usage and hints follow.
+/// Reduces clap's error to its first paragraph, leaving out the usage and hints that follow it.
 fn one_line(error: &str) -> String {
     let paragraph = error.split("\n\n").next().unwrap_or(error);
     let words: Vec<_> = paragraph.strip_prefix("error: ").unwrap_or(paragraph).split_whitespace().collect();

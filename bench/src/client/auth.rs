@@ -12,12 +12,12 @@ use tonic::Status;
 use super::{Connection, Endpoint};
 use crate::Failure;
 
-/// A competitor whose name ends with this runs with authentication.
+/// A competitor whose name ends with this suffix runs with authentication enabled.
 pub const SUFFIX: &str = "+auth";
-/// The name of the user, its password, and its role.
+/// This text is the user's name, its password, and the name of its role.
 const NAME: &str = "bench";
 
-/// Returns the token of a user who is not root, and may read and write all keys.
+/// Enables authentication. Returns the token of a user that is not root and may read and write all keys.
 pub async fn enable(endpoint: &Endpoint) -> Result<HeaderValue, Failure> {
     let mut auth = Connection::open(endpoint).await?.auth;
     let token = async {

@@ -1,4 +1,4 @@
-//! Many clients that watch one prefix, each on a stream of its own, and the time at which all have received a change.
+//! Lets many clients watch one prefix, each on its own stream, and finds out when all of them have received a change.
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, MutexGuard},
@@ -12,17 +12,17 @@ use tonic::{Status, Streaming};
 use super::{Connection, Endpoint, watches};
 use crate::Failure;
 
-/// Dropping it ends the watches.
+/// A set of watches of one prefix. Dropping it ends the watches.
 pub struct FanOut {
     progress: Arc<Mutex<Progress>>,
     _readers: JoinSet<()>,
 }
 
 impl FanOut {
-    /// Returns when all watches receive what is written from now on.
+    /// Opens the watches, and returns once all of them will receive every later write.
     pub async fn open(endpoints: &[Endpoint], watchers: u64, prefix: &str) -> Result<FanOut, Failure> {
         let mut streams = watches::open(endpoints, watchers, |_| watches::create(prefix)).await?;
-        // The first response says that the server has the watch.
+        // The first response confirms that the server has created the watch.
         let created = join_all(streams.iter_mut().map(Streaming::message)).await;
         let created =
             created.iter().filter(|response| matches!(response, Ok(Some(first)) if watches::is_created(first))).count()
@@ -38,7 +38,7 @@ impl FanOut {
         Ok(FanOut { progress, _readers: readers })
     }
 
-    /// Puts a key that all watch, and returns when each watcher has received the event.
+    /// Puts a key that all watchers watch, and returns when each of them has received the event.
     pub async fn put(&self, connection: &mut Connection, put: PutRequest) -> Result<(), Status> {
         let response = connection.kv.put(put).await?.into_inner();
         let revision = response.header.map_or(0, |header| header.revision);
@@ -64,7 +64,8 @@ fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
 /// What the watchers have received.
 struct Progress {
     watchers: u64,
-    /// By revision. A change is removed when all have received it and its writer knows.
+    /// The pending changes, by revision. A change is removed once all watchers have received it and its writer has been
+    /// notified.
     changes: HashMap<i64, Change>,
     /// Whether a watch has ended. Then no change reaches all watchers any more.
     has_ended: bool,
@@ -81,7 +82,7 @@ impl Progress {
         Progress { watchers, changes: HashMap::new(), has_ended: false }
     }
 
-    /// One more watcher has received this change.
+    /// Records that one more watcher has received the change at this revision.
     fn received(&mut self, revision: i64) {
         let change = self.changes.entry(revision).or_default();
         change.received += 1;
@@ -105,7 +106,7 @@ impl Progress {
 
     fn finish(&mut self, revision: i64) {
         if let Some(writer) = self.changes.remove(&revision).and_then(|change| change.writer) {
-            // It fails if the writer has given up.
+            // Sending fails if the writer has given up waiting.
             let _ = writer.send(());
         }
     }

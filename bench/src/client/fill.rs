@@ -6,12 +6,13 @@ use detcd_node::proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request
 use super::{Connection, Endpoint, make_calls};
 use crate::Failure;
 
-/// Operations in a transaction, as etcd permits by default.
+/// The number of operations in a transaction, which is the most that etcd permits by default.
 pub const TXN_OPS: usize = 128;
-/// Bytes of keys and values in a transaction, unless a single put has more.
+/// The limit on the bytes of keys and values in a transaction. A single put may exceed it.
 const TXN_BYTES: usize = 256 << 10;
 
-/// Makes the put of each number. Their keys must differ within a transaction, and all puts have one size.
+/// Writes `put(number)` for each of `numbers`. The keys must differ within a transaction, and all puts must have the
+/// same size.
 pub async fn write(
     endpoints: &[Endpoint],
     numbers: Range<u64>,

@@ -2,7 +2,7 @@
 //!
 //! tonic's own transport is not used, because it adds a buffer and a task switch to every call.
 //!
-//! The submodules are calls that several parts make. This folder uses no other part.
+//! The submodules contain calls that several modules make. This module uses no other module of the crate.
 pub mod auth;
 pub mod fan_out;
 pub mod fill;
@@ -29,7 +29,7 @@ use crate::Failure;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     address: String,
-    /// Each call shows it.
+    /// The authentication token that is sent with each call.
     token: Option<HeaderValue>,
 }
 
@@ -95,7 +95,7 @@ impl Connection {
             http::Uri::builder().scheme("http").authority(endpoint.address.as_str()).path_and_query("/").build();
         let origin = origin.map_err(|error| failed(error.to_string()))?;
         let channel = Channel { sender, token: endpoint.token.clone() };
-        // Answers of any size are taken, as by etcd's own client.
+        // Like etcd's own client, these clients accept responses of any size.
         Ok(Connection {
             auth: AuthClient::with_origin(channel.clone(), origin.clone()),
             kv: KvClient::with_origin(channel.clone(), origin.clone()).max_decoding_message_size(usize::MAX),
@@ -108,7 +108,8 @@ impl Connection {
         })
     }
 
-    /// Sends a request as it is, and returns the response without its body. gRPC's paths name a service.
+    /// Sends a request with exactly this body, and returns the response without reading its body. A path with a dot
+    /// names a gRPC service and is sent as a gRPC call. Any other path is sent as a GET.
     pub async fn raw(&self, path: &str, body: Bytes) -> Result<http::Response<hyper::body::Incoming>, hyper::Error> {
         let is_grpc = path.contains('.');
         let uri = format!("{}{path}", self.origin.to_string().trim_end_matches('/'));
@@ -122,10 +123,10 @@ impl Connection {
     }
 }
 
-/// The clients of [`make_calls`].
+/// The number of clients that [`make_calls`] uses.
 const CALLERS: u64 = 16;
 
-/// Makes calls `0..count`. A few clients share them, each with a connection of its own.
+/// Makes the calls with the numbers `0..count`, spread over a few clients that each have their own connection.
 pub async fn make_calls(
     endpoints: &[Endpoint],
     count: u64,
@@ -142,7 +143,7 @@ pub async fn make_calls(
     join_all(callers).await.into_iter().collect()
 }
 
-/// The values of some metrics of a server. What it does not have is not a number.
+/// Returns the values of the named metrics of a server. A metric that the server lacks is NaN.
 pub async fn metrics<const N: usize>(endpoint: &Endpoint, names: [&str; N]) -> [f64; N] {
     let text = async {
         let connection = Connection::open(endpoint).await.ok()?;

@@ -1,4 +1,4 @@
-//! Many watches, each on a stream of its own.
+//! Opens many watches, each on its own stream.
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion};
 use futures::{StreamExt, future::join_all, stream};
@@ -7,7 +7,7 @@ use tonic::{Status, Streaming};
 use super::{Connection, Endpoint};
 use crate::Failure;
 
-/// The watches of an attack, and of a row that ends in `-watched`.
+/// The number of watches in an attack, and in each half of a benchmark row that ends in `-watched`.
 pub const WATCHES: u64 = 10_000;
 pub const WATCHES_PER_CONNECTION: u64 = 100;
 
@@ -24,7 +24,7 @@ pub fn create(watched: &str) -> WatchCreateRequest {
     WatchCreateRequest { key, range_end, ..Default::default() }
 }
 
-/// Opens so many connections, spread over the endpoints.
+/// Opens `count` connections, spread over the endpoints.
 pub async fn connect(endpoints: &[Endpoint], count: u64) -> Result<Vec<Connection>, Failure> {
     let mut connections = Vec::new();
     for number in 0..count {
@@ -40,8 +40,8 @@ pub async fn watch(connection: &Connection, create: WatchCreateRequest) -> Resul
     Ok(connection.watch.clone().watch(requests).await?.into_inner())
 }
 
-/// Opens so many watches, and spreads them over the endpoints. `create` gets the number of each. Leaves out those that
-/// fail.
+/// Opens `count` watches, spread over the endpoints. `create` receives the number of each watch. Watches that fail are
+/// left out.
 pub async fn open(
     endpoints: &[Endpoint],
     count: u64,
@@ -57,7 +57,7 @@ pub async fn open(
     Ok(streams)
 }
 
-/// A watch that is refused is created and canceled in one response.
+/// Whether this first response confirms the watch. The server refuses a watch by setting both `created` and `canceled`.
 pub fn is_created(first: &WatchResponse) -> bool {
     first.created && !first.canceled
 }

@@ -1,7 +1,7 @@
-//! A benchmark of several binaries: in each round all of them do the same, one after the other.
+//! Benchmarks several binaries, the competitors. In each round all of them do the same work, one after the other.
 //!
-//! Each round begins with another competitor, because a competitor can affect the next one, for example by a warm cache
-//! or a busy disk.
+//! Each round begins with a different competitor, because a competitor can affect the next one, for example by a warm
+//! cache or a busy disk.
 use std::{path::Path, process::Command};
 
 use crate::{
@@ -14,15 +14,15 @@ use crate::{
 pub struct Benchmark<'a> {
     pub competitors: &'a [Competitor],
     pub rounds: usize,
-    /// Where the clusters have their data.
+    /// The directory in which the clusters keep their data.
     pub dir: &'a Path,
-    /// Where the report is written, besides stdout.
+    /// A file to which the report is written in addition to stdout.
     pub out: Option<&'a Path>,
 }
 
 impl Benchmark<'_> {
-    /// Runs all rounds and publishes the report. `setup` describes what is measured. `run_round` returns the readings of each
-    /// row for one competitor. Its second argument names the round in messages.
+    /// Runs all rounds and publishes the report. `setup` describes what is measured. `run_round` returns the readings
+    /// of each row for one competitor. Its second argument names the round in messages.
     pub async fn run(
         &self,
         setup: impl IntoIterator<Item = String>,
@@ -32,7 +32,7 @@ impl Benchmark<'_> {
         self.measure(setup, rows, run_round).await?.publish(self.out)
     }
 
-    /// The same, but the caller publishes the report.
+    /// Runs all rounds like [`Self::run`], but returns the report instead of publishing it.
     pub async fn measure(
         &self,
         setup: impl IntoIterator<Item = String>,
@@ -44,7 +44,7 @@ impl Benchmark<'_> {
             for index in round_order(self.competitors.len(), round) {
                 let competitor = &self.competitors[index];
                 let place = format!("round {}/{}, {}", round + 1, self.rounds, competitor.name);
-                // Otherwise the kernel writes during this round what a build or an earlier round has left.
+                // Without this sync, the kernel would flush data from a build or an earlier round during this round.
                 os::sync_filesystem(self.dir).map_err(|error| {
                     Failure::Run(format!("cannot sync {}: {error}; give another --dir", self.dir.display()))
                 })?;
@@ -57,7 +57,7 @@ impl Benchmark<'_> {
         Ok(report)
     }
 
-    /// A report with its facts and rows, and no round yet.
+    /// Creates a report that has its description and its rows, but no results yet.
     pub fn empty_report(&self, setup: impl IntoIterator<Item = String>, rows: Vec<String>) -> Result<Report, Failure> {
         let mut facts = vec![machine::describe(self.dir)?];
         facts.extend(setup);
@@ -85,7 +85,7 @@ fn version(competitor: &Competitor) -> Result<String, Failure> {
     }
 }
 
-/// The order in which competitors run, as indices. Each round begins with the next one.
+/// The order in which the competitors run in this round, as indices. Each round starts one competitor later.
 pub fn round_order(competitors: usize, round: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..competitors).collect();
     order.rotate_left(round % competitors);

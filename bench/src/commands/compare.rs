@@ -20,27 +20,29 @@ use crate::{
     workload::{Data, KeyOrder, Workload},
 };
 
-/// The puts of the memory row, each to another key.
+/// The number of puts in the memory measurement. Each goes to a different key.
 const MEMORY_PUTS: u64 = 100_000;
 const MEMORY_CLIENTS: u32 = 100;
-/// Followers apply the last puts some time after the client got the response.
+/// The wait before memory is measured, because followers apply the last puts some time after the client got the
+/// response.
 const MEMORY_SETTLE: Duration = Duration::from_secs(1);
 
 pub const OPS: Measure = Measure { name: "ops/s", decimals: 0, headline: true };
 pub const P50: Measure = Measure { name: "p50, ms", decimals: 2, headline: true };
 pub const P99: Measure = Measure { name: "p99, ms", decimals: 2, headline: true };
 pub const CPU: Measure = Measure { name: "server CPU, µs/op", decimals: 1, headline: true };
-/// The thread that orders all calls, on the leader. It bounds what a machine with many cores can do.
+/// The CPU time of the leader's driver, the thread that orders all calls. It limits the throughput on a machine with
+/// many cores.
 const DRIVER_CPU: Measure = Measure { name: "leader's driver, µs/op", decimals: 1, headline: true };
 const LOAD_CPU: Measure = Measure { name: "load CPU, µs/op", decimals: 1, headline: false };
 const OTHER_CPU: Measure = Measure { name: "other CPU, cores", decimals: 2, headline: false };
 pub const FAILED_CALLS: Measure = Measure { name: "failed calls", decimals: 0, headline: false };
-/// The faster a competitor, the more data it has.
+/// The resident memory after the rows so far. A faster competitor has written more data by then.
 const RESIDENT_SO_FAR: Measure = Measure { name: "resident so far, MB", decimals: 1, headline: false };
 const RESIDENT: Measure = Measure { name: "resident, MB", decimals: 1, headline: true };
 const RESIDENT_MAX: Measure = Measure { name: "resident at its peak, MB", decimals: 1, headline: true };
 
-/// The subcommand `compare`.
+/// Runs the subcommand `compare`.
 pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
     let rows = options.rows.iter().map(Row::to_string).collect();
     let CompareOptions { competitors, rounds, dir, out, .. } = options;
@@ -72,7 +74,8 @@ pub fn describe_setup(options: &CompareOptions) -> [String; 4] {
     ]
 }
 
-/// One competitor's round: the readings of each row. The load rows share a cluster, the memory row has its own.
+/// Runs one round for one competitor, and returns the readings of each row. The load rows share a cluster, and the
+/// memory row has its own.
 async fn run_round(
     options: &CompareOptions,
     competitor: &Competitor,
@@ -93,7 +96,7 @@ async fn run_round(
                 result
             }
             Row::Memory => {
-                // Two clusters would compete for the cores.
+                // The shared cluster is stopped first, because two clusters would compete for the cores.
                 if let Some(cluster) = shared.take() {
                     cluster.stop().await?;
                 }
@@ -110,7 +113,7 @@ async fn run_round(
     Ok(rows)
 }
 
-/// Watches of keys that no row writes.
+/// Opens watches on keys that the benchmark never writes.
 async fn open_watches(endpoints: &[Endpoint]) -> Result<Vec<Streaming<WatchResponse>>, Failure> {
     let mut streams = watches::open(endpoints, WATCHES, |_| watches::create("nobody/")).await?;
     streams.extend(watches::open(endpoints, WATCHES, |number| watches::create(&format!("nobody/{number}/"))).await?);
@@ -156,7 +159,7 @@ async fn run_load(
     let figures = explain(load::run(&plan).await, cluster)?;
     let after = driver_seconds(cluster).await;
     let busiest = before.iter().zip(after).map(|(before, after)| after - before).reduce(f64::max).unwrap_or(f64::NAN);
-    // The driver also ran during the warm-up.
+    // The driver's time includes the warm-up, so only the measured share of it counts.
     let measured = figures.seconds / (figures.seconds + plan.warmup.as_secs_f64());
     let server = figures.server.expect("a cluster has processes");
     Ok(vec![
@@ -172,8 +175,8 @@ async fn run_load(
     ])
 }
 
-/// The total time of each member's driver steps, with the time for which the driver waited for a processor. Empty for competitors
-/// without this metric.
+/// The total time that each member's driver thread has spent in its steps, including time in which it waited for a CPU.
+/// A competitor without this metric gives NaN.
 async fn driver_seconds(cluster: &Cluster) -> Vec<f64> {
     let mut seconds = Vec::new();
     for endpoint in cluster.endpoints() {

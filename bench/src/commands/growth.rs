@@ -1,7 +1,8 @@
-//! Compares what a key, a watch and a lease cost in memory, and how a member does with ten times as many.
+//! Compares what a key, a watch and a lease cost in memory, and how a member copes with ten times as many.
 //!
-//! Each kind has a new member. Its memory is measured against what it had after a first load, in which it allocates its buffers. A
-//! member of etcd may hold garbage at both times, which distorts the smaller size most.
+//! Keys, watches and leases are each measured on a new member. The baseline is the member's memory after an initial
+//! load, during which it allocates its buffers. An etcd member may hold garbage at both times, which distorts the
+//! result for the smaller size most.
 use std::time::Duration;
 
 use detcd_node::proto::etcdserverpb::{
@@ -26,13 +27,13 @@ use crate::{
 };
 
 const EACH: Measure = Measure { name: "resident for each, bytes", decimals: 0, headline: true };
-/// The second size is so many times the first.
+/// The second size is this many times the first.
 const FACTOR: u64 = 10;
-/// Watches on a stream, and leases that a client grants at a time.
+/// The number of watches on one stream, and the number of leases that a client grants at a time.
 const BATCH: u64 = 100;
 const LOAD_TIME: Duration = Duration::from_secs(2);
 const LOAD_CLIENTS: u32 = 100;
-/// Time in which an allocator may return what is not used any more.
+/// The time that an allocator is given to return unused memory.
 const SETTLE: Duration = Duration::from_secs(6);
 
 #[derive(Clone, Copy)]
@@ -42,11 +43,11 @@ enum Kind {
     Leases,
 }
 
-/// Each with its name, and how many keys there are for one of it.
+/// Each kind of object with its name and a divisor: the number of such objects is the number of keys divided by it.
 const KINDS: [(Kind, &str, u64); 3] =
     [(Kind::Keys, "keys", 1), (Kind::Watches, "watches", 10), (Kind::Leases, "leases", 10)];
 
-/// The subcommand `growth`.
+/// Runs the subcommand `growth`.
 pub async fn command(options: &GrowthOptions) -> Result<(), Failure> {
     let rows =
         KINDS.iter().flat_map(|(_, name, divisor)| sizes(options, *divisor).map(|size| format!("{size} {name}")));
@@ -127,7 +128,7 @@ async fn gets(cluster: &Cluster, keys: u64) -> Result<[Reading; 3], Failure> {
     Ok([(OPS, figures.operations_per_second), (P99, figures.p99_ms), (CPU, server.cpu_us_per_op)])
 }
 
-/// Returns when the watches `first..end` were created.
+/// Creates the watches with the numbers `first..end`, and returns once the server has confirmed them.
 async fn watch(endpoint: &Endpoint, first: u64, end: u64) -> Result<Vec<Streaming<WatchResponse>>, Failure> {
     let failed = |status: Status| Failure::Run(format!("cannot watch: {}", status.message()));
     let mut connection = Connection::open(endpoint).await?;

@@ -1,10 +1,11 @@
-//! Attacks clusters with requests that are legal and expensive, and measures what ordinary clients notice.
+//! Attacks clusters with requests that are valid but expensive, and measures what ordinary clients notice.
 //!
-//! 20 ordinary clients put and get at a steady pace, far below what the cluster can do. A client that waits for an answer
-//! makes no further calls meanwhile. The latencies that these would have had are added, so that no pause is hidden.
+//! 20 ordinary clients put and get at a steady pace, far below the cluster's capacity. A client makes no further calls
+//! while it waits for a response. The latencies that those skipped calls would have had are recorded too, so that no
+//! pause is hidden.
 //!
-//! An attack also takes processor time from the servers and the ordinary clients. So each attack is followed by a run
-//! without it, in which another process keeps the machine as busy as it was, at the same moments.
+//! An attack also takes CPU time from the servers and the ordinary clients. Each attack is therefore followed by a
+//! control run without it, in which another process keeps the machine equally busy at the same moments.
 use std::{
     convert::Infallible,
     fs, io,
@@ -38,14 +39,15 @@ use crate::{
 const CLIENTS: u64 = 20;
 /// The time between two calls of a client.
 const PACE: Duration = Duration::from_millis(50);
-/// The ordinary clients begin before the attack, and stop after it.
+/// The ordinary clients start this long before the attack, and stop this long after it.
 const MARGIN: Duration = Duration::from_millis(500);
-/// What [`Attack::Compaction`] removes.
+/// The number of versions that [`Attack::Compaction`] removes.
 const COMPACTED_VERSIONS: u64 = 1_000_000;
 const COMPACTED_KEYS: u64 = 4_096;
-/// What [`Attack::RevokeLarge`] and [`Attack::SlowestTxns`] delete.
+/// The number of keys that [`Attack::RevokeLarge`] and [`Attack::SlowestTxns`] delete.
 const LEASED_KEYS: u64 = 300_000;
-/// The processor time of a step of detcd's driver that is too long, as its metrics spell it.
+/// A step of detcd's driver is too long if it takes more CPU time than this. The value is in seconds, spelled as in the
+/// bucket label of the metric.
 const STEP_BOUND: &str = "0.005";
 
 const P99: Measure = Measure { name: "ordinary p99, ms", decimals: 1, headline: true };
@@ -63,7 +65,7 @@ const BUSY: Measure = Measure { name: "busy cores", decimals: 2, headline: false
 const BUSY_BESIDE: Measure = Measure { name: "busy cores beside a busy process", decimals: 2, headline: false };
 const LONG_STEPS: Measure = Measure { name: "steps over 5 ms", decimals: 0, headline: false };
 
-/// The subcommand `hostile`.
+/// Runs the subcommand `hostile`.
 pub async fn command(options: &HostileOptions) -> Result<(), Failure> {
     let HostileOptions { competitors, rounds, members, seconds, keys, dir, out, .. } = options;
     let calls = CLIENTS * 1_000 / PACE.as_millis() as u64;
@@ -90,7 +92,8 @@ async fn run_round(
 ) -> Result<Vec<Vec<Reading>>, Failure> {
     let environment = vec![
         ("ETCD_QUOTA_BACKEND_BYTES", (16u64 << 30).to_string()),
-        // Without it, detcd's steps would include the time for which their thread waited for a processor.
+        // Without this setting, the duration of detcd's steps would include the time in which their thread waited for a
+        // CPU.
         ("ETCD_METRICS", "extensive".to_owned()),
     ];
     let mut cluster = Cluster::start(&competitor.binary, options.members, &options.dir, environment).await?;
@@ -132,11 +135,11 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     let elections = self::term(cluster).await? - term;
     let long_steps = long_steps(cluster).await - steps;
     cluster.wait_until_idle().await?;
-    // The busy process begins when the attacker did.
+    // The margin is skipped, so that the busy process starts at the same moment as the attacker did.
     let margin = (MARGIN.as_secs_f64() / burn::PART.as_secs_f64()) as usize;
     let cores = load.cores.iter().skip(margin).map(|cores| format!("{cores:.2}"));
     let burn: Vec<_> = ["burn".to_owned()].into_iter().chain(cores).collect();
-    // Both runs have its load.
+    // The disk probe runs here too, so that both runs bear its load.
     let _probe = Probe::start(&options.dir);
     let beside = ordinary(cluster, async { wait(spawn(&burn)?).await }).await?;
     beside.1?;
@@ -159,7 +162,7 @@ async fn run_attack(options: &HostileOptions, cluster: &mut Cluster, attack: Att
     ])
 }
 
-/// Writes so many versions of so many keys.
+/// Writes `versions` versions in total, spread over `keys` keys.
 async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: i64) -> Result<(), Failure> {
     let put = |number| {
         let key = format!("{start}{:08}", number % keys).into();
@@ -168,12 +171,13 @@ async fn write(cluster: &Cluster, start: &str, versions: u64, keys: u64, lease: 
     fill::write(&cluster.endpoints(), 0..versions, put).await
 }
 
-/// In no order, so that sorting them is work.
+/// Returns values in a scattered order, so that sorting them takes work.
 fn value_of(number: u64) -> bytes::Bytes {
     format!("v{:06}", number * 7_919 % 1_000_000).into()
 }
 
-/// Does what an attack needs, and what ordinary clients shall not notice.
+/// Prepares the data that an attack needs. This happens before the measurement, so that it does not slow the ordinary
+/// clients.
 async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
     match attack {
         Attack::Compaction => write(cluster, "versions/", COMPACTED_VERSIONS, COMPACTED_KEYS, 0).await?,
@@ -186,7 +190,7 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
         Attack::LeaseKeys | Attack::RevokeLarge | Attack::SlowestTxns => {
             let mut connection = Connection::open(&cluster.endpoints()[0]).await?;
             match connection.lease.lease_grant(LeaseGrantRequest { id: attack::LEASE, ttl: 3_600 }).await {
-                // An earlier attack may have granted it.
+                // An earlier attack may already have granted the lease.
                 Err(status) if status.code() != Code::FailedPrecondition => {
                     return Err(Failure::Run(format!("cannot grant a lease: {}", status.message())));
                 }
@@ -207,7 +211,7 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
             fill::write(&cluster.endpoints(), 0..attack::COMPARED_KEYS.into(), put).await?;
         }
         Attack::ManyLeases => grant_many_leases(cluster).await?,
-        // It waits itself.
+        // This preparation does its own waiting.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,
         _ => {}
     }
@@ -225,11 +229,11 @@ async fn grant_many_leases(cluster: &Cluster) -> Result<(), Failure> {
     make_calls(&cluster.endpoints(), batches.len() as u64, grant).await
 }
 
-/// What ordinary clients noticed.
+/// The latencies and failures that the ordinary clients saw during one run.
 #[derive(Clone)]
 struct Load {
     latencies: Latencies,
-    /// When the longest call began and ended.
+    /// The start and end of the longest call.
     longest: Range<Instant>,
     failed: u64,
     /// The number of cores that this machine kept busy in each [`burn::PART`].
@@ -250,7 +254,7 @@ impl Load {
     }
 }
 
-/// Lets the ordinary clients work during `work`, and a little longer.
+/// Runs the ordinary clients during `work`, and for a short margin around it.
 async fn ordinary<T>(cluster: &Cluster, work: impl Future<Output = T>) -> Result<(Load, T), Failure> {
     let now = Instant::now();
     let load = Load { latencies: Latencies::new(), longest: now..now, failed: 0, cores: Vec::new() };
@@ -277,7 +281,7 @@ async fn ordinary<T>(cluster: &Cluster, work: impl Future<Output = T>) -> Result
 async fn measure_cores(cores: &mut Vec<f64>) -> Result<Infallible, Failure> {
     let (mut begun, mut before) = (Instant::now(), CpuTime::of_machine()?);
     let mut parts = tokio::time::interval(burn::PART);
-    parts.tick().await; // at once
+    parts.tick().await; // The first tick completes at once.
     loop {
         parts.tick().await;
         let now = CpuTime::of_machine()?;
@@ -287,7 +291,7 @@ async fn measure_cores(cores: &mut Vec<f64>) -> Result<Infallible, Failure> {
 }
 
 async fn call_at_pace(client: u64, mut connection: Connection, load: Arc<Mutex<Load>>) {
-    // The clients do not all call at the same time.
+    // The clients are staggered, so that they do not all call at the same time.
     let mut due = Instant::now() + PACE * client as u32 / CLIENTS as u32;
     let mut called = None;
     for number in 0u64.. {
@@ -322,7 +326,7 @@ async fn run_attacker(options: &HostileOptions, cluster: &Cluster, attack: Attac
     serde_json::from_str(&output).map_err(|error| Failure::Run(format!("the attacker printed {output:?}: {error}")))
 }
 
-/// Runs this program again.
+/// Starts this program again as a child process.
 fn spawn(arguments: &[String]) -> Result<Process, Failure> {
     let failed = |error| Failure::Run(format!("cannot start this program again: {error}"));
     let mut command = Command::new(std::env::current_exe().map_err(failed)?);
@@ -343,9 +347,9 @@ async fn wait(mut child: Process) -> Result<String, Failure> {
     output.map_err(|error| Failure::Run(format!("cannot read what a child printed: {error}")))
 }
 
-/// Lets the kernel measure the peak of a process's memory anew.
+/// Resets the peak of a process's resident memory in the kernel (`clear_refs` in proc(5)).
 fn forget_peak(pid: u32) {
-    // It fails only if the process has ended, which is noticed elsewhere.
+    // The write fails only if the process has ended, which is noticed elsewhere.
     let _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
 }
 
@@ -361,7 +365,8 @@ async fn term(cluster: &Cluster) -> Result<u64, Failure> {
     Ok(term)
 }
 
-/// The steps of all drivers that took too long, or not a number for a competitor that does not tell.
+/// The number of driver steps that took too long, summed over all members. It is NaN for a competitor that lacks the
+/// metric.
 async fn long_steps(cluster: &Cluster) -> f64 {
     let mut sum = 0.0;
     for endpoint in cluster.endpoints() {

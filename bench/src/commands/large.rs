@@ -1,9 +1,8 @@
 //! Compares binaries with much data in one member: memory, restart times, and the latency of puts while the member
 //! writes a checkpoint, sends a snapshot to a new member, or streams one to a client.
 //!
-//! All rows have the same load: a few clients that overwrite random keys. For the row with checkpoints a low
-//! `--snapshot-count` makes the member write one checkpoint after another, so that the load is sure to coincide with
-//! them.
+//! All measurements use the same load: a few clients that overwrite random keys. When checkpoints are measured, a low
+//! `--snapshot-count` makes the member write one after another, so that the load is sure to coincide with them.
 use std::time::{Duration, Instant};
 
 use detcd_node::proto::etcdserverpb::{PutRequest, SnapshotRequest};
@@ -20,18 +19,19 @@ use crate::{
     workload::{Data, KeyOrder, Workload},
 };
 
-/// The `--snapshot-count` for the row with checkpoints.
+/// The `--snapshot-count` that is used when checkpoints are measured.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
-/// Before it is killed, each member has at least this many puts for each second of a load row, so that all members
-/// restart with the same data.
+/// Before a member is killed, it is topped up to this many puts for each second of a load measurement, so that all
+/// competitors restart with the same data.
 const LEVEL_PUTS_PER_SECOND: u64 = 30_000;
-/// etcd rejects writes when its data is larger.
+/// The backend quota. It is high because etcd rejects writes once its data exceeds the quota.
 const QUOTA_BYTES: u64 = 32 << 30;
 
 const OPS: Measure = Measure { name: "puts/s", decimals: 0, headline: true };
 const SO_FAR: Measure = Measure { name: "puts so far", decimals: 0, headline: false };
 const RESIDENT: Measure = Measure { name: "resident, MB", decimals: 0, headline: true };
-/// The data is the sum of all values written, because nothing is compacted.
+/// The peak of resident memory divided by the size of the data. That size is the sum of all values written, because
+/// nothing is compacted.
 const PEAK: Measure = Measure { name: "peak resident so far / data", decimals: 2, headline: true };
 const P50: Measure = Measure { name: "puts' p50, ms", decimals: 2, headline: false };
 const P99: Measure = Measure { name: "puts' p99, ms", decimals: 2, headline: true };
@@ -54,7 +54,7 @@ const ROWS: [&str; 7] = [
     "restart after kill -9",
 ];
 
-/// The subcommand `large`.
+/// Runs the subcommand `large`.
 pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     let rows = ROWS.map(str::to_owned).to_vec();
     let LargeOptions { competitors, rounds, dir, out, .. } = options;
@@ -65,7 +65,8 @@ pub async fn command(options: &LargeOptions) -> Result<(), Failure> {
     report.publish(benchmark.out)
 }
 
-/// The least number of puts before a member is killed. Most do fewer in the rows before.
+/// The number of puts that a member must have received before it is killed. Most competitors do fewer in the earlier
+/// measurements.
 fn level_puts(options: &LargeOptions) -> u64 {
     options.keys() + options.seconds * LEVEL_PUTS_PER_SECOND
 }
@@ -84,7 +85,7 @@ fn describe_setup(options: &LargeOptions) -> [String; 3] {
     ]
 }
 
-/// One competitor's round: the readings of each of [`ROWS`].
+/// Runs one round for one competitor, and returns the readings for each of [`ROWS`].
 async fn run_round(options: &LargeOptions, competitor: &Competitor, place: &str) -> Result<Vec<Vec<Reading>>, Failure> {
     let cluster = Cluster::start(&competitor.binary, 1, &options.dir, environment(None)).await?;
     let mut round = Round { options, cluster, peak: 0, puts: 0, plain_p99_ms: 0.0 };
@@ -99,7 +100,7 @@ async fn run_round(options: &LargeOptions, competitor: &Competitor, place: &str)
     Ok(rows)
 }
 
-/// Settings as environment variables, because a competitor may not know the flag.
+/// Returns the settings as environment variables, because a competitor may not know the corresponding flags.
 fn environment(checkpoint_entries: Option<u64>) -> Vec<(&'static str, String)> {
     let mut environment = vec![("ETCD_QUOTA_BACKEND_BYTES", QUOTA_BYTES.to_string())];
     environment.extend(checkpoint_entries.map(|entries| ("ETCD_SNAPSHOT_COUNT", entries.to_string())));
@@ -109,11 +110,11 @@ fn environment(checkpoint_entries: Option<u64>) -> Vec<(&'static str, String)> {
 struct Round<'a> {
     options: &'a LargeOptions,
     cluster: Cluster,
-    /// The most that was resident in any of the member's processes, in bytes.
+    /// The highest resident memory of any of the member's processes so far, in bytes.
     peak: u64,
     /// The number of values written so far.
     puts: u64,
-    /// The p99 latency of the row `load`, in milliseconds.
+    /// The p99 latency under the plain load, in milliseconds.
     plain_p99_ms: f64,
 }
 
@@ -162,7 +163,7 @@ impl Round<'_> {
         Ok([(OPS, rate)].into_iter().chain(self.memory()?).collect())
     }
 
-    /// Puts so many keys in order, in transactions. Returns the puts in a second.
+    /// Writes `puts` keys in order, in transactions. Returns the number of puts per second.
     async fn write(&mut self, puts: u64) -> Result<f64, Failure> {
         let begun = Instant::now();
         let keys = self.options.keys();
@@ -178,7 +179,7 @@ impl Round<'_> {
     }
 
     async fn restart(&mut self, end: End, checkpoint_entries: Option<u64>) -> Result<Vec<Reading>, Failure> {
-        self.memory()?; // the kernel forgets the peak when the process ends
+        self.memory()?; // The kernel forgets the peak when the process ends.
         let (ended, serving) = self.cluster.restart(end, environment(checkpoint_entries)).await?;
         let times = [(ENDED, ended.as_secs_f64()), (SERVING, serving.as_secs_f64())];
         let readings = times.into_iter().chain(self.memory()?).collect();
@@ -186,7 +187,8 @@ impl Round<'_> {
         Ok(readings)
     }
 
-    /// Writes until the member has as many puts as all others, because a fast one did more in the rows before.
+    /// Writes until the member has received as many puts as every other competitor, because a faster one did more in
+    /// the earlier measurements.
     async fn level(&mut self) -> Result<(), Failure> {
         self.write(level_puts(self.options).saturating_sub(self.puts)).await.map(drop)
     }

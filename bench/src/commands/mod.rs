@@ -1,4 +1,5 @@
-//! The subcommands that write a report, one file each. `benchmark` runs their rounds. They may use all other parts.
+//! Each subcommand that writes a report has a file here, and `benchmark` runs their rounds. They may use all other
+//! modules.
 mod benchmark;
 pub mod compare;
 pub mod growth;

@@ -1,7 +1,9 @@
-//! Compares binaries on a machine whose speed varies. All clusters run at once, and the load goes from one to the next in short turns.
+//! Compares binaries on a machine whose speed varies. All clusters run at once, and the load goes from one to the next
+//! in short turns.
 //!
-//! The speed of a shared machine changes within seconds, often by more than the difference in question. With short turns such a change
-//! hits all competitors alike. A cluster that waits uses a little processor time, so the absolute figures of `compare` are more exact.
+//! The speed of a shared machine changes within seconds, often by more than the difference that is to be measured. With
+//! short turns, such a change affects all competitors alike. A cluster that waits for its turn uses a little CPU time,
+//! so the absolute figures of `compare` are more exact.
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -21,13 +23,15 @@ use crate::{
 };
 
 const TURN: Duration = Duration::from_millis(500);
-/// Time for what a cluster does after its last answer, so that the next one has the machine to itself.
+/// The pause between turns. It lets a cluster finish its work after its last response, so that the next cluster has the
+/// machine to itself.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Near 1 the clients limit the rate, because they have one thread.
+/// The number of cores that the clients keep busy. A value near 1 means that the clients limit the rate, because they
+/// have only one thread.
 const LOAD_CORES: Measure = Measure { name: "clients' CPU, cores", decimals: 2, headline: true };
 
-/// The subcommand `turns`.
+/// Runs the subcommand `turns`.
 pub async fn command(options: &CompareOptions) -> Result<(), Failure> {
     let loads = options.rows.iter().map(|row| match *row {
         Row::Load { workload, clients, watched: false } => Ok((workload, clients)),
@@ -85,7 +89,7 @@ async fn run_row(
     Ok(sums.iter().zip(used).map(|(sum, used)| sum.readings(used)).collect())
 }
 
-/// Of up to three competitors, each follows each other one equally often.
+/// The order of the competitors in this turn. With up to three competitors, each one follows every other equally often.
 fn order(competitors: usize, turn: usize) -> Vec<usize> {
     let mut order: Vec<_> = (0..competitors).collect();
     if turn % 2 == 1 {
@@ -94,7 +98,7 @@ fn order(competitors: usize, turn: usize) -> Vec<usize> {
     order
 }
 
-/// The turns of one competitor in one row.
+/// The totals over all turns of one competitor in one measurement.
 struct Sum {
     clients: Clients,
     operations: f64,
@@ -115,7 +119,7 @@ impl Sum {
         self.load_cpu_us += figures.load_cpu_us_per_op * figures.operations as f64;
     }
 
-    /// `cpu`: of the members, also between their turns.
+    /// `cpu` is the CPU time of the members, including the time between their turns.
     fn readings(&self, cpu: Duration) -> Vec<Reading> {
         vec![
             (OPS, self.operations / self.seconds),

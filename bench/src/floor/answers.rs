@@ -1,4 +1,5 @@
-//! The floor's answers to the calls of the workloads. Those of reads are encoded only once.
+//! The responses that the floor, the minimal server, gives to the calls of the workloads. Responses to reads are
+//! encoded only once.
 use std::{
     collections::BTreeMap,
     convert::Infallible,
@@ -27,7 +28,7 @@ use crate::workload::value_bytes_of;
 pub struct Answers {
     quorum: Quorum,
     value_bytes: usize,
-    /// By the number of keys and the size of a value.
+    /// The encoded responses to reads, by the number of keys and the size of a value.
     pages: Mutex<BTreeMap<(usize, usize), Bytes>>,
 }
 
@@ -40,7 +41,7 @@ impl Answers {
         let (head, body) = request.into_parts();
         match head.uri.path() {
             "/etcdserverpb.Watch/Watch" => respond(self.quorum.watchers().add().map(move |message| {
-                let _ = &body; // the stream lasts as long as its request
+                let _ = &body; // This keeps the request alive as long as the stream.
                 message
             })),
             "/etcdserverpb.Lease/LeaseKeepAlive" => respond(stream::unfold(body, |mut body| async {
@@ -84,7 +85,7 @@ impl Answers {
         let page = pages.entry((keys, value_bytes)).or_insert_with(|| {
             let (key, value) = (range.key, vec![7; value_bytes].into());
             let kv = KeyValue { key, value, create_revision: 1, mod_revision: 1, version: 1, lease: 0 };
-            // With this count the clients write no keys before they read.
+            // This huge count makes the clients skip writing keys before they read.
             framed(&RangeResponse { header: header(1), kvs: vec![kv; keys], more: false, count: i64::MAX })
         });
         Some(page.clone())

@@ -1,15 +1,16 @@
-//! The floor: a cluster that does only what no store can avoid. Its members are processes of this program.
+//! The floor is a cluster that does only the work that no store can avoid, and so gives a baseline for the others. Its
+//! members are processes of this program.
 //!
 //! | call | what a member does |
 //! |---|---|
-//! | any | takes it over HTTP/2 through hyper, as detcd does, and sends an answer of about the right size |
+//! | any | receives the call over HTTP/2 with hyper, as detcd does, and sends a response of about the right size |
 //! | a linearizable read | waits for one exchange over loopback with a quorum, which all waiting reads share |
-//! | a write | sends all waiting writes to the other members; it and the rest of a quorum each do one `fdatasync`, at the same time |
+//! | a write | sends all waiting writes to the other members; a quorum, itself included, runs `fdatasync` in parallel |
 //!
-//! It has no leader, no data and no checksums, and a batch is written only by a quorum. A member does nothing else during an
-//! `fdatasync`, so with many cores or a slow disk a store may beat it.
+//! The floor has no leader, no data and no checksums, and a batch is written only by a quorum. A member does nothing
+//! else during an `fdatasync`, so with many cores or a slow disk a store may beat the floor.
 //!
-//! It may use `workload`.
+//! This module may use `workload`.
 mod answers;
 mod quorum;
 mod watchers;
@@ -25,10 +26,11 @@ use self::{answers::Answers, quorum::Quorum};
 use crate::Failure;
 
 pub const NAME: &str = "floor";
-/// Makes this program a member. Its value is the size of the values that reads return.
+/// The environment variable that makes this program act as a member of the floor. Its value is the size of the values
+/// that reads return.
 const VARIABLE: &str = "DETCD_BENCH_FLOOR";
 
-/// What a member needs beside etcd's flags.
+/// The environment that a member of the floor needs in addition to etcd's flags.
 pub fn environment(value_bytes: u32) -> Vec<(&'static str, String)> {
     vec![(VARIABLE, value_bytes.to_string())]
 }

@@ -1,6 +1,7 @@
-//! What the members of the floor send each other, and their logs.
+//! The messages that the members of the floor send each other, and the logs that they write.
 //!
-//! A message is a byte that tells its [`Kind`], the length of its data in four bytes, and the data. The answer is one byte.
+//! A message consists of one byte for its [`Kind`], four bytes for the length of its data, and the data. The answer is
+//! one byte.
 use std::{
     fs::File,
     io,
@@ -22,17 +23,18 @@ use tokio::{
 
 use super::watchers::{self, Watchers};
 
-/// The log begins again after so many bytes. All of them were written before, so that an fsync changes no metadata.
+/// The log wraps around after this many bytes. The whole file is written in advance, so that an fsync changes no
+/// metadata.
 const LOG_BYTES: u64 = 16 << 20;
 const REDIAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Kind {
-    /// Answered at once.
+    /// The peer answers at once.
     Read,
-    /// Answered when it is durable.
+    /// The peer answers when the data is durable.
     Write,
-    /// For a member outside the quorum. Not answered.
+    /// A message for a member outside the quorum, which does not answer it.
     Notice,
 }
 
@@ -42,7 +44,7 @@ type Waiting = (i64, Bytes, oneshot::Sender<()>);
 pub struct Quorum {
     reads: mpsc::UnboundedSender<Waiting>,
     writes: mpsc::UnboundedSender<Waiting>,
-    /// The members' revisions differ in their last byte.
+    /// The next revision. Each member uses a different last byte, so that revisions are unique.
     revision: AtomicI64,
     member: Arc<Member>,
 }
@@ -54,7 +56,7 @@ struct Member {
 }
 
 impl Quorum {
-    /// Returns when this member is connected to all others.
+    /// Joins the cluster, and returns when this member is connected to all others.
     pub async fn join(members: &[String], own: &str, log: &Path) -> io::Result<Quorum> {
         let log = File::create(log)?;
         (0..LOG_BYTES).step_by(4_096).try_for_each(|offset| log.write_all_at(&[0; 4_096], offset))?;
@@ -77,14 +79,14 @@ impl Quorum {
         &self.member.watchers
     }
 
-    /// `None` if a member has ended.
+    /// Waits until a quorum has confirmed a read. Returns `None` if a member has ended.
     pub async fn read(&self) -> Option<()> {
         let (done, answer) = oneshot::channel();
         self.reads.send((0, Bytes::new(), done)).ok()?;
         answer.await.ok()
     }
 
-    /// Returns the revision, or `None` if a member has ended.
+    /// Waits until a quorum has stored the request. Returns its revision, or `None` if a member has ended.
     pub async fn write(&self, request: Bytes) -> Option<i64> {
         let (done, answer) = oneshot::channel();
         let revision = self.revision.fetch_add(256, Relaxed);
@@ -94,7 +96,7 @@ impl Quorum {
 }
 
 impl Member {
-    /// Blocks the thread, because to wake another one takes time, too.
+    /// Appends to the log and syncs it. This blocks the thread, because waking another thread would take time too.
     fn sync(&self, data: &[u8]) -> io::Result<()> {
         self.log.write_all_at(data, self.written.fetch_add(data.len() as u64, Relaxed) % LOG_BYTES)?;
         self.log.sync_data()
@@ -116,7 +118,7 @@ async fn connect(peers: &[String]) -> io::Result<Vec<TcpStream>> {
     Ok(streams)
 }
 
-/// Asks the first `needed` peers for all calls that wait, one round after another.
+/// Sends all waiting calls to the first `needed` peers and awaits their answers, one batch after another.
 async fn ask(
     kind: Kind,
     mut waiting: mpsc::UnboundedReceiver<Waiting>,
@@ -141,7 +143,7 @@ async fn ask(
             member.sync(&data)?;
         }
         for peer in &mut peers[..needed] {
-            // With room for more, the runtime knows afterwards that the socket is empty.
+            // The buffer is larger than the answer, because a short read tells the runtime that the socket is empty.
             if peer.read(&mut [0; 2]).await? == 0 {
                 return Ok(());
             }

@@ -1,4 +1,4 @@
-//! The watches of a member of the floor. Each gets every write, as if it were a put.
+//! The watches of a member of the floor. Each watch gets every write, as if it were a put.
 use std::sync::Mutex;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -13,7 +13,7 @@ use prost::Message;
 pub struct Watchers(Mutex<Vec<UnboundedSender<Bytes>>>);
 
 impl Watchers {
-    /// Returns the messages of a new watch.
+    /// Adds a watch, and returns the stream of its messages.
     pub fn add(&self) -> UnboundedReceiver<Bytes> {
         let (watcher, messages) = unbounded();
         let created = framed(&WatchResponse { created: true, ..Default::default() });
@@ -22,7 +22,7 @@ impl Watchers {
         messages
     }
 
-    /// `writes` was made by [`put_write`].
+    /// Sends the writes to all watches as events. `writes` must have been encoded by [`put_write`].
     pub fn tell(&self, mut writes: &[u8]) {
         let mut watchers = self.0.lock().expect("no panic happens while the lock is held");
         if watchers.is_empty() || writes.is_empty() {
@@ -49,7 +49,7 @@ pub fn put_write(revision: i64, request: &[u8], out: &mut Vec<u8>) {
     out.put_slice(request);
 }
 
-/// A message with gRPC's prefix.
+/// Encodes a message with the length prefix of gRPC.
 pub fn framed(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut bytes = Vec::with_capacity(5 + len);

@@ -5,7 +5,7 @@
 //!
 //! At saturation a closed loop shows lower latencies than an open one, because clients that wait send no calls.
 //!
-//! It may use `client`, `workload` and `measure`.
+//! This module may use `client`, `workload` and `measure`.
 use std::{
     collections::BTreeMap,
     sync::{
@@ -45,7 +45,7 @@ const FILL_CLIENTS: u32 = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Until {
-    /// This number of calls has succeeded.
+    /// The run ends when this number of calls has succeeded.
     Total(u64),
     Elapsed(Duration),
 }
@@ -59,15 +59,15 @@ pub struct Plan {
     /// Connection `i` goes to endpoint `i % endpoints`.
     pub connections: u32,
     pub until: Until,
-    /// The time before the measurement.
+    /// How long the clients run before the measurement begins.
     pub warmup: Duration,
     pub data: Data,
     /// Process ids of the servers, to measure their CPU time and memory.
     pub pids: Vec<u32>,
 }
 
-/// One connection for each client up to 100, as etcd's own benchmark is usually run. There is at least one for each
-/// endpoint, so that a single client also calls the leader and all followers.
+/// The default is one connection per client, up to 100, which is how etcd's own benchmark is usually run. There is at
+/// least one for each endpoint, so that even a single client calls the leader and all followers.
 pub fn default_connections(clients: u32, endpoints: usize) -> u32 {
     clients.min(100).max(endpoints as u32)
 }
@@ -88,14 +88,14 @@ pub struct Figures {
     pub max_ms: f64,
     /// CPU time of the clients. If it is near `1e6 / operations_per_second`, the clients are the bottleneck.
     pub load_cpu_us_per_op: f64,
-    /// The sums over all processes in [`Plan::pids`].
+    /// The resource usage of the servers, summed over all processes in [`Plan::pids`].
     pub server: Option<ServerFigures>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ServerFigures {
     pub cpu_us_per_op: f64,
-    /// The same by the names of the threads. Those that have ended are missing.
+    /// The servers' CPU time per operation, by thread name. Threads that have ended are missing.
     pub thread_us_per_op: BTreeMap<String, f64>,
     /// The number of cores that were busy with other processes. A high number makes the results less reliable. It
     /// includes the kernel's work for network and disk.
@@ -104,7 +104,7 @@ pub struct ServerFigures {
     pub resident_mb_max: f64,
 }
 
-/// The subcommand `load`.
+/// Runs the subcommand `load`.
 pub async fn command(plan: &Plan, json: bool) -> Result<(), Failure> {
     let figures = run(plan).await?;
     if json {
@@ -120,14 +120,14 @@ pub async fn run(plan: &Plan) -> Result<Figures, Failure> {
     Clients::open(plan.clone()).await?.measure(plan.until).await
 }
 
-/// Clients that are connected and warm.
+/// Clients that are connected and have finished their warm-up.
 pub struct Clients {
     plan: Plan,
     connections: Vec<Connection>,
     session: Session,
     /// The number of the next call.
     next: u64,
-    /// Of all measurements so far.
+    /// The latencies of all measurements so far.
     pub latencies: Latencies,
 }
 
@@ -147,7 +147,7 @@ impl Clients {
         Ok(Clients { plan, connections, session, next: 0, latencies: Latencies::new() })
     }
 
-    /// Goes on with the calls where the last measurement ended.
+    /// Takes another measurement. The numbering of the calls continues where the last measurement ended.
     pub async fn measure(&mut self, until: Until) -> Result<Figures, Failure> {
         let job = Job { first: self.next, ..Job::new(self.plan.workload, self.session.clone(), until) };
         let (figures, latencies) = measure(&self.plan, Arc::new(job), &self.connections).await?;
@@ -233,7 +233,7 @@ impl CpuUse {
     }
 }
 
-/// Writes every key once. Plain puts are left out if all keys exist.
+/// Writes every key once. If the preparation consists of plain puts and all keys exist, nothing is written.
 async fn prepare(preparation: Workload, connections: &[Connection], session: &Session) -> Result<(), Failure> {
     let ((key, range_end), keys) = (session.data.key_range(), session.data.keys);
     let request = RangeRequest { key, range_end, count_only: true, ..Default::default() };
@@ -298,7 +298,7 @@ impl Job {
     }
 }
 
-/// Runs `job` until its end, with the connections shared among `clients` clients.
+/// Runs `job` to its end with `clients` clients, which share the connections.
 async fn drive(job: Arc<Job>, clients: u32, connections: &[Connection]) -> Result<Tally, Failure> {
     let mut running = JoinSet::new();
     for client in 0..clients as usize {
@@ -329,7 +329,8 @@ async fn drive(job: Arc<Job>, clients: u32, connections: &[Connection]) -> Resul
     check(tally)
 }
 
-/// The connections of one client, which it uses in turn. Clients share connections if there are fewer than clients.
+/// Returns the connections that one client uses in turn. Clients share connections if there are more clients than
+/// connections.
 fn share<C: Clone>(client: usize, clients: usize, connections: &[C]) -> Vec<C> {
     connections.iter().skip(client % connections.len()).step_by(clients.min(connections.len())).cloned().collect()
 }

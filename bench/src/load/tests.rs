@@ -34,12 +34,12 @@ use crate::workload::KeyOrder;
 /// A key-value store that fails some puts.
 #[derive(Default)]
 struct Server {
-    /// By key: the value, how often it was put, and the revision of the last put.
+    /// For each key, its value, the number of its puts, and the revision of its last put.
     puts: Mutex<BTreeMap<Bytes, (Bytes, u32, i64)>>,
     revision: AtomicI64,
     calls: AtomicU32,
     conflicts: AtomicU32,
-    /// Every n-th put fails; 0 for none.
+    /// Every n-th put fails. With 0, no put fails.
     fail_every: u32,
 }
 
@@ -227,7 +227,7 @@ async fn transactions_know_the_revisions_of_their_keys() {
         let server = Arc::new(Server::default());
         let figures = run(&plan(serve(server.clone()).await, workload, Until::Total(1_000))).await.unwrap();
         assert_eq!((figures.operations, figures.failed_calls), (1_000, 0));
-        // Only clients that write the same key at the same time may have one.
+        // A conflict can only arise when clients write the same key at the same time.
         let conflicts = server.conflicts.load(Ordering::Relaxed);
         assert!(conflicts < 100, "{conflicts} conflicts of {}", workload.name());
     }

@@ -9,7 +9,7 @@ use std::{
 use super::stats::Latencies;
 use crate::Failure;
 
-/// About the size of one write to a log.
+/// The size of a test write, which is about that of one write to a WAL.
 const SYNC_BYTES: usize = 4096;
 const SYNCS: usize = 200;
 
@@ -51,7 +51,8 @@ fn parse_cpu_model(cpuinfo: &str) -> Option<&str> {
     Some(line.split_once(':')?.1.trim())
 }
 
-/// The mount with the longest path that contains `dir`. Of several at one path the last one counts.
+/// Returns the file system type of the mount with the longest path that contains `dir`. If several mounts have the same
+/// path, the last one counts.
 fn parse_filesystem<'a>(mountinfo: &'a str, dir: &Path) -> Option<&'a str> {
     let mounts = mountinfo.lines().filter_map(|line| {
         let (mount, filesystem) = line.split_once(" - ")?;

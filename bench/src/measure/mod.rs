@@ -1,4 +1,4 @@
-//! Measures latencies, processes and the machine. It uses no other part.
+//! Measures latencies, processes and the machine. This module uses no other module of the crate.
 pub mod machine;
 pub mod os;
 pub mod process;

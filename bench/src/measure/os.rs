@@ -3,7 +3,7 @@ use std::{fs::File, io, mem::MaybeUninit, os::fd::AsRawFd, path::Path, time::Dur
 
 /// The unit of the CPU times in `/proc/PID/stat`.
 pub fn clock_ticks_per_second() -> u64 {
-    // SAFETY: no memory is involved.
+    // SAFETY: the call takes no pointers.
     let ticks = unsafe { libc::sysconf(libc::_SC_CLK_TCK) };
     assert!(ticks > 0, "POSIX demands a clock tick");
     ticks as u64
@@ -24,7 +24,7 @@ pub fn cpu_of_children() -> Duration {
 /// Waits until the file system of `dir` has written all its changes.
 pub fn sync_filesystem(dir: &Path) -> io::Result<()> {
     let dir = File::open(dir)?;
-    // SAFETY: no memory is involved, and the file is open.
+    // SAFETY: the call takes no pointers, and the file is open.
     match unsafe { libc::syncfs(dir.as_raw_fd()) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),

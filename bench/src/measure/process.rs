@@ -52,7 +52,7 @@ impl ThreadTimes {
         ThreadTimes(ticks)
     }
 
-    /// Leaves out the threads that have not run.
+    /// Returns the CPU time of each thread since `earlier`, leaving out threads that have not run.
     pub fn since(&self, earlier: &ThreadTimes) -> impl Iterator<Item = (String, Duration)> {
         self.0.iter().filter_map(|(name, ticks)| {
             let ticks = ticks.saturating_sub(earlier.0.get(name).copied().unwrap_or(0));
@@ -65,7 +65,7 @@ impl ThreadTimes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Memory {
     pub resident_bytes: u64,
-    /// The sum of the processes' peaks.
+    /// The sum of each process's peak resident memory.
     pub resident_bytes_max: u64,
 }
 
@@ -90,7 +90,8 @@ fn read_all<T>(pids: &[u32], file: &str, parse: impl Fn(&str) -> Option<T>) -> R
     pids.iter().map(read).collect()
 }
 
-/// `utime` + `stime`, fields 14 and 15. Field 2, the name in parentheses, may hold spaces and parentheses.
+/// Returns the sum of `utime` and `stime`, which are fields 14 and 15 of `/proc/PID/stat`. Field 2, the name in
+/// parentheses, may itself contain spaces and parentheses.
 fn parse_cpu_ticks(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(14 - 3);
@@ -110,7 +111,8 @@ fn read_machine_ticks() -> Result<MachineTicks, Failure> {
     parse_machine_ticks(&text).ok_or_else(|| Failure::Run(format!("cannot understand {path}")))
 }
 
-/// The first line is `cpu user nice system idle iowait irq softirq steal ...`. The later fields are included in `user`.
+/// The first line of `/proc/stat` is `cpu user nice system idle iowait irq softirq steal ...`. The later fields are
+/// included in `user`.
 fn parse_machine_ticks(stat: &str) -> Option<MachineTicks> {
     let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
     let fields: Vec<u64> = fields.map(|field| field.parse().ok()).collect::<Option<_>>()?;

@@ -1,6 +1,8 @@
-//! Notices when the machine itself holds up its programs: the disk answers late, or the hypervisor takes the cores.
+//! Detects when the machine itself delays its programs, because the disk is slow or the hypervisor takes the cores
+//! away.
 //!
-//! A thread syncs a small file again and again. The servers share that disk, so their writes may also be why it is slow.
+//! A thread syncs a small file repeatedly. The servers use the same disk, so their own writes may be the reason why it
+//! is slow.
 use std::{
     ops::Range,
     os::unix::fs::FileExt,
@@ -13,10 +15,10 @@ use std::{
 use super::process::CpuTime;
 use crate::Failure;
 
-/// Between two syncs.
+/// The pause between two syncs.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Its thread ends when it is dropped.
+/// A thread that measures how long syncs take. The thread ends when the probe is dropped.
 pub struct Probe {
     running: Sender<()>,
     thread: JoinHandle<Result<Stalls, Failure>>,
@@ -52,11 +54,11 @@ fn take_samples(dir: &Path, stopped: &Receiver<()>) -> Result<Stalls, Failure> {
 
 struct Sample {
     sync: Range<Instant>,
-    /// From the end of the sync before to the end of this one.
+    /// The CPU time that the hypervisor took between the end of the previous sync and the end of this one.
     stolen: Duration,
 }
 
-/// What a probe has seen.
+/// The samples that a probe has collected.
 pub struct Stalls(Vec<Sample>);
 
 impl Stalls {
@@ -64,13 +66,14 @@ impl Stalls {
         self.0.iter().map(|sample| sample.sync.end - sample.sync.start).max().unwrap_or_default()
     }
 
-    /// The part of this time in which the probe waited for the disk.
+    /// How long the probe waited for the disk within this interval.
     pub fn syncing(&self, time: &Range<Instant>) -> Duration {
         let overlap = |Sample { sync, .. }: &Sample| sync.end.min(time.end) - sync.start.max(time.start);
         self.0.iter().map(overlap).sum()
     }
 
-    /// What the hypervisor took from all cores together, from the last sample before this time to the first one after it.
+    /// The CPU time that the hypervisor took from all cores together, from the last sample before this interval to the
+    /// first sample after it.
     pub fn stolen(&self, time: &Range<Instant>) -> Duration {
         let before = |moment| self.0.partition_point(|sample| sample.sync.end < moment);
         self.0.iter().take(before(time.end) + 1).skip(before(time.start)).map(|sample| sample.stolen).sum()

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-/// Longer latencies are recorded as this one. They are rare, because a run stops after a stall of `load::STALL`.
+/// Longer latencies are clamped to this value. They are rare, because a run stops after a stall of `load::STALL`.
 const LATENCY_MAX: Duration = Duration::from_secs(120);
 
 /// A histogram of latencies with a precision of 0.1 %.
@@ -19,7 +19,8 @@ impl Latencies {
         self.0.saturating_record(latency.as_nanos() as u64);
     }
 
-    /// Records a latency, and those of the calls that the client would have made meanwhile at this pace.
+    /// Records a latency, and also the latencies of the calls that the client would have made in the meantime at this
+    /// pace.
     pub fn record_at_pace(&mut self, latency: Duration, pace: Duration) {
         self.0.saturating_record(latency.as_nanos() as u64);
         let mut missed = latency;
@@ -47,7 +48,7 @@ impl Latencies {
     }
 }
 
-/// The median; with an even number of values the mean of the two in the middle.
+/// Returns the median. For an even number of values, that is the mean of the two in the middle.
 pub fn median(values: &[f64]) -> f64 {
     assert!(!values.is_empty(), "there is no median without values");
     let mut sorted = values.to_vec();
@@ -69,7 +70,7 @@ mod tests {
         check(&[7.0], 7.0);
         check(&[3.0, 1.0, 2.0], 2.0);
         check(&[4.0, 1.0, 3.0, 2.0], 2.5);
-        check(&[5.0, 1e9, 4.0, 6.0, 0.0], 5.0); // an outlier has no effect
+        check(&[5.0, 1e9, 4.0, 6.0, 0.0], 5.0); // An outlier has no effect.
     }
 
     #[test]

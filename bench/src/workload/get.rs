@@ -1,4 +1,5 @@
-//! Gets one key. It fails if the key does not exist, because a response without a value would look like a fast one.
+//! Gets one key. The call fails if the key does not exist, because a response without a value would make the server
+//! look fast.
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::RangeRequest;
 use tonic::Status;

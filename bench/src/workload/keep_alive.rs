@@ -10,7 +10,7 @@ use tonic::{Status, Streaming};
 
 use crate::client::Connection;
 
-/// Longer than the clients can need until they use a stream again.
+/// The TTL is longer than the clients can take to use a stream again, so that no lease expires.
 const TTL_SECONDS: i64 = 600;
 
 /// The streams that no call uses at the moment. Calls take them in turn.
@@ -18,7 +18,7 @@ const TTL_SECONDS: i64 = 600;
 pub struct Streams(Mutex<VecDeque<Stream>>);
 
 impl Streams {
-    /// Opens so many streams, spread over the connections.
+    /// Opens `count` streams, spread over the connections.
     pub async fn open(connections: &[Connection], count: usize) -> Result<Streams, Status> {
         let open = connections.iter().cycle().take(count).map(Stream::open);
         Ok(Streams(Mutex::new(try_join_all(open).await?.into())))
@@ -68,7 +68,7 @@ fn send(requests: &UnboundedSender<LeaseKeepAliveRequest>, lease: i64) -> Result
 }
 
 pub async fn call(connection: &Connection, streams: &Streams) -> Result<(), Status> {
-    // A stream that failed was not given back.
+    // If no stream is free, one has failed and was not given back, so a new one is opened.
     let mut stream = match streams.take() {
         Some(stream) => stream,
         None => Stream::open(connection).await?,

@@ -1,19 +1,19 @@
-//! Calls like those of kube-apiserver in a cluster whose nodes are mostly idle.
+//! Imitates the calls of kube-apiserver in a cluster whose nodes are mostly idle.
 //!
-//! Seven of ten calls renew the lease of a node, which is an object in a key, not one of etcd's leases. The others update
-//! the status of a pod, get a pod, or list a page of pods.
+//! Seven of ten calls renew a node's Lease, which is a Kubernetes object stored in a key and not an etcd lease. The
+//! others update the status of a pod, get a pod, or list a page of pods.
 use bytes::Bytes;
 use tonic::Status;
 
 use super::{Session, get, range, scatter, txn};
 use crate::client::{Connection, watches::prefix};
 
-/// There is a pod for each of [`Data::keys`], and a node for so many pods.
+/// There is one node for this many pods, and one pod for each of [`Data::keys`].
 const PODS_PER_NODE: u64 = 10;
-/// A pod is so many times larger than the lease of a node.
+/// A pod is this many times as large as a node's Lease object.
 const POD_SIZE: usize = 8;
 const PODS: &str = "/registry/pods/default/";
-/// What client-go asks for.
+/// The page size that client-go asks for.
 const PAGE_KEYS: i64 = 500;
 
 pub async fn call(connection: &mut Connection, session: &Session, number: u64) -> Result<(), Status> {
@@ -34,7 +34,7 @@ pub async fn call(connection: &mut Connection, session: &Session, number: u64) -
     }
 }
 
-/// Creates a pod, and the lease of its node if it is the first one there. All must exist before the first [`call`].
+/// Creates a pod, and its node's Lease if it is the node's first pod. All pods must exist before the first [`call`].
 pub async fn create(connection: &mut Connection, session: &Session, pod: u64) -> Result<(), Status> {
     if pod.is_multiple_of(PODS_PER_NODE) {
         renew(connection, session, pod / PODS_PER_NODE, pod).await?;
@@ -42,7 +42,7 @@ pub async fn create(connection: &mut Connection, session: &Session, pod: u64) ->
     write_pod(connection, session, pod, pod).await
 }
 
-/// The size of a key's value in any workload, if ordinary values have this one.
+/// The size of this key's value in any workload, given that ordinary values have `value_bytes` bytes.
 pub fn value_bytes_of(key: &[u8], value_bytes: usize) -> usize {
     if key.starts_with(PODS.as_bytes()) { value_bytes * POD_SIZE } else { value_bytes }
 }
@@ -56,7 +56,8 @@ enum Kind {
 }
 
 fn kind(number: u64) -> Kind {
-    // Not the number that selects the pod, because then some pods would only be listed.
+    // The bits are inverted so that the kind of call is independent of the choice of pod. Otherwise some pods would
+    // only ever be listed.
     match scatter(!number) % 1_000 {
         0..5 => Kind::List,
         5..80 => Kind::Get,

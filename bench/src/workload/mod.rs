@@ -1,9 +1,9 @@
 //! The calls that clients repeat, one file for each workload.
 //!
-//! A new workload needs a variant, a file and arms below. A call may depend only on its number, and on revisions that the
-//! servers told. So all competitors get the same calls in nearly the same order.
+//! A new workload needs an enum variant, a file, and match arms below. A call may depend only on its number and on
+//! revisions that the servers have returned, so that all competitors get the same calls in nearly the same order.
 //!
-//! It may use `client`.
+//! This module may use `client`.
 mod get;
 mod keep_alive;
 mod kubernetes;
@@ -31,19 +31,19 @@ pub enum Workload {
     Put,
     /// Reads one key, linearizably.
     Get,
-    /// Reads one key from the data of the called member.
+    /// Reads one key from the local data of the member that is called.
     SerializableGet,
     /// Reads a page of 100 keys, linearizably.
     Range,
-    /// Writes one key in a transaction, if nobody has changed the key since the client saw it.
+    /// Writes one key in a transaction, if the key has not changed since the client read it.
     Txn,
-    /// One half puts, one half linearizable gets.
+    /// Half of the calls are puts, and half are linearizable gets.
     Mixed,
     /// Grants a lease that lives for an hour.
     LeaseGrant,
     /// Renews a lease on a stream that stays open.
     KeepAlive,
-    /// Mostly renewals of nodes, as transactions; some updates of pods, gets, and lists in pages of 500.
+    /// Mostly renews node leases in transactions, with some pod updates, gets, and lists in pages of 500.
     Kubernetes,
     /// Creates the objects of [`Workload::Kubernetes`].
     #[value(skip)]
@@ -52,7 +52,8 @@ pub enum Workload {
     WatchFanOut,
 }
 
-/// Several, because no server can work in batches for a single one.
+/// The number of writers in the fan-out workload. There are several, because a server cannot batch the writes of a
+/// single client.
 const FAN_OUT_WRITERS: u32 = 10;
 
 impl Workload {
@@ -76,7 +77,7 @@ impl Workload {
     pub fn preparation(self) -> Option<Workload> {
         match self {
             Workload::Get | Workload::SerializableGet | Workload::Range | Workload::Mixed => Some(Workload::Put),
-            // So the clients also know the keys' revisions.
+            // Preparing with transactions also teaches the clients the keys' revisions.
             Workload::Txn => Some(Workload::Txn),
             Workload::Kubernetes => Some(Workload::KubernetesObjects),
             Workload::Put | Workload::LeaseGrant | Workload::KeepAlive => None,
@@ -89,7 +90,7 @@ impl Workload {
         if self == Workload::WatchFanOut { FAN_OUT_WRITERS } else { clients }
     }
 
-    /// Makes call `number` of a run.
+    /// Makes the call with this number.
     pub async fn call(self, connection: &mut Connection, session: &Session, number: u64) -> Result<(), Status> {
         let data = &session.data;
         match self {
@@ -108,13 +109,13 @@ impl Workload {
     }
 }
 
-/// What the clients of a run share. Clones share it too.
+/// The state that the clients of a run share. Clones of a session share it too.
 #[derive(Clone)]
 pub struct Session {
     pub data: Data,
     revisions: Arc<txn::Revisions>,
     streams: Arc<keep_alive::Streams>,
-    /// Only [`Workload::WatchFanOut`] has one.
+    /// The watchers, which only [`Workload::WatchFanOut`] has.
     fan_out: Option<Arc<FanOut>>,
 }
 
@@ -123,7 +124,7 @@ impl Session {
         Session { data, revisions: Arc::default(), streams: Arc::default(), fan_out: None }
     }
 
-    /// The same, with calls that use all keys in order.
+    /// Returns a copy of this session whose calls use all keys in order.
     pub fn in_order(&self) -> Session {
         Session { data: Data { order: KeyOrder::Sequential, ..self.data.clone() }, ..self.clone() }
     }
@@ -156,7 +157,7 @@ impl Session {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyOrder {
     Sequential,
-    /// In random order, which is the same in every run.
+    /// Keys are used in a random order, which is the same in every run.
     Scattered,
 }
 
@@ -197,7 +198,7 @@ impl Data {
 
     /// The range of all keys; its end is exclusive.
     pub fn key_range(&self) -> (Bytes, Bytes) {
-        // The last key with a zero byte appended is its successor.
+        // The smallest key after the last one is that key with a zero byte appended.
         let end = [&Data::nth_key(self.keys - 1)[..], &[0]].concat();
         (Data::nth_key(0), end.into())
     }

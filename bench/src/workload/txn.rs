@@ -1,4 +1,4 @@
-//! Updates one key as kube-apiserver does: the transaction writes only if nobody has changed the key since the client saw
+//! Updates one key as kube-apiserver does: the transaction writes only if the key has not changed since the client read
 //! it. Otherwise it returns the key, and the client tries again.
 use std::{collections::HashMap, sync::Mutex};
 
@@ -14,8 +14,8 @@ use tonic::Status;
 use super::Session;
 use crate::client::Connection;
 
-/// The last revision of each key that the clients of a run have seen. A key without one does not exist, as far as they
-/// know.
+/// The latest revision of each key that the clients of a run have seen. They assume that a key without an entry does
+/// not exist.
 #[derive(Debug, Default)]
 pub struct Revisions(Mutex<HashMap<Bytes, i64>>);
 
@@ -64,7 +64,7 @@ fn request(key: Bytes, value: Bytes, mod_revision: i64) -> TxnRequest {
     TxnRequest { compare: vec![is_unchanged], success, failure }
 }
 
-/// The revision in which the key was changed last, according to the answer.
+/// The revision at which the key was last modified, according to the response.
 fn seen(response: &TxnResponse) -> Result<i64, Status> {
     let answer = response.responses.first().and_then(|answer| answer.response.as_ref());
     match (answer, &response.header) {

@@ -5,9 +5,9 @@ use tonic::Status;
 use super::Session;
 use crate::client::Connection;
 
-/// What the clients watch.
+/// The prefix that the clients watch.
 pub const WATCHED: &str = "watched/";
-/// So many keys are written.
+/// The number of different keys that are written.
 const KEYS: u64 = 100;
 
 pub async fn call(connection: &mut Connection, session: &Session, number: u64) -> Result<(), Status> {
