@@ -1,6 +1,6 @@
-//! Tests of the daemon as a process, with files, sockets and clients as users have them. Some need etcd's programs.
+//! Tests of the daemon as a process, with files, sockets and clients as in real use. Some need etcd's programs.
 //!
-//! Each folder is a topic. It may use `support`, and no other topic.
+//! Each folder covers one topic. It may use `support`, but not another topic's folder.
 mod auth;
 mod deploy;
 mod durability;

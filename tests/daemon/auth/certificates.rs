@@ -30,11 +30,11 @@ fn a_certificate_names_the_user_but_not_at_the_gateway() {
     check(1, "--user=root:secret user add client --no-password", "created");
     check(1, "--user=root:secret user grant-role client root", "granted");
     check(1, "put k v", "OK");
-    // A token counts before the certificate.
+    // A token takes precedence over the certificate.
     check(1, "--user=ann:apple put k v", "permission denied");
     // This member has no `--client-cert-auth`.
     check(2, "put k v", "user name is empty");
-    // The follower asks the leader, which gets as far as the missing member.
+    // The follower forwards the request to the leader. "member not found" shows that the permission check has passed.
     check(1, "member promote 1", "member not found");
     check(1, "--user=root:secret member promote 1", "member not found");
     check(1, "--user=ann:apple member promote 1", "permission denied");

@@ -1,4 +1,4 @@
-//! Users and roles in real processes. `etcd::etcdctl` and `etcd::random::access` compare their rules with etcd's.
+//! Tests users and roles with real processes. `etcd::etcdctl` and `etcd::random::access` compare the rules with etcd's.
 mod certificates;
 mod moves;
 mod signed_tokens;
@@ -22,7 +22,7 @@ use std::{
     thread,
 };
 
-/// Members whose passwords take no time.
+/// Prepares members with the lowest bcrypt cost, so that hashing passwords is fast.
 fn prepare(binary: &Path, members: usize) -> Cluster {
     let mut cluster = Cluster::prepare(binary, &Addresses::reserve(members));
     set_all(&mut cluster, "bcrypt-cost", "4");
@@ -101,7 +101,8 @@ fn the_log_tells_who_was_refused_but_no_file_has_a_password() {
     assert!(["apple", "secret", &root].iter().all(|secret| !member.log_text().contains(secret)));
 }
 
-/// The test does not measure time: each password takes so long that the other calls end before most of them.
+/// The test does not measure time. Checking a password takes so long that the other calls finish before most of the
+/// logins.
 #[test]
 fn other_calls_overtake_a_flood_of_log_ins() {
     const FLOOD: usize = 12;
@@ -115,7 +116,7 @@ fn other_calls_overtake_a_flood_of_log_ins() {
     thread::scope(|scope| {
         for _ in 0..FLOOD {
             scope.spawn(|| {
-                // On a busy machine the last clients give up.
+                // On a busy machine, the last logins may time out instead.
                 if log_in(&site, "ann", "guess").unwrap_err().contains("authentication failed") {
                     answered.fetch_add(1, Relaxed);
                 }
@@ -151,7 +152,7 @@ fn a_member_that_was_down_when_authentication_was_enabled_sends_no_events_to_str
     assert!(!answers.contains("events") && answers.contains("have changed while this member was down"), "{answers}");
 }
 
-/// Its disk may not have that the entry which enabled authentication is committed.
+/// After the crash, the member's disk may not record that the entry which enabled authentication is committed.
 #[test]
 fn a_member_that_starts_alone_after_a_crash_shows_no_data_to_strangers() {
     let mut cluster = prepare(&detcd(), 2);

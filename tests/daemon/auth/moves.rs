@@ -1,4 +1,5 @@
-//! A cluster with authentication moves from etcd to detcd and back. Users keep their passwords and rights, and the hashes stay equal.
+//! A cluster with authentication moves from etcd to detcd and back. Users keep their passwords and permissions, and the
+//! hashes stay equal.
 use super::{as_root, get, prepare, put, refused};
 use detcd_tests::support::{
     Cluster, ReferenceEtcd,
@@ -41,7 +42,7 @@ fn move_and_return(reference: &ReferenceEtcd, from: &Path, to: &Path) {
     let mut cluster = prepare(from, 3);
     cluster.start_all();
     enable(&cluster.members[0].site());
-    // The last member finds the next entries in the log of the others.
+    // The last member is stopped, so that it must later fetch the next entries from the others' logs.
     cluster.member(2).stop();
     let before = change(reference, &cluster.members[0], "bob");
     switch(&mut cluster, &detcd());
@@ -52,7 +53,7 @@ fn move_and_return(reference: &ReferenceEtcd, from: &Path, to: &Path) {
         as_root(reference, &cluster.members[0], &format!("downgrade enable {}.{}", version.major, version.minor));
         versions::wait_for(version, &cluster);
     }
-    // So etcd has to apply entries that detcd wrote.
+    // The last member is stopped again, so that etcd has to apply entries that detcd wrote.
     cluster.member(2).stop();
     let before = change(reference, &cluster.members[0], "cleo");
     switch(&mut cluster, to);
@@ -65,7 +66,8 @@ fn switch(cluster: &mut Cluster, binary: &Path) {
     cluster.start_all();
 }
 
-/// Adds a user whose password is its name, and writes. A write that is refused must not take effect anywhere. Returns the state then.
+/// Adds a user whose password is its name, and makes writes. A refused write must not take effect on any member.
+/// Returns the resulting state.
 fn change(reference: &ReferenceEtcd, member: &Member, user: &str) -> Value {
     let site = &member.site();
     let root = log_in(site, "root", "secret").unwrap();
@@ -77,7 +79,7 @@ fn change(reference: &ReferenceEtcd, member: &Member, user: &str) -> Value {
     state(reference, member)
 }
 
-/// The hash of the keys, and the revision of the users.
+/// Returns the hash of the keys and the auth revision.
 fn state(reference: &ReferenceEtcd, member: &Member) -> Value {
     let site = &member.site();
     let root = log_in(site, "root", "secret").unwrap();

@@ -1,4 +1,4 @@
-//! JSON Web Tokens: etcd and detcd accept each other's.
+//! etcd and detcd accept each other's JSON Web Tokens.
 use super::{get, prepare, put, refused, set_all};
 use detcd_tests::support::{
     Cluster, ReferenceEtcd,
@@ -10,7 +10,8 @@ use rcgen::{KeyPair, SignatureAlgorithm};
 use serde_json::json;
 use std::{fs, path::Path, thread};
 
-/// The last one takes the file of its key as a secret.
+/// The signing methods, each with the algorithm that generates its key. HS256 uses the content of the key file as its
+/// secret.
 const METHODS: [(&str, &SignatureAlgorithm); 6] = [
     ("RS256", &rcgen::PKCS_RSA_SHA256),
     ("PS384", &rcgen::PKCS_RSA_SHA256),

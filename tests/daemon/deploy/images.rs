@@ -1,5 +1,5 @@
-//! The files in `deploy/` name only images that a release has, and start in them. No container engine runs here, so these tests have
-//! the rules of Docker, and those of the kubelet and kubeadm of Kubernetes 1.36.3.
+//! The files in `deploy/` name only images that a release has, and their commands start in those images. No container
+//! engine runs here, so these tests imitate the rules of Docker, and of the kubelet and kubeadm of Kubernetes 1.36.3.
 use detcd_node::config::ETCD_VERSION;
 use detcd_tests::support::{binaries::simulator, files, process};
 use regex::Regex;
@@ -28,13 +28,13 @@ fn documents(name: impl AsRef<Path>) -> Vec<Value> {
     read(name).split("\n---\n").map(super::yaml).collect()
 }
 
-/// The first group of each match.
+/// Returns the first capture group of each match.
 fn found(pattern: &str, text: &str) -> Vec<String> {
     let pattern = Regex::new(pattern).expect("a valid pattern");
     pattern.captures_iter(text).map(|groups| groups[1].to_owned()).collect()
 }
 
-/// The names that a user has after loading the archives of a release.
+/// The image names that a user has after loading the archives of a release.
 fn released() -> BTreeSet<String> {
     let scripts = read("release") + &read("github-actions-release.yml");
     let scripts = scripts.replace("$version", VERSION).replace("${GITHUB_REF_NAME#v}", VERSION).replace('"', "");
@@ -45,7 +45,7 @@ fn released() -> BTreeSet<String> {
     saved
 }
 
-/// Each container of a pod, or service of Compose, in this value.
+/// Returns every pod container and every Compose service in this value.
 fn containers(value: &Value) -> Vec<Value> {
     match value {
         Value::Object(fields) if fields.contains_key("image") => vec![value.clone()],
@@ -77,7 +77,8 @@ fn every_image_that_a_file_names_is_released_and_is_not_pulled() {
         for container in documents(&file).iter().flat_map(containers) {
             let image = image(&container);
             assert!(released.contains(image), "{}: {image} is not one of {released:?}", file.display());
-            // Without a policy, the kubelet and Compose ask a registry for `latest`, even if the machine has it.
+            // Without a pull policy, the kubelet and Compose pull `latest` from a registry even if the machine has the
+            // image.
             let policy = container["imagePullPolicy"].as_str().or(container["pull_policy"].as_str());
             let is_pulled = policy.map_or(tag(image) == "latest", |policy| policy.eq_ignore_ascii_case("always"));
             assert!(!is_pulled, "{}: {image} is pulled, and no registry has it", file.display());
@@ -87,8 +88,8 @@ fn every_image_that_a_file_names_is_released_and_is_not_pulled() {
     assert!(named >= 4, "only {named} images were found");
 }
 
-/// kubeadm's `performEtcdStaticPodUpgrade` fails unless the tag is a semantic version. It keeps the manifest if that is above the
-/// version that it wants, and else writes the image of its configuration.
+/// kubeadm's `performEtcdStaticPodUpgrade` fails unless the tag is a semantic version. It keeps the manifest if the tag
+/// is higher than the version that it wants. Otherwise it writes the image from its own configuration.
 #[test]
 fn kubeadm_upgrade_keeps_the_image_with_and_without_its_settings() {
     let container = container("kubeadm-etcd.yaml");
@@ -109,7 +110,8 @@ fn kubeadm_upgrade_keeps_the_image_with_and_without_its_settings() {
 fn the_image_of_the_daemon_has_the_program_that_its_containers_run() {
     let dockerfile = read("detcd.Dockerfile");
     assert_eq!(found(r"COPY \. (\S+)/\n", &dockerfile), found(r"ENV PATH=(\S+)", &dockerfile));
-    // The command of Compose would become the arguments of an entry point. Only root may read kubeadm's keys.
+    // With an ENTRYPOINT, Compose's command would become its arguments. With a USER, the member could not read
+    // kubeadm's keys, which only root may read.
     assert!(!dockerfile.contains("ENTRYPOINT") && !dockerfile.contains("USER"), "{dockerfile}");
     let programs = found(r#"programs "\$out/image" (.*)"#, &read("release")).join(" ");
     let [pod, service] = ["kubeadm-etcd.yaml", "milvus-compose.yaml"].map(container);
@@ -119,7 +121,7 @@ fn the_image_of_the_daemon_has_the_program_that_its_containers_run() {
     }
 }
 
-/// The commands run in a directory that is laid out as the image is, with one short scenario.
+/// The commands run in a directory that has the layout of the image, with one short scenario.
 #[test]
 fn the_jobs_of_a_sweep_run_with_what_the_image_of_the_simulator_has() {
     let dockerfile = read("Dockerfile");

@@ -23,7 +23,7 @@ use tempfile::TempDir;
 
 const START_BOUND: Duration = Duration::from_secs(20);
 
-/// What stands for the machine that a file was written for.
+/// The addresses and files that stand in for the machine for which a file in `deploy/` was written.
 struct Machine {
     client: SocketAddr,
     peer: SocketAddr,
@@ -38,7 +38,7 @@ impl Machine {
         Machine { client, peer, metrics, certificates: Certificates::make(), dir: files::temp_dir() }
     }
 
-    /// A file of `deploy/` for this machine.
+    /// Reads a file in `deploy/`, and replaces its addresses and paths with those of this machine.
     fn read(&self, name: &str) -> String {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
         let mut text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
@@ -55,7 +55,7 @@ impl Machine {
         for (port, address) in [(2379, self.client), (2380, self.peer), (2381, self.metrics)] {
             text = text.replace(&port.to_string(), &address.port().to_string());
         }
-        // Loopback has many addresses.
+        // Any address in 127.0.0.0/8 works on loopback.
         text = text.replace("10.0.0.10", "127.0.0.2").replace("0.0.0.0", "127.0.0.1");
         text.replace("/var/lib/etcd", &self.data_dir())
             .replace("--data-dir /etcd", &format!("--data-dir {}", self.data_dir()))
@@ -65,7 +65,7 @@ impl Machine {
         self.dir.path().join("data").display().to_string()
     }
 
-    /// The log of the member. It is part of every message about a failure.
+    /// The path of the member's log, which every failure message includes.
     fn log(&self) -> PathBuf {
         self.dir.path().join("log")
     }
@@ -115,7 +115,7 @@ fn the_manifest_of_kubeadm() {
         let request = &container[probe]["httpGet"];
         assert_eq!(request["port"], container["ports"][0]["name"]);
         assert_eq!(container["ports"][0]["containerPort"], machine.metrics.port());
-        // With the kubelet's default of one second, it would kill a member that is only busy.
+        // With the default timeout of one second, the kubelet would kill a member that is only busy.
         assert_eq!(container[probe]["timeoutSeconds"], 15);
         machine.wait(machine.metrics, request["path"].as_str().expect("a path"));
     }
@@ -131,7 +131,7 @@ fn the_unit_of_systemd() {
     };
     let variables = lines("Environment=");
     let mut env: Vec<_> = variables.iter().map(|line| line.split_once('=').expect("NAME=value")).collect();
-    // What the operator has in the environment file.
+    // These are the settings that an operator would put into the environment file.
     let (client, peer) = (format!("http://{}", machine.client), format!("http://{}", machine.peer));
     let socket = machine.dir.path().join("notify");
     env.extend([
@@ -158,7 +158,7 @@ fn the_compose_file_of_milvus() {
     let service = &file["services"]["etcd"];
     let variables = texts(&service["environment"]);
     let mut env: Vec<_> = variables.iter().map(|line| line.split_once('=').expect("NAME=value")).collect();
-    // The container has a network of its own.
+    // A real container has its own network, but here the member needs a free peer port.
     let peer = format!("http://{}", machine.peer);
     env.extend([("ETCD_LISTEN_PEER_URLS", peer.as_str()), ("ETCD_INITIAL_ADVERTISE_PEER_URLS", &peer)]);
     let command = service["command"].as_str().expect("a command");
@@ -177,7 +177,8 @@ fn the_configuration_file() {
     machine.wait(machine.secure(), "/readyz");
 }
 
-/// A container passes signals to its first process only, whose end they do not cause by themselves.
+/// A container passes signals only to its first process, and a signal does not end that process unless it has a
+/// handler.
 #[test]
 #[cfg_attr(no_namespaces, ignore = "needs user namespaces")]
 fn the_first_process_of_a_container_stops_on_request() {
@@ -197,7 +198,7 @@ fn the_first_process_of_a_container_stops_on_request() {
     machine.wait(machine.client, "/readyz");
     let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", container.id()));
     let first: i32 = children.expect("a list").trim().parse().expect("one child");
-    // SAFETY: the process is a child of this test's container, and runs.
+    // SAFETY: the process is a child of this test's container, and is running.
     assert_eq!(unsafe { libc::kill(first, libc::SIGTERM) }, 0);
     assert_eq!(container.wait(START_BOUND).expect("it ends").code(), Some(0));
 }

@@ -19,8 +19,8 @@ const CORRUPT: i32 = 2;
 const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 const KEYS: usize = 40;
 
-/// Three members, of which the first `checkers` have these flags. Member 1 leads. The last one is down, and one of its values has
-/// changed.
+/// Starts three members, of which the first `checkers` get these flags. Member 1 leads. The last member is left
+/// stopped, with one of its values changed on disk.
 fn damaged(checkers: usize, flags: &[(&str, &str)]) -> Cluster {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));
     for member in &mut cluster.members[..checkers] {
@@ -32,7 +32,8 @@ fn damaged(checkers: usize, flags: &[(&str, &str)]) -> Cluster {
     cluster.start_all();
     put_keys(cluster.members[2].address.client, KEYS);
     let (snap, begun) = (cluster.members[2].data_dir.join("member/snap"), Instant::now());
-    // The newest complete snapshot is also called `db`. From an older one the member would read the key in its log.
+    // Wait until the newest complete snapshot, which is also named `db`, has the key. After loading an older snapshot,
+    // the member would read the key from its WAL.
     while rows(&fs::read(snap.join("db")).unwrap_or_default()).is_empty() {
         assert!(begun.elapsed() < NOTICED_WITHIN, "no snapshot has the key");
         sleep(Duration::from_millis(20));
@@ -52,13 +53,15 @@ fn databases(snap: &Path) -> Vec<PathBuf> {
     names(snap).into_iter().filter(is_database).collect()
 }
 
-/// Where the rows of k0 begin: the key with its tag and length, and at its end the value "v".
+/// Returns the offsets of the rows of the key k0. A row begins with the key's protobuf tag and length, and ends with
+/// the value "v".
 fn rows(database: &[u8]) -> Vec<usize> {
     let row = b"\x0a\x02k0".as_slice();
     database.windows(row.len()).enumerate().filter(|(_, part)| *part == row).map(|(at, _)| at).collect()
 }
 
-/// Changes the value of the first key in the newest snapshot. detcd would notice that by its own checksum, so this goes.
+/// Changes the value of the first key in the newest snapshot. It also removes detcd's own checksum, which would reveal
+/// the change.
 fn change_a_value(snap: &Path) {
     let mut changed = 0;
     for path in databases(snap) {
@@ -85,7 +88,7 @@ fn a_member_with_other_data_does_not_serve() {
     let log = cluster.member(2).log_text();
     assert_eq!(status.and_then(|status| status.code()), Some(1), "{log}");
     assert!(log.contains("differs from that of member"), "{log}");
-    // The others still serve.
+    // The other members still serve.
     put_keys(cluster.member(0).address.client, 1);
 }
 
@@ -95,7 +98,7 @@ fn the_leader_notices_a_member_with_other_data() {
         return;
     }
     let mut cluster = damaged(3, &[("corrupt-check-time", "1s")]);
-    // It may never be healthy.
+    // Do not wait until the member is healthy, because it may never be.
     cluster.member(2).launch();
     alarm_is_raised(&cluster);
 }
@@ -112,13 +115,14 @@ fn the_leader_notices_other_data_by_the_hash_of_a_compaction() {
         let put = kv.put(PutRequest { key: "k0".into(), value: "new".into(), ..PutRequest::default() }).await;
         let revision = put.expect("a put").into_inner().header.expect("a header").revision;
         kv.compact(CompactionRequest { revision, physical: true }).await.expect("a compaction");
-        // Only now member 1 has its hash. An earlier check could find no majority, and would blame the whole cluster.
+        // Member 1 has computed its hash only now. An earlier check could find no majority, and would blame the whole
+        // cluster.
         make_leader(&cluster, 0).await;
     });
     alarm_is_raised(&cluster);
 }
 
-/// Waits for the alarm about the last member. It forbids writes.
+/// Waits for the corruption alarm about the last member. The alarm forbids writes.
 fn alarm_is_raised(cluster: &Cluster) {
     runtime().block_on(async {
         let mut maintenance = maintenance_of(&cluster.members[0]).await;

@@ -1,4 +1,4 @@
-//! Operators' mistakes with data directories lose no acknowledged write: the member that was set up wrongly stops.
+//! An operator's mistake with a data directory loses no acknowledged write, because the misconfigured member stops.
 use detcd_node::proto::etcdserverpb::{MemberAddRequest, cluster_client::ClusterClient};
 use detcd_tests::support::{
     Address, Cluster,
@@ -18,7 +18,7 @@ use std::{
 
 const STOPS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Waits until the member ends by itself, and checks its last words.
+/// Waits until the member exits by itself, and checks that it has logged `reason`.
 #[track_caller]
 fn stops(cluster: &mut Cluster, member: usize, reason: &str) {
     let status = cluster.member(member).wait_ended(STOPS_WITHIN);
@@ -27,7 +27,8 @@ fn stops(cluster: &mut Cluster, member: usize, reason: &str) {
     assert!(log.contains(reason), "{log}");
 }
 
-/// Starts three members, and waits until each knows the data directories of all. Two followers serve before they have met.
+/// Starts three members, and waits until each knows the identity of every data directory. The wait is needed because
+/// two followers can serve before they have talked to each other.
 fn members_that_have_met() -> Cluster {
     let cluster = Cluster::start(3);
     for member in &cluster.members {
@@ -49,8 +50,8 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// n2 is down, n1 and n3 acknowledge writes, n3 loses its disk, and then n1 is down. n2 and n3 could elect a leader without
-/// these writes.
+/// While n2 is down, n1 and n3 acknowledge writes. Then n3 loses its disk and n1 goes down. If n3 voted, it and n2
+/// could elect a leader that lacks those writes.
 #[test]
 fn a_member_with_an_empty_disk_and_its_old_flags_does_not_vote() {
     let mut cluster = members_that_have_met();
@@ -104,7 +105,7 @@ fn a_copy_of_another_members_directory_is_recognised() {
     put_keys(cluster.member(2).address.client, 1);
 }
 
-/// The operator has forgotten `--initial-cluster-state existing`. etcd would wait for ever in a cluster of its own.
+/// The operator has forgotten `--initial-cluster-state existing`. etcd would wait forever in a cluster of its own.
 #[test]
 fn a_new_member_does_not_start_a_cluster_of_its_own() {
     let mut cluster = Cluster::start(1);
@@ -122,7 +123,8 @@ fn a_new_member_does_not_start_a_cluster_of_its_own() {
     put_keys(old.client, 1);
 }
 
-/// It was added to the cluster, so the others list it under an id that the flags of a new cluster do not give.
+/// The member was added later, so the others know it under a different id than the one that it derives from the flags
+/// of a new cluster.
 #[test]
 fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
     let mut cluster = Cluster::start(1);
@@ -148,11 +150,11 @@ fn an_added_member_that_lost_its_disk_does_not_start_a_cluster_of_its_own() {
     stops(&mut cluster, 1, "belongs to another cluster already");
 }
 
-/// A machine was forgotten when the cluster was set up anew.
+/// One machine was forgotten when the cluster was set up again from scratch.
 #[test]
 fn a_member_of_an_older_cluster_does_not_prevent_a_new_one() {
     let mut cluster = Cluster::start(3);
-    // The forgotten member must know that the others have run.
+    // The forgotten member must have learned that the other members have run.
     cluster.catch_up();
     for member in 0..2 {
         cluster.member(member).stop();

@@ -18,7 +18,7 @@ use std::{
 const KILLS_DEFAULT: usize = 10;
 /// All keys are checked after this many kills, and at the end.
 const KILLS_PER_CHECK: usize = 10;
-/// One in this many times, all members are killed at once.
+/// On average, one in this many kills hits all members at once.
 const KILLS_PER_KILL_OF_ALL: u64 = 5;
 
 #[test]
@@ -31,7 +31,7 @@ fn three_members() {
     kill_under_load(3);
 }
 
-/// Shows that the check can fail.
+/// This test shows that the check for lost writes can fail.
 #[test]
 fn a_lost_data_directory_is_reported() {
     let mut cluster = Cluster::start(1);

@@ -1,4 +1,5 @@
-//! The last right copy of the data is never replaced, and a member that refuses its directory goes on to do so.
+//! The last correct copy of the data is never replaced, and a member that has refused its data directory keeps refusing
+//! it.
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,
     binaries::{detcd, etcd_is_under_test},
@@ -9,7 +10,7 @@ use detcd_tests::support::{
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command};
 
-/// The key `precious` and its value `right`, as the gateway takes them.
+/// The key `precious` and its value `right`, in base64 for the JSON gateway.
 const KEY: &str = "cHJlY2lvdXM=";
 const RIGHT: &str = "cmlnaHQ=";
 
@@ -34,7 +35,7 @@ fn assert_refuses(member: &mut Member, words: &str) {
     assert!(code == Some(1) && member.log_text().contains(words), "{code:?}: {}", member.log_text());
 }
 
-/// Goes on with this member's data alone, as the runbook says.
+/// Starts a new cluster from this member's data alone, as the runbook describes, and checks that it has the key.
 #[track_caller]
 fn assert_has_precious(member: &mut Member) {
     member.set("force-new-cluster", "true");
@@ -52,7 +53,7 @@ fn back_up(member: &mut Member) {
     member.restart();
 }
 
-/// A peer knows the member's run once it receives from it.
+/// Waits until every member receives from both peers, because only then do the peers know about its current run.
 fn wait_for_streams(cluster: &Cluster) {
     for member in &cluster.members {
         wait::until("it receives from both peers", || {
@@ -102,7 +103,7 @@ fn wrong_data_that_a_snapshot_has_spread_does_not_replace_the_right_data() {
     cluster.catch_up();
     cluster.member(2).stop();
     cluster.member(0).stop();
-    // The file gets another value, and loses the checksum that would show it.
+    // Change the value in the file, and clear the checksum that would reveal the change.
     let db = cluster.members[0].data_dir.join("member/snap/db");
     let mut bytes = fs::read(&db).expect("a db");
     let at = bytes.windows(5).position(|part| part == b"right").expect("the value");
@@ -126,7 +127,8 @@ fn an_old_copy_is_still_refused_after_a_thousand_starts() {
     let member = cluster.member(0);
     member.stop();
     put_back(member);
-    // As 998 refused starts leave the file. They would take 20 minutes.
+    // Put the file into the state that 998 refused starts would leave, because really making them would take 20
+    // minutes.
     let path = member.data_dir.join("member/directory.json");
     let text = fs::read_to_string(&path).expect("the file");
     let mut content: Value = serde_json::from_str(text.lines().nth(1).expect("two lines")).expect("JSON");
@@ -143,7 +145,7 @@ fn copies_that_were_made_member_by_member_serve_if_the_advice_is_followed() {
     let Some(mut cluster) = prepare(&detcd()) else { return };
     cluster.start_all();
     for number in 0..3 {
-        // Only the last copy has it.
+        // Only the last member's backup has the key.
         if number == 2 {
             put_precious(&cluster);
         }

@@ -1,4 +1,4 @@
-//! One bit of one member's data changes. The member is named and repaired.
+//! One bit of one member's data flips. The cluster identifies that member and repairs it.
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::{detcd, etcd_is_under_test},
@@ -21,11 +21,11 @@ use std::{
     time::Duration,
 };
 
-/// No other bytes of a process or a file look like this. A flipped bit makes `WRONG` of it.
+/// A value that occurs nowhere else in a process or a file. Flipping one bit turns it into `WRONG`.
 const VALUE: &str = "the-value-whose-bit-flips-0";
 const WRONG: &str = "the-value-whose-bit-flips-1";
 
-/// Three members that have the value. Member 0 leads.
+/// Starts three members and writes the value. Member 0 leads.
 fn start(flags: &[(&str, &str)]) -> Option<Cluster> {
     if etcd_is_under_test() {
         return None;
@@ -112,7 +112,7 @@ fn a_bit_in_memory_is_repaired_by_the_scheduled_check_while_puts_go_on() {
     let runtime = runtime();
     let load =
         Load::with_pauses(&runtime, cluster.members.iter().map(Member::site).collect(), Duration::from_millis(10));
-    // A follower, and then the leader, which must find that it is the one that differs.
+    // First a follower is damaged, and then the leader, which must find out that it is itself the one that differs.
     for wrong in [2, 0] {
         runtime.block_on(make_leader(&cluster, 0));
         cluster.members.iter().for_each(wait_until_confirmed);
@@ -172,7 +172,7 @@ fn a_bit_in_the_file_of_a_running_member_is_found_and_the_file_is_written_anew()
         put_keys(cluster.members[0].address.client, 1);
         has(&db, VALUE)
     });
-    // A checkpoint that is under way may replace the file before it is read.
+    // The bit is flipped repeatedly, because a running checkpoint may replace the file before the member reads it.
     wait::until("the damage is found", || {
         let is_found = cluster.members[2].log_text().contains("a file of this member is damaged");
         if !is_found && has(&db, VALUE) {
@@ -228,14 +228,15 @@ fn only_a_member_gets_a_snapshot_at_the_peer_port() {
     let own = &members.headers["x-etcd-cluster-id"];
     let status = |cluster: &str, from: &str| {
         let headers = [("X-Server-Version", "3.6.0"), ("X-Etcd-Cluster-ID", cluster), ("X-Server-From", from)];
-        // No member has this index, so that no file is sent.
+        // No member has reached this index, so no snapshot file is sent.
         let headers = [&headers[..], &[("X-Detcd-Index", "ffffff")]].concat();
         http::send(peer, "GET /detcd/snapshot", &headers, "").expect("a response").status
     };
     assert_eq!([status("5", &member), status(own, "5"), status(own, &member)], [412, 404, 503]);
 }
 
-/// A member that has skipped a write has no hash of the newest revision. If it gave none, it would never be named.
+/// A member that has skipped a write has no hash for the newest revision. If it answered without a hash, it would never
+/// be identified as damaged.
 #[test]
 fn a_member_that_lacks_a_committed_revision_tells_the_hash_of_what_it_has() {
     let Some(cluster) = start(&[]) else { return };
@@ -246,6 +247,6 @@ fn a_member_that_lacks_a_committed_revision_tells_the_hash_of_what_it_has() {
     let present = ask("{}");
     let lacking = ask(r#"{"revision":1000,"is_committed":true}"#);
     assert_eq!((lacking.status, lacking.body), (200, present.body));
-    // etcd expects its own error for a future revision.
+    // For a future revision, the member returns the error that etcd expects.
     assert_eq!(ask(r#"{"revision":1000}"#).status, 400);
 }

@@ -1,4 +1,4 @@
-//! Printed lines feed checks, and a program may end only as its scenario says.
+//! The lines that a program prints feed the checks, and a program may exit only in the ways that its scenario allows.
 use super::{Scenario, program};
 
 #[test]
@@ -104,7 +104,7 @@ fn a_panic_fails_the_run_although_the_process_goes_on() {
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_failure_is_swept_shrunk_shown_and_repeated_from_its_file() {
-    // A process that is killed starts again, and applies once more.
+    // A killed process restarts, and then applies the same item a second time.
     let faults = "[[faults]]\nkind = 'pause'\nevery_ms = 2_000\nduration_ms = 100\n\
                   [[faults]]\nkind = 'kill'\non = 'a'\nat_ms = [7_000]\nduration_ms = 100";
     let scenario = Scenario::of_steps(&["print @detcd apply orders 1", "sleep 99000"], faults);

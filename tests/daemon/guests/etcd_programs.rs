@@ -1,4 +1,4 @@
-//! etcd's own released programs as guests.
+//! Runs etcd's own released programs as guests in the simulation.
 use std::path::Path;
 
 use detcd_tests::support::{
@@ -10,7 +10,8 @@ use super::Scenario;
 
 const MEMBER_FAULTS: &str = "[[faults]]\nkind = 'power_loss'\non = 'leader'\nevery_ms = 9_000\nduration_ms = 2_000\n";
 
-/// A program that runs `etcdctl` with these arguments. `more` are further fields of it.
+/// Returns the scenario entry of a program that runs `etcdctl` with these arguments. `more` has further fields of the
+/// entry.
 fn etcdctl(name: &str, args: &str, more: &str) -> String {
     let program = ReferenceEtcd::find().etcdctl(Ctl::V36).display().to_string();
     let endpoints = (!args.contains("--endpoints")).then_some("--endpoints={endpoints}");
@@ -53,7 +54,7 @@ fn locks_and_elections_repeat_while_members_fail() {
 #[cfg_attr(any(no_etcd, no_guests), ignore = "needs etcd, and ptrace on x86-64")]
 fn a_watch_whose_member_falls_silent_hangs_unless_the_client_pings() {
     let run = |flags: &str| {
-        // The watcher begins while only n1 can be reached, and n1 later stands still for good.
+        // The watcher starts while only n1 is reachable, and n1 later hangs permanently.
         let watcher = etcdctl("watcher", &format!("watch k {flags}"), "");
         let writer = once("writer", "--endpoints=n2:2379 put k news", 15_000);
         let cut = |node| {
@@ -100,7 +101,7 @@ fn guests_speak_tls_with_each_other() {
         ReferenceEtcd::find().etcd().display()
     );
     let put = "--endpoints=https://store:2379 put k v";
-    // The certificate is not for this name.
+    // The member's certificate is not valid for this host name.
     let careful = etcdctl(
         "careful",
         &format!("{put} --cacert={}", certificates.ca.display()),

@@ -3,7 +3,8 @@ use super::{Report, Scenario, program};
 
 const CHECK: &str = "[[checks]]\nkind = 'printed'\nline = '.'\n";
 
-/// A client that is connected to a server from 3 s on, and says when that ends. The fault lasts from 5 s to 7 s.
+/// Runs a client that is connected to a server from 3 s on and reports when the connection ends. The fault lasts from 5
+/// s to 7 s.
 fn connection_under(fault: &str, steps: &[&str]) -> Report {
     let server = program("server", &["listen", "sleep 999000"]);
     let client = program("client", &[steps, &["sleep 999000"]].concat());
@@ -43,7 +44,8 @@ fn faults_of_the_network_delay_what_guests_send_each_other() {
         let (at, line) = report.printed("client")[0];
         assert!(line == "echoed" && expected_s.contains(&at), "{}", report.text);
     }
-    check("kind = 'partition'\non = 'client'", 5.5..5.6); // only its links to the members
+    // By default, a partition cuts only the client's links to the members.
+    check("kind = 'partition'\non = 'client'", 5.5..5.6);
     check("kind = 'partition'\non = 'client'\nlinks = 'all'", 8.5..8.6);
     check("kind = 'latency'\non = 'server'\nlinks = 'clients'\nextra_ms = 100", 5.9..6.0);
     check("kind = 'pause'\non = 'server'", 7.0..7.1);

@@ -1,4 +1,4 @@
-//! A guest gets the answers that Linux gives, and nothing that differs from run to run.
+//! A guest program gets the same answers to system calls as on Linux, and nothing that differs from run to run.
 use std::process::Command;
 
 use super::{SPECIMEN, Scenario};

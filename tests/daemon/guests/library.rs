@@ -1,4 +1,4 @@
-//! `World::start_command` of `detcd-test`.
+//! Tests `World::start_command` of `detcd-test`.
 use std::{fs, time::Duration};
 
 use detcd_test::{Command, Test, sleep};
@@ -13,7 +13,7 @@ fn seconds(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-/// The processes of this test's program that have this argument, also those that are dead and were not waited for.
+/// Counts the child processes of this test that have this argument, including zombies.
 fn children_with(argument: &str) -> usize {
     let parent = format!("\nPPid:\t{}\n", std::process::id());
     let read = |entry: &fs::DirEntry, file| fs::read_to_string(entry.path().join(file)).unwrap_or_default();
@@ -94,7 +94,7 @@ fn a_check_that_is_made_late_knows_what_was_printed_before() {
     });
 }
 
-/// It takes the half minute after which any run counts as hung.
+/// This test takes half a minute, which is the time after which any run counts as hung.
 #[test]
 #[cfg_attr(no_guests, ignore = "needs Linux on x86-64, and ptrace")]
 fn a_guest_that_never_comes_to_its_next_call_is_named_and_killed() {

@@ -1,4 +1,4 @@
-//! What cannot be simulated is said, and no guest outlives its run.
+//! The simulator reports what it cannot simulate, and no guest program outlives its run.
 use std::{
     fs,
     io::{BufRead, BufReader},
@@ -30,11 +30,11 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        let _ = self.simulator.kill().and_then(|()| self.simulator.wait()); // it may have ended
+        let _ = self.simulator.kill().and_then(|()| self.simulator.wait()); // The simulator may already have ended.
     }
 }
 
-/// Empty if there is no such process.
+/// The content of `/proc/ID/status`, which is empty if there is no such process.
 fn status(id: u32) -> String {
     fs::read_to_string(format!("/proc/{id}/status")).unwrap_or_default()
 }
@@ -87,7 +87,7 @@ fn a_run_that_does_not_repeat_names_the_first_call_that_differs() {
     let count = format!("count {}/starts", outside.path().display());
     let difference = ["THIS RUN DOES NOT REPEAT", "thread 0 of a calls openat, with the result -2", "again: at 2.5"];
     Scenario::of_steps(&[&count, "exit 1"], "").run().expect(1, &difference);
-    // Of the runs that hold, some are made twice.
+    // A sweep runs some of the passing seeds twice, to check that they repeat.
     let sweep =
         Scenario::of_steps(&[&count], "on_exit = 'done'").sim(&["sweep", "in/scenario.toml", "--seeds", "1..20"]);
     assert!(sweep.code != 0 && sweep.text.contains("THIS RUN DOES NOT REPEAT"), "{}", sweep.text);
@@ -99,7 +99,7 @@ fn where_guests_cannot_run_the_error_names_serve() {
     use std::os::unix::process::CommandExt;
     let scenario = Scenario::of_steps(&[], "");
     let mut command = scenario.command(&["run", "in/scenario.toml"]);
-    // As the default profile of Docker does it.
+    // This seccomp filter refuses `personality`, as Docker's default profile does.
     let refuse_personality = || {
         let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
         let mut filter = [

@@ -1,4 +1,4 @@
-//! Unchanged programs in the simulation, through `cargo sim` and `detcd-test`.
+//! Runs unmodified programs, called guests, in the simulation, through `cargo sim` and `detcd-test`.
 //!
 //! Most tests run `specimen`, a small program that does what its arguments say.
 mod checks;
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 const SPECIMEN: &str = env!("CARGO_BIN_EXE_specimen");
 
-/// A scenario in a folder of its own, beside a link `specimen`.
+/// A scenario file in its own folder, next to a link to the program `specimen`.
 struct Scenario {
     dir: TempDir,
 }
@@ -29,7 +29,8 @@ struct Report {
 }
 
 impl Scenario {
-    /// Its faults last for ten seconds, and its programs need not call a member, unless `fields` say otherwise.
+    /// Writes a scenario. Unless `fields` say otherwise, its faults last for ten seconds and its programs need not call
+    /// a member.
     fn new(fields: &str) -> Scenario {
         let dir = tempfile::tempdir().unwrap();
         let time = if fields.contains("run_ms") { "" } else { "run_ms = 10_000\n" };
@@ -42,7 +43,8 @@ impl Scenario {
         Scenario { dir }
     }
 
-    /// With one program `a`, which runs these steps of the specimen. `more` are further fields of it, and further tables.
+    /// Writes a scenario with one program `a`, which runs these steps of `specimen`. `more` has further fields of that
+    /// program, and further tables.
     fn of_steps(steps: &[&str], more: &str) -> Scenario {
         Scenario::new(&format!("{}{more}", program("a", steps)))
     }
@@ -59,7 +61,7 @@ impl Scenario {
         Report { code: output.status.code().unwrap(), text }
     }
 
-    /// The report also has all that the programs print.
+    /// Runs the scenario. The report includes everything that the programs print.
     fn run(&self) -> Report {
         self.sim(&["run", "in/scenario.toml", "--verbose", "--log", "programs=info"])
     }
@@ -91,7 +93,8 @@ impl Report {
         self
     }
 
-    /// What this program has printed, each line with its simulated time in seconds. A run that fails prints everything twice.
+    /// The lines that this program has printed, each with its simulated time in seconds. A run that fails prints
+    /// everything twice.
     fn printed(&self, program: &str) -> Vec<(f64, &str)> {
         let mark = format!("s  INFO programs: {program} ");
         let lines = self.text.lines().filter_map(|line| line.split_once(&mark));

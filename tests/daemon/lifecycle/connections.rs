@@ -1,11 +1,12 @@
-//! Clients that etcd serves keep their connections, however many small frames they send.
+//! Any client that works with etcd keeps its connection, however many small frames it sends.
 use detcd_node::proto::etcdserverpb::{LeaseKeepAliveRequest, PutRequest};
 use detcd_tests::support::{
     Cluster,
     net::http2::{Connection, DATA, END_STREAM, Frame, HEADERS, RESET, call, frame, message},
 };
 
-/// etcd's Go client renews all leases that are due with one stream, each in a message of its own.
+/// The number of renewals to send at once. etcd's Go client renews all due leases on one stream, each in its own
+/// message.
 const RENEWALS: usize = 10_000;
 const CALLS: u32 = 5_000;
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -18,7 +19,7 @@ fn streams() -> impl Iterator<Item = u32> {
 #[test]
 fn a_client_may_renew_many_leases_at_once() {
     let cluster = Cluster::start(3);
-    // One of them leads, the others pass the renewals on.
+    // One member is the leader, and the others forward the renewals to it.
     for member in &cluster.members {
         let mut client = Connection::open(member.address.client).unwrap();
         let renewals = (1..=RENEWALS).flat_map(|id| message(1, &LeaseKeepAliveRequest { id: (id as i64) << 40 }));
@@ -45,8 +46,8 @@ fn count_messages(mut bytes: &[u8]) -> usize {
     count
 }
 
-/// Clients in Rust end each request with a frame of its own, after those of the other calls. A member may refuse some of
-/// so many puts, but it must answer each and keep the connection.
+/// Rust clients end each request with a separate frame, which comes after the frames of the other calls. A member may
+/// refuse some of this many puts, but it must answer each one and keep the connection.
 #[test]
 fn a_client_may_make_many_calls_at_once() {
     let cluster = Cluster::start(1);
@@ -70,7 +71,8 @@ fn a_client_may_cancel_many_calls_at_once() {
     client.receive_ends(1).unwrap();
 }
 
-/// A member answers some calls before it has the request. That must not count against the connection, because it may last for months.
+/// A member answers some calls before it has received the whole request. The late frames must not count as errors of
+/// the connection, because a connection may last for months.
 #[test]
 fn a_client_may_send_requests_that_are_answered_already() {
     let cluster = Cluster::start(1);
@@ -90,7 +92,7 @@ fn an_answer_before_the_end_of_its_request_does_not_reset_the_stream() {
     let cluster = Cluster::start(1);
     let mut connection = Connection::open(cluster.members[0].address.client).expect("a connection");
     let path = b"/v3alpha/kv/range";
-    // `:method: POST`, `:scheme: http` and `:path`.
+    // These bytes are the HPACK encoding of `:method: POST`, `:scheme: http` and `:path`.
     let head = [&[0x83, 0x86, 0x04, path.len() as u8][..], path].concat();
     connection.send(&frame(HEADERS, END_HEADERS, 1, &head)).expect("it is sent");
     let mut until = |is_last: fn(&Frame) -> bool, then: &[u8]| loop {

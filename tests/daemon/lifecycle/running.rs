@@ -1,4 +1,4 @@
-//! The running daemon: health, version and metrics over HTTP and gRPC, and how it stops.
+//! Tests the running daemon: its health, version and metrics over HTTP and gRPC, and how it stops.
 use detcd_node::proto::{
     etcdserverpb::{
         PutRequest, RangeRequest, WatchCreateRequest, WatchRequest, watch_client::WatchClient,
@@ -82,7 +82,8 @@ fn a_signal_stops_it_and_it_starts_again() {
     three.start_all();
 }
 
-/// After a clean stop etcd raises the signal again and so ends by it. A shell in between reports that as 128 + signal.
+/// After a clean stop, etcd raises the signal again and is terminated by it. A shell in between reports that as exit
+/// code 128 + signal.
 fn is_clean(status: ExitStatus, signal: i32) -> bool {
     status.signal() == Some(signal) || status.code().is_some_and(|code| code == 0 || code == 128 + signal)
 }
@@ -160,13 +161,14 @@ fn compared_parts(response: Response) -> (u16, Vec<Option<String>>, String) {
     let header = |name: &str| response.headers.get(name).cloned();
     let body = match serde_json::from_str::<BTreeMap<String, String>>(&response.body) {
         Ok(mut object) if object.contains_key("etcdserver") => {
-            // detcd's own version differs, and the cluster's is known only some time after the start.
+            // The versions are not compared, because detcd's own differs and the cluster's is only known some time
+            // after the start.
             ["etcdserver", "etcdcluster", "storage"].into_iter().for_each(|name| {
                 object.entry(name.to_owned()).and_modify(|version| version.clear());
             });
             format!("{object:?}")
         }
-        // etcd lists its checks in any order.
+        // etcd lists its checks in no fixed order.
         _ if response.body.starts_with('[') => {
             let mut lines: Vec<_> = response.body.lines().collect();
             lines.sort_unstable();
@@ -246,7 +248,7 @@ fn large_requests_are_served_if_the_operator_allows_them() {
     });
 }
 
-/// etcdctl 3.6 sends the path as the authority of its requests, which is no host name.
+/// etcdctl 3.6 sends the socket's path as the `:authority` of its requests, although that is not a valid host name.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcdctl_reaches_it_by_a_unix_socket() {
@@ -334,7 +336,7 @@ fn a_client_that_does_not_answer_pings_is_disconnected() {
     cluster.start_all();
     let mut silent = TcpStream::connect(cluster.member(0).address.client).expect("a connection");
     silent.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
-    // HTTP/2's preface and an empty SETTINGS frame.
+    // Send the HTTP/2 preface and an empty SETTINGS frame.
     silent.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("a connection");
     let end = silent.read_to_end(&mut Vec::new());
     let timed_out = |error: &io::Error| matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut);
@@ -358,7 +360,7 @@ fn a_watch_continues_after_the_client_ends_its_request_stream() {
     assert_eq!(next().expect("a response in time").expect("no error").expect("the stream goes on").events.len(), 1);
 }
 
-/// The client asks for it with the metadata `hasleader`. Another watch goes on.
+/// A client requires a leader by sending the metadata `hasleader`. A watch without that metadata continues.
 #[test]
 fn a_watch_that_needs_a_leader_ends_when_there_is_none() {
     let mut cluster = Cluster::start(2);
@@ -388,7 +390,7 @@ fn a_watch_that_needs_a_leader_ends_when_there_is_none() {
     assert!(silent.is_err(), "the other watch got {silent:?}");
 }
 
-/// Otherwise a restart would end the watches of kube-apiserver.
+/// If the watch did not wait, a restart would end the watches of kube-apiserver.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
@@ -411,7 +413,7 @@ fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
 
 #[test]
 fn a_stop_does_not_wait_for_idle_clients() {
-    // etcd waits for them.
+    // etcd waits for idle connections when it stops.
     if binaries::etcd_is_under_test() {
         return;
     }

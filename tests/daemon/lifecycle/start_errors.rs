@@ -1,5 +1,5 @@
-//! A daemon that cannot start ends its output with one line, which says what is wrong, where, and what to do. It ends with
-//! a non-zero exit code and changes nothing in the data directory: no byte, no file and no mode.
+//! A daemon that cannot start ends its output with one line, which says what is wrong, where, and what to do. It exits
+//! with a non-zero code and leaves the data directory untouched, including its file permissions.
 use detcd_tests::support::{
     Addresses, Certificates, Cluster,
     binaries::{Ctl, ReferenceEtcd, detcd, etcd_is_under_test},
@@ -18,10 +18,10 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// The daemon fails at once. The time is for a busy machine.
+/// The daemon should fail at once. This timeout is generous to allow for a busy machine.
 const END_BOUND: Duration = Duration::from_secs(15);
 
-/// A start that must fail. It begins with valid arguments, which a test then changes.
+/// A start of the daemon that must fail. Its arguments are valid at first, and a test then changes them.
 struct Start {
     addresses: Addresses,
     args: Vec<String>,
@@ -119,7 +119,7 @@ fn flags_that_contradict_each_other() {
     elsewhere.fails(&["initial-advertise-peer-urls"]);
 }
 
-/// One flag may have a host name, and another its address.
+/// One flag may name the member by its host name while another uses its IP address.
 #[test]
 fn a_member_finds_itself_by_its_address() {
     let addresses = Addresses::reserve(1);
@@ -148,7 +148,7 @@ fn tls_flags_that_contradict_each_other() {
     fresh().without("cert-file").without("key-file").fails(&["--listen-client-urls", "--cert-file", "--key-file"]);
     let without_certificate = fresh().without("peer-cert-file").without("peer-key-file");
     without_certificate.fails(&["--listen-peer-urls", "--peer-cert-file", "--peer-key-file"]);
-    // etcd accepts these.
+    // etcd accepts these combinations of flags.
     if !etcd_is_under_test() {
         let without_ca = fresh().without("trusted-ca-file").and("--client-cert-auth");
         without_ca.fails(&["--client-cert-auth", "--trusted-ca-file"]);
@@ -193,7 +193,8 @@ fn an_environment_variable_with_an_invalid_value() {
     Start::fresh().with_env("ETCD_HEARTBEAT_INTERVAL", "soon").fails(&["ETCD_HEARTBEAT_INTERVAL", "soon"]);
 }
 
-/// A child that another test is just starting may still have the socket with which the port was found free.
+/// Listens on the port. It retries, because a child that another test is just starting may still hold the socket that
+/// was used to find the free port.
 fn occupy(port: SocketAddr) -> TcpListener {
     let mut listener = None;
     wait::until("a reserved port is free", || {
@@ -210,7 +211,7 @@ fn a_port_in_use() {
         let _holder = occupy(port);
         start.fails(&[&port.to_string()]);
     }
-    // The same with an existing data directory.
+    // The start must fail in the same way with an existing data directory.
     let (_cluster, start) = stopped_member(1);
     let port = start.addresses.members[0].client;
     let _holder = occupy(port);
@@ -219,13 +220,13 @@ fn a_port_in_use() {
 
 #[test]
 fn a_data_directory_in_use() {
-    // etcd waits until the other process ends. detcd fails.
+    // etcd would wait until the other process ends, whereas detcd fails.
     if etcd_is_under_test() {
         return;
     }
     let mut cluster = Cluster::start(1);
     let data_dir = cluster.members[0].data_dir.clone();
-    // Suspended, so that its own writes are not taken for changes by the second process.
+    // The member is suspended, so that its own writes are not mistaken for changes by the second process.
     cluster.member(0).pause();
     // The first process may be writing a checkpoint.
     fs::write(data_dir.join("member/snap/tmp-0000000000000005.db"), "half a snapshot").expect("a file");
@@ -238,7 +239,7 @@ fn a_data_directory_in_use() {
     put_keys(cluster.members[0].address.client, 1);
 }
 
-/// etcd starts with an empty store then.
+/// etcd starts with an empty store if its WAL is missing.
 #[test]
 fn a_log_that_is_gone() {
     if etcd_is_under_test() {
@@ -254,7 +255,7 @@ fn a_data_directory_that_cannot_be_created() {
     let dir = files::temp_dir();
     let file = dir.path().join("a-file");
     fs::write(&file, "in the way").expect("a file");
-    // A file in place of a directory, because root may write to a directory with any mode.
+    // A file is put in place of a directory, because permissions would not stop root from writing.
     for data_dir in [file.join("m0.data"), file.clone()] {
         Start::at(data_dir).fails(&["a-file"]);
     }
@@ -263,7 +264,7 @@ fn a_data_directory_that_cannot_be_created() {
 
 #[test]
 fn a_corrupt_record() {
-    // In the middle of the log. At its end the record could have been torn by a crash.
+    // The damage is in the middle of the WAL, because a damaged last record could be a write that a crash has torn.
     check_corruption(|segment, records| {
         let (offset, length) = records[records.len() / 2];
         segment[offset + length / 2] ^= 0xff;
@@ -277,7 +278,7 @@ fn a_corrupt_first_record() {
 
 #[test]
 fn a_corrupt_length_of_a_record() {
-    // etcd takes it for a torn write, discards half of the log, and never serves again.
+    // etcd mistakes this damage for a torn write, discards half of the WAL, and never serves again.
     if etcd_is_under_test() {
         return;
     }
@@ -310,7 +311,7 @@ fn data_that_needs_features_which_detcd_lacks() {
     let (long, _) = (leased("long", "3600"), leased("short", "5"));
     cluster.member(0).stop();
 
-    // Leases live on, and end when they have expired.
+    // Leases survive the restart, and are revoked once they expire.
     let args = cluster.members[0].args().to_vec();
     let mut command = Command::new(detcd());
     let log = process::scratch();
@@ -332,7 +333,7 @@ fn pause() -> bool {
     false
 }
 
-/// Changes the log of a stopped member with `corrupt`. The error must contain the file's name and an offset.
+/// Changes the WAL of a stopped member with `corrupt`. The error must contain the file's name and an offset.
 fn check_corruption(corrupt: impl Fn(&mut [u8], &[(usize, usize)])) {
     let (_cluster, start) = stopped_member(40);
     let path = files::with_extension(&start.data_dir.join("member/wal"), "wal").pop().expect("a segment");
@@ -345,7 +346,8 @@ fn check_corruption(corrupt: impl Fn(&mut [u8], &[(usize, usize)])) {
     start.fails(&[&name, "offset"]);
 }
 
-/// A stopped member that wrote `puts` keys, and another start on its data directory, which the cluster owns.
+/// Returns a stopped member that has written `puts` keys, and a new start on its data directory. The cluster owns that
+/// directory.
 fn stopped_member(puts: usize) -> (Cluster, Start) {
     let addresses = Addresses::reserve(1);
     let mut cluster = Cluster::prepare(&detcd(), &addresses);

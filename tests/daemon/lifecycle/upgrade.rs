@@ -1,6 +1,6 @@
 //! Members are upgraded one after another under load, and no acknowledged write is lost.
 //!
-//! `cargo xtask upgrade` builds the version before, and runs this test with the path of its binary in `DETCD_BEFORE`.
+//! `cargo xtask upgrade` builds the previous version, and runs this test with the path of its binary in `DETCD_BEFORE`.
 use detcd_tests::support::{
     Addresses, Cluster,
     binaries::detcd,
@@ -26,7 +26,7 @@ fn members_are_upgraded_one_after_another() {
     for number in 0..MEMBERS {
         let acknowledged = load.acknowledged();
         let member = cluster.member(number);
-        // The first one loses its power, so the new version finds the old one's files as they were at any moment.
+        // The first member is killed, so that the new version finds the old version's files in an arbitrary state.
         match number {
             0 => member.kill9(),
             _ => _ = member.stop(),
@@ -34,7 +34,7 @@ fn members_are_upgraded_one_after_another() {
         member.set_binary(&detcd());
         member.restart();
         runtime.block_on(read_all(&member.site())).unwrap_or_else(|why| panic!("member {number}: {why}"));
-        // A version without users and roles would stop at such an entry.
+        // An older version without users and roles would stop when it applies such a log entry.
         let added = http::send(member.site(), "POST /v3/auth/role/add", &[], &format!(r#"{{"name":"{number}"}}"#));
         let added = added.expect("an answer");
         assert!(

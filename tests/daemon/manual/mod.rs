@@ -1,3 +1,3 @@
-//! The commands that operators are told to type work as they are written.
+//! The commands that the manual gives to operators work as they are written.
 mod questions;
 mod runbook;

@@ -1,5 +1,6 @@
-//! Questions that people ask about etcd in public, with the answers that work for etcd. The scripts in `questions/` have the commands as
-//! people are told to type them. So each runs in a network of its own, on etcd's ports.
+//! Tests the answers to questions that people ask about etcd in public. The scripts in `questions/` contain the
+//! commands exactly as those answers give them, so each script runs on etcd's default ports in its own network
+//! namespace.
 use detcd_tests::support::{binaries::tools, files, process};
 use std::{
     fs,

@@ -1,5 +1,5 @@
-//! Runs the blocks of `docs/guides/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines, what goes wrong
-//! before each task, and what must hold after it.
+//! Runs the blocks of `docs/guides/runbook.md`, and compares their output. `tests/ecosystem/runbook` has the machines,
+//! what goes wrong before each task, and what must hold after it.
 use detcd_tests::support::{
     ReferenceEtcd,
     binaries::{detcd, etcd_is_under_test, tools},
@@ -14,7 +14,7 @@ const BOUND: Duration = Duration::from_secs(600);
 
 #[derive(Debug)]
 struct Task {
-    /// The heading, as a name in bash.
+    /// The heading, turned into a valid bash identifier.
     name: String,
     block: String,
 }
@@ -33,7 +33,7 @@ fn tasks(document: &str) -> Result<Vec<Task>, String> {
     if written == checked { Ok(tasks) } else { Err(format!("the blocks are {written:?}, the checks {checked:?}")) }
 }
 
-/// Without ids, revisions, sizes, times, and spaces at the end of a line.
+/// Removes ids, revisions, sizes, times and trailing spaces from the output.
 fn masked(output: &str) -> String {
     let varying =
         Regex::new(r#"([Mm]ember|cluster) +[0-9a-f]+\b|(memberID:|revision |of n1, |backup-|restore-)\d+|(?m) +$"#);

@@ -1,4 +1,4 @@
-//! Members that start again at another address, before an operator has told the cluster.
+//! Tests members that restart at a new address before an operator has updated it in the cluster.
 use detcd_node::proto::etcdserverpb::{MemberUpdateRequest, cluster_client::ClusterClient};
 use detcd_tests::support::{
     Address, Cluster,
@@ -11,7 +11,8 @@ use detcd_tests::support::{
 fn a_cluster_serves_clients_after_two_of_three_members_have_moved() {
     const MOVED: [usize; 2] = [1, 2];
     let mut cluster = Cluster::start(3);
-    // The moved members reach no other one than this, so it must lead. Its leadership outlasts the stop of a follower.
+    // This member must lead, because it is the only one that the moved members can reach. It stays leader while one
+    // follower is stopped.
     runtime().block_on(make_leader(&cluster, 0));
     let urls = MOVED.map(|number| {
         let url = Address::reserve("moved", false).peer_url();

@@ -1,5 +1,5 @@
-//! Members are replaced and killed under load. No acknowledged write is lost, every removed member ends for good, and
-//! every added one serves.
+//! Members are replaced and killed under load. No acknowledged write is lost, every removed member stops permanently,
+//! and every added one serves.
 //!
 //! The cluster has three members with TLS, and clients write all the time. Each round removes one member, which may be
 //! the leader. The member is running, or it was killed before, or a member is killed during the removal. The removed
@@ -31,15 +31,16 @@ use tokio::runtime::Runtime;
 
 const ROUNDS_DEFAULT: usize = 3;
 const MEMBERS: usize = 3;
-/// More data than a leader keeps of its log in memory, so that a new member needs a snapshot.
+/// The filler data exceeds the part of the log that a leader keeps in memory, so that a new member needs a snapshot.
 const BALLAST_COUNT: usize = 12;
 const BALLAST_BYTES: usize = 1 << 20;
-/// A server fails a request whose proposal was lost, after at least this time.
+/// The minimum time after which a server fails a request whose proposal was lost.
 const LOST_REQUEST_TIME: Duration = Duration::from_secs(5);
 /// A running member can be removed only after all members were connected for 5 s. A kill during a removal has an effect
 /// only if the removal is accepted.
 const CONNECTED_TIME: Duration = Duration::from_millis(5_500);
-/// A removed member runs until it knows that another member has stored the removal.
+/// The time within which a removed member must exit. It keeps running until it knows that another member has stored the
+/// removal.
 const GONE_BOUND: Duration = Duration::from_secs(75);
 
 #[test]
@@ -80,7 +81,8 @@ struct Churn {
     choices: Choices,
     /// The time of the latest start of a member.
     started: Instant,
-    /// The cases of a round follow from this number plus the round's, so that consecutive rounds have different cases.
+    /// This number plus the number of a round selects the case that the round tests, so that consecutive rounds test
+    /// different cases.
     first_case: usize,
     figures: Figures,
 }
@@ -124,7 +126,8 @@ impl Churn {
         check.unwrap_or_else(|why| panic!("after round {round}: {why}"));
     }
 
-    /// Usually the leader, and always if no member is killed in this round's removal.
+    /// Chooses the member to remove. That is usually the leader, and always the leader if no member is killed during
+    /// this round's removal.
     fn choose_target(&mut self, case: usize) -> usize {
         let leads = |member: &usize| http::metric(self.site(*member), "etcd_server_is_leader") == Some(1.0);
         let leader = self.present.iter().copied().find(leads);
@@ -166,7 +169,7 @@ impl Churn {
         let removed = Instant::now();
         self.check_ends(target);
         self.figures.slowest_end = self.figures.slowest_end.max(removed.elapsed());
-        // It also ends when it is started again on its data directory.
+        // The removed member must also exit when it is restarted on its data directory.
         self.check_ends(target);
         fs::remove_dir_all(&self.cluster.members[target].data_dir).expect("the data directory can be removed");
     }

@@ -1,4 +1,5 @@
-//! Calls each method of the table without a token, as a user without the right, and as one with every right but the role root.
+//! Calls each method in the table of `SECURITY.md` three times: without a token, as a user that lacks the permission,
+//! and as a user that has every permission but not the root role.
 use bytes::Bytes;
 use detcd_node::api::{json, paths};
 use detcd_tests::support::{
@@ -19,17 +20,19 @@ use tower::Service;
 
 use super::{start, table};
 
-/// The keys `other` and `secret`. The second one has the lease 7.
+/// The keys `other` and `secret`, in base64. The second one is attached to lease 7.
 const OTHER: &str = "b3RoZXI=";
 const SECRET: &str = "c2VjcmV0";
 
-/// A request that gets as far as the check of its caller. Each method ignores the fields that it does not have.
+/// Returns a request that is valid enough to reach the permission check. Each method ignores the fields that it does
+/// not have.
 fn request(method: &str) -> Value {
     match method {
         "Auth/Authenticate" => json!({ "name": "ann", "password": "apple" }),
         "KV/Txn" => json!({ "success": [{ "request_put": { "key": OTHER } }] }),
         "Watch/Watch" => json!({ "create_request": { "key": OTHER } }),
-        // The election has the name `other`, and would wait for the holder of this lock.
+        // The lock gets a different name than the election, which is named `other` and would otherwise wait for the
+        // lock's holder.
         "Lock/Lock" => json!({ "name": SECRET }),
         "Lease/LeaseGrant" => json!({ "TTL": 600 }),
         "Maintenance/Alarm" => json!({ "action": "DEACTIVATE", "alarm": "NOSPACE" }),
@@ -63,7 +66,7 @@ async fn post(site: &Site, path: &str, kind: &str, token: &str, body: Vec<u8>) -
     }
 }
 
-/// The answers over gRPC, and at each path of the gateway.
+/// Calls the method over gRPC and at each of its gateway paths, and returns the responses.
 async fn answers(site: &Site, method: &str, token: &str) -> Vec<String> {
     let text = request(table::short(method)).to_string();
     // The gateway does not know the methods of `Repair`, whose requests may be empty.
@@ -71,7 +74,7 @@ async fn answers(site: &Site, method: &str, token: &str) -> Vec<String> {
     let message = message.unwrap_or_default();
     let framed = [&[0], &(message.len() as u32).to_be_bytes()[..], &message].concat();
     let mut answers = vec![post(site, method, "application/grpc", token, framed).await];
-    // A second call would wait for the turn of the first.
+    // A second call for the same lock or election would block until the first one releases it.
     let waits = !is_denial(&answers[0]) && ["Lock/Lock", "Election/Campaign"].contains(&table::short(method));
     for (path, _) in paths::gateway().iter().filter(|(_, called)| *called == method && !waits) {
         answers.push(post(site, &format!("v3/{path}"), "application/json", token, text.clone().into()).await);
@@ -83,7 +86,8 @@ fn is_denial(answer: &str) -> bool {
     answer.contains("user name is empty") || answer.contains("permission denied")
 }
 
-/// Returns three tokens: none, that of ann, who may read only another key, and that of bob, who may read and write all keys.
+/// Returns three tokens: an empty one, ann's, who may read only an unrelated key, and bob's, who may read and write all
+/// keys.
 fn tokens(site: &Site) -> [String; 3] {
     let steps = [
         ("lease/grant", json!({ "ID": 7, "TTL": 600 })),

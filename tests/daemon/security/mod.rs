@@ -1,4 +1,4 @@
-//! Walks the table of ports and paths in `SECURITY.md`: no path gets round a guard.
+//! Checks for every port and path in the table of `SECURITY.md` that its protection cannot be bypassed.
 mod callers;
 mod table;
 mod tls;
@@ -17,7 +17,7 @@ const GRPC: (&str, &str) = ("Content-Type", "application/grpc");
 const OTHER_SITE: (&str, &str) = ("Origin", "https://other.example");
 const OTHER_NAME: (&str, &str) = ("Host", "other.example");
 
-/// One member.
+/// Starts a cluster of one member with these flags. Returns `None` if the binary under test is etcd.
 fn start(flags: &[(&str, &str)]) -> Option<Cluster> {
     if etcd_is_under_test() {
         return None;
@@ -28,7 +28,7 @@ fn start(flags: &[(&str, &str)]) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The paths of a port as a request has them.
+/// Expands the table's paths for this port into full request paths.
 fn paths_of(port: &'static str) -> Vec<String> {
     let expand = |path: &str| match (port, path) {
         ("gRPC", _) => {
@@ -43,7 +43,7 @@ fn paths_of(port: &'static str) -> Vec<String> {
     table::rows_of(port).flat_map(|row| expand(row.path)).collect()
 }
 
-/// The statuses of a GET and of a POST.
+/// Returns the HTTP status codes of a GET and of a POST to this path.
 fn statuses(site: impl Into<Site>, path: &str, headers: &[(&str, &str)]) -> [u16; 2] {
     let site = site.into();
     ["GET", "POST"].map(|method| http::send(&site, &format!("{method} {path}"), headers, "").expect(path).status)
@@ -62,7 +62,7 @@ fn a_port_answers_its_pages_and_no_path_of_another_port() {
         }
         for path in own.iter().filter(|path| !path.starts_with("/v3")) {
             let statuses = statuses(site, path, &[]);
-            // To a member of etcd, 403 means that it was removed.
+            // The status must not be 403, because an etcd member takes that to mean that it was removed.
             assert!(statuses != [404; 2] && !statuses.contains(&403), "{path} at the port for {port}: {statuses:?}");
         }
     }
@@ -101,7 +101,8 @@ fn no_path_answers_under_a_name_that_is_not_listed() {
     }
 }
 
-/// With TLS a browser speaks HTTP/2. Before it sends the type of gRPC for a web site, it asks with OPTIONS whether it may.
+/// A browser speaks HTTP/2 over TLS, so it could make gRPC calls. Before it sends gRPC's content type for a web site,
+/// it asks for permission with a CORS preflight (OPTIONS).
 #[test]
 fn a_web_site_may_call_neither_grpc_nor_the_port_for_peers() {
     let Some(cluster) = start(&[]) else { return };

@@ -1,4 +1,4 @@
-//! The table of ports and paths in `SECURITY.md`, and the paths that the sources have.
+//! Reads the table of ports and paths in `SECURITY.md`, and finds the paths that the source code defines.
 use std::{collections::BTreeSet, fs, path::Path};
 
 use detcd_node::api::paths;
@@ -13,7 +13,7 @@ pub struct Row {
     pub who: &'static str,
 }
 
-/// One for each port and path, in the order of the table.
+/// Returns one row for each port and path, in the order of the table.
 pub fn rows() -> Vec<Row> {
     let lines = SECURITY.lines().skip_while(|line| !line.starts_with("| port | paths |")).skip(2);
     let mut rows = Vec::new();
@@ -54,7 +54,7 @@ pub fn methods() -> Vec<String> {
     methods
 }
 
-/// As the table names a method: without its package.
+/// Strips the package from a method's name, which gives the name that the table uses.
 pub fn short(method: &str) -> &str {
     method.rsplit('.').next().unwrap_or_default()
 }

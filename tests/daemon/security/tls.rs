@@ -15,9 +15,9 @@ use std::{
     time::Duration,
 };
 
-/// A member that can join does so well within this time.
+/// A member that is able to join does so well within this time.
 const JOIN_TIME: Duration = Duration::from_secs(5);
-/// More bytes than the buffers of sockets and TLS hold.
+/// This size exceeds the buffers of sockets and of TLS.
 const BIG: usize = 1 << 20;
 
 #[test]
@@ -70,7 +70,7 @@ fn clients_without_a_valid_certificate_are_rejected_and_delay_no_others() {
             check_served(name);
         }
     }
-    // The same with plain HTTP requests, also on the peer port.
+    // Plain HTTP requests are rejected in the same way, also on the peer port.
     for port in [address.client, address.peer] {
         for identity in [None, Some(&certificates.stranger)] {
             let site = Site { address: port, tls: Some(certificates.client_config(identity)) };
@@ -98,7 +98,7 @@ fn send_without_tls(address: SocketAddr) -> String {
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket");
     stream.write_all(b"GET /version HTTP/1.1\r\nHost: n\r\n\r\n").expect("a socket");
     let mut bytes = Vec::new();
-    let _ = stream.read_to_end(&mut bytes); // the server may reset or close the connection
+    let _ = stream.read_to_end(&mut bytes); // The server may reset or close the connection.
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
@@ -127,7 +127,7 @@ fn a_member_with_a_certificate_of_another_authority_does_not_join() {
     let url = cluster.member(2).address.client_url();
     assert!(!list(&cluster).contains(&url), "{}", list(&cluster));
 
-    // With a valid certificate it joins.
+    // With a valid certificate, the member joins.
     cluster.member(2).kill9();
     set_identity(&mut cluster, &certificates.member);
     cluster.member(2).restart();

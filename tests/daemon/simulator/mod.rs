@@ -1,3 +1,3 @@
-//! The simulator's commands for real members: `real` and `replay`.
+//! Tests the simulator's commands that work with real members: `real` and `replay`.
 mod recordings;
 mod scenarios;

@@ -1,4 +1,4 @@
-//! `--flight-recorder`: what real members write, and its replay.
+//! Tests the recordings that real members write with `--flight-recorder`, and their replay.
 use std::{env, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use detcd_core::flight::{Cause, FORMAT};
@@ -17,7 +17,7 @@ use detcd_tests::support::{
     wait,
 };
 
-/// Three members that record. Member 0 leads.
+/// Starts three members with the flight recorder on. Member 0 leads.
 fn start(prepare: impl Fn(usize, &mut Member)) -> Option<Cluster> {
     if etcd_is_under_test() {
         return None;
@@ -32,7 +32,7 @@ fn start(prepare: impl Fn(usize, &mut Member)) -> Option<Cluster> {
     Some(cluster)
 }
 
-/// The name and the content of the member's only recording, once it is written.
+/// Waits until the member has written its only recording, and returns the file's name and content.
 fn recording(member: &Member) -> (String, Vec<u8>) {
     member.wait_logged("wrote a flight recording");
     let files: Vec<_> = fs::read_dir(member.data_dir.join("recordings")).unwrap().map(Result::unwrap).collect();
@@ -51,7 +51,7 @@ fn assert_agreement(replay: &Replay) {
     }
 }
 
-/// With `DETCD_REWRITE=1` it writes the recordings that `sim/tests/replay.rs` replays.
+/// With `DETCD_REWRITE=1` this test writes the recordings that `sim/tests/replay.rs` replays.
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "only a daemon with debug assertions has the injected bug")]
 fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
@@ -66,7 +66,7 @@ fn a_member_that_panics_under_load_is_replayed_to_the_same_input_and_digest() {
         Load::with_pauses(&runtime, cluster.members.iter().map(Member::site).collect(), Duration::from_millis(20));
     assert!(cluster.members[0].wait_ended(wait::BOUND).is_some_and(|status| !status.success()));
     load.stop();
-    // SAFETY: the process is a child of this one, and runs.
+    // SAFETY: the process is a child of this one, and is running.
     unsafe { libc::kill(cluster.members[1].process_id() as i32, libc::SIGUSR1) };
     request(&cluster.members[2]);
     let files: Vec<_> = cluster.members.iter().map(recording).collect();
@@ -157,7 +157,7 @@ fn recordings_of_different_clusters_are_refused() {
 fn a_member_that_does_not_record_survives_the_signal() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
     cluster.start_all();
-    // SAFETY: the process is a child of this one, and runs.
+    // SAFETY: the process is a child of this one, and is running.
     unsafe { libc::kill(cluster.members[0].process_id() as i32, libc::SIGUSR1) };
     runtime().block_on(conf_changes::put(&cluster.members[0].site(), "key", b"value".to_vec())).expect("a put");
     assert!(cluster.members[0].wait_ended(Duration::ZERO).is_none());

@@ -1,4 +1,4 @@
-//! `cargo sim real`: scenarios against real processes.
+//! Tests `cargo sim real`, which runs scenarios against real processes.
 use detcd_tests::support::binaries::{detcd, simulator};
 use serde_json::Value;
 use std::{fs, os::unix::fs::PermissionsExt, process::Command};
@@ -6,7 +6,7 @@ use std::{fs, os::unix::fs::PermissionsExt, process::Command};
 const LOAD: &str = "claim = 'Nothing is lost.'\nrun_ms = 12_000\nrecovery_phase_ms = 10_000\n\
     workload = { ops_per_second = 30, timeout_ms = 2_000 }\nexpect = { acknowledged_min = 20, under_fault_min = 1 }\n";
 
-/// The exit code and the summary of a run in which each member is this script.
+/// Runs a scenario in which each member executes `script` before it starts. Returns the exit code and the summary.
 fn run(scenario: &str, script: &str) -> (i32, Value) {
     let dir = tempfile::tempdir().unwrap();
     let member = dir.path().join("member");

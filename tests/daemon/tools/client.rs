@@ -1,4 +1,4 @@
-//! Commands of `etcdctl` that run long or involve other programs, and output that must be equal byte for byte.
+//! Tests `etcdctl` commands that run for long or involve other programs, and output that must match byte for byte.
 use super::{Running, assert_fails, command, ours, output};
 use detcd_tests::support::{
     Addresses, Cluster, Ctl, ReferenceEtcd,
@@ -139,7 +139,7 @@ fn input_that_is_left_out_causes_a_warning() {
 fn a_mirror_gets_all_keys_and_their_changes() {
     let source = Cluster::start(1);
     let destination = Cluster::start(1);
-    // More than one page.
+    // Write more keys than fit into one page.
     let fill = "for page in $(seq 11); do (echo; seq -f \"put old/$page-%g v\" 100; echo; echo) | etcdctl txn; done; etcdctl put other v";
     assert_eq!(shell(&source, fill).code, Some(0));
     let line = format!(
@@ -153,7 +153,7 @@ fn a_mirror_gets_all_keys_and_their_changes() {
         wait::until("the mirror is equal", || shell(&destination, "etcdctl get '' --prefix").stdout == expected);
     };
     await_equal();
-    // The deletion has more keys than a transaction may have.
+    // This deletes more keys than one transaction may have operations.
     assert_eq!(shell(&source, "etcdctl del old/1 --prefix && etcdctl put old/1 again").stdout, "300\nOK\n");
     await_equal();
     assert!(!mirror.text().contains("Error"), "{}", mirror.text());
@@ -214,7 +214,7 @@ fn every_flag_of_etcds_tools_is_known() {
         for last in ["", "--"] {
             let known = offered(&ours, tool, &words, last);
             for word in offered(&theirs, tool, &words, last) {
-                // A flag that is needed is offered first.
+                // For an empty word, etcd's tools already offer their required flags. Ours need not.
                 let is_flag = word.starts_with("--");
                 assert!(known.contains(&word) || is_flag && last.is_empty(), "{tool} {words} lacks {word}");
                 flags += usize::from(is_flag);

@@ -1,4 +1,4 @@
-//! `etcdctl` with members that are dead, hang, learn, or do not trust it.
+//! Tests `etcdctl` against members that are dead, hang, are learners, or do not trust the client.
 use super::{Running, assert_fails, ours, output};
 use detcd_tests::support::{Address, Certificates, Cluster, cluster::Member, files, net::http, wait};
 

@@ -1,4 +1,4 @@
-//! `etcdutl` with the files of etcd 3.4 to 3.7 and of detcd, and with damaged ones.
+//! Tests `etcdutl` with files of etcd 3.4 to 3.7 and of detcd, and with damaged files.
 use super::{assert_fails, ours, output, run_in};
 use detcd_node::proto::etcdserverpb::PutRequest;
 use detcd_tests::support::{
@@ -18,7 +18,7 @@ fn shared(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("data/etcd-files").join(name)
 }
 
-/// Returns the data directory of one member.
+/// Unpacks an archive, and returns the data directory of one of its members.
 fn unpack(archive: &str, into: &Path) -> PathBuf {
     let status = Command::new("tar").arg("-xf").arg(shared(archive)).arg("-C").arg(into).status().expect("tar starts");
     assert!(status.success());
@@ -45,12 +45,12 @@ fn status_and_hash_are_those_of_etcds_tool() {
         for command in ["snapshot status", "hashkv", "hashkv --rev 4", "hashkv --rev 99999"] {
             for format in ["simple", "table", "json", "fields", "protobuf"] {
                 let line = |file: &Path| format!("etcdutl {command} {} -w {format}", file.display());
-                // etcd's `hashkv` writes to the file.
+                // etcd's tool gets a copy, because its `hashkv` writes to the file.
                 let copy = dir.path().join("copy");
                 fs::write(&copy, fs::read(&file).expect("the file exists")).expect("a copy");
                 let expected = run_in(&theirs, &line(&copy));
                 let got = ours(&line(&file));
-                // It also panics if a key has a lease. The next test has such files.
+                // etcd's tool also panics if a key has a lease. The next test covers such files.
                 if command.starts_with("hashkv") && file != of_detcd && expected.stderr.starts_with("panic") {
                     continue;
                 }
@@ -77,7 +77,7 @@ fn the_hash_of_a_snapshot_is_that_of_its_member() {
     }
 }
 
-/// Restores each member with the tool in one of these directories.
+/// Restores one member for each of `tool_dirs`, using the `etcdutl` in that directory.
 fn restored(server: &Path, snapshot: &Path, flags: &str, tool_dirs: &[PathBuf]) -> Cluster {
     let addresses = Addresses::reserve(tool_dirs.len());
     let mut cluster = Cluster::prepare(server, &addresses);
@@ -243,7 +243,7 @@ fn migrate_decides_as_etcds_tool() {
                 run_in(&tools, &format!("etcdutl migrate --data-dir {} --target-version {target}", dir.display())).code;
             let status = output(&format!("etcdutl snapshot status {}/member/snap/db", dir.display()));
             let status: Vec<_> = status.split(", ").map(str::to_owned).collect();
-            // All but the size.
+            // Compare everything except the size.
             (code, status[..3].to_vec(), status[4].clone())
         });
         assert_eq!(got, expected, "{archive}");
@@ -258,12 +258,13 @@ fn migrate_takes_a_directory_of_37_back_to_36() {
     assert!(output(&format!("etcdutl snapshot status {}/member/snap/db", dir.display())).ends_with(", 3.6.0\n"));
 }
 
-/// A follower learns of a commit after the client does.
+/// The test is needed because a follower learns of a commit only after the client does.
 #[test]
 fn the_file_of_a_stopped_follower_has_the_last_write() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));
     for member in &mut cluster.members {
-        // A member that stops waits so long for its leader. This is for a busy machine.
+        // A stopping member waits for its leader for a time that depends on these settings. They are high to allow for
+        // a busy machine.
         member.set("heartbeat-interval", "600");
         member.set("election-timeout", "3000");
     }

@@ -1,4 +1,4 @@
-//! `snapshot save` leaves a part of its file if it is killed.
+//! `snapshot save` leaves a partial file behind if it is killed.
 use detcd_tests::support::{Cluster, files, wait};
 use std::{
     fs::File,

@@ -1,4 +1,4 @@
-//! Our `etcdctl` and `etcdutl`, beyond the scripts of `etcdctl.rs`.
+//! Tests our `etcdctl` and `etcdutl` in ways that the scripts in `etcd::etcdctl` do not cover.
 mod client;
 mod failures;
 mod files;
@@ -12,7 +12,7 @@ use detcd_tests::support::{
 };
 use std::{fs::File, path::Path, process::Command};
 
-/// Runs a line that begins with the name of one of our tools.
+/// Runs a command line that begins with the name of one of our tools.
 fn ours(line: &str) -> Output {
     run_in(&tools(), line)
 }
@@ -28,7 +28,7 @@ fn command(dir: &Path, line: &str) -> Command {
     command
 }
 
-/// The output of a line that must succeed.
+/// Runs a command line that must succeed, and returns its output.
 #[track_caller]
 fn output(line: &str) -> String {
     let Output { stdout, stderr, code } = ours(line);
@@ -47,7 +47,7 @@ fn assert_fails(line: &str, code: i32, words: &[&str]) {
 /// A tool that runs until it is stopped.
 struct Running {
     process: Process,
-    /// Standard output and standard error.
+    /// The file that receives both stdout and stderr.
     output: File,
 }
 
@@ -73,7 +73,7 @@ impl Running {
         });
     }
 
-    /// Returns the exit code.
+    /// Sends SIGINT to the tool, and returns its exit code.
     fn interrupt(&mut self) -> Option<i32> {
         self.process.signal(libc::SIGINT);
         self.end()

@@ -1,4 +1,4 @@
-//! What stands between a client and a member: proxies, the CAs of the machine, and `detcd gateway`.
+//! Tests what can sit between a client and a member: proxies, the machine's CA certificates, and `detcd gateway`.
 use detcd_tests::support::{
     Addresses, Certificates, Cluster,
     binaries::{detcd, etcd_is_under_test, tools},
@@ -13,14 +13,15 @@ use tokio::{
 
 use super::{Running, command, ours, output};
 
-/// Connects its first client to the member, whatever that asks for. Returns the request.
+/// Acts as an HTTP proxy that connects its first client to the member, whichever address the client asks for. Returns
+/// the client's request.
 async fn proxy(listener: TcpListener, member: SocketAddr) -> String {
     let mut client = BufReader::new(listener.accept().await.expect("a client").0);
     let mut request = String::new();
     while client.read_line(&mut request).await.expect("a line") > 2 {}
     client.write_all(b"HTTP/1.1 200 Connection established\r\n\r\n").await.expect("the client waits");
     let mut member = TcpStream::connect(member).await.expect("the member runs");
-    let _ = copy_bidirectional(&mut client, &mut member).await; // the client may reset the connection
+    let _ = copy_bidirectional(&mut client, &mut member).await; // The client may reset the connection.
     request
 }
 

@@ -1,4 +1,4 @@
-//! Prints all that differs from run to run on a real machine.
+//! Prints every value that differs from run to run on a real machine.
 use std::{
     env, fs,
     io::{self, Read},
@@ -28,7 +28,7 @@ pub fn show() -> io::Result<()> {
     println!("pid: {}", process::id());
     println!("clocks: {:?} {:?}", Instant::now(), SystemTime::now());
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: every such processor has the instruction.
+    // SAFETY: every x86-64 CPU has this instruction.
     println!("rdtsc: {}", unsafe { std::arch::x86_64::_rdtsc() });
     println!("addresses: {:p} {:p} {:p}", &bytes, host.as_ptr(), show as fn() -> _);
     let file = env::temp_dir().join("file");

@@ -1,6 +1,6 @@
 //! Asks the kernel questions whose answers do not depend on the machine, and prints a line for each.
 //!
-//! Every pointer that is given to libc here is that of a local value of the right type.
+//! Every pointer that this file passes to libc points to a local value of the right type.
 use std::{
     fmt::Debug,
     fs,
@@ -29,7 +29,7 @@ pub fn ask() -> io::Result<()> {
     spin("a loop that reads the time", || _ = Instant::now());
     spin("a loop that yields", thread::yield_now);
     #[cfg(target_arch = "x86_64")]
-    // SAFETY: every such processor has the instruction.
+    // SAFETY: every x86-64 CPU has this instruction.
     spin("a loop that counts cycles", || _ = unsafe { std::arch::x86_64::_rdtsc() });
     signals()?;
     connections()?;
@@ -46,13 +46,13 @@ fn kind<T>(result: io::Result<T>) -> Result<T, io::ErrorKind> {
     result.map_err(|error| error.kind())
 }
 
-/// The result of a call of libc.
+/// Converts the return value of a libc call into the value itself, or into `errno` if it is negative.
 fn errno(result: impl TryInto<u64>) -> Result<u64, i32> {
     result.try_into().map_err(|_| io::Error::last_os_error().raw_os_error().unwrap_or(0))
 }
 
 pub fn set_of(signal: i32) -> libc::sigset_t {
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     unsafe {
         let mut set = mem::zeroed();
         libc::sigaddset(&raw mut set, signal);
@@ -62,7 +62,7 @@ pub fn set_of(signal: i32) -> libc::sigset_t {
 
 fn poll(fd: &impl AsRawFd, events: i16, timeout_ms: i32) -> i16 {
     let mut entry = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     unsafe { libc::poll(&raw mut entry, 1, timeout_ms) };
     entry.revents
 }
@@ -91,7 +91,7 @@ fn pipes() -> io::Result<()> {
     far.write_all(b"xy")?;
     far.shutdown(Shutdown::Write)?;
     say("a pair that is shut down", (poll(&near, all, 0), io::read_to_string(&mut near)?, kind(near.write(b"z"))));
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     unsafe {
         let mut set: libc::fd_set = mem::zeroed();
         libc::FD_SET(far.as_raw_fd(), &raw mut set);
@@ -106,7 +106,7 @@ fn pipes() -> io::Result<()> {
 }
 
 fn epoll() -> io::Result<()> {
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     unsafe {
         let control = |epoll, operation, fd, events: i32| {
             errno(libc::epoll_ctl(epoll, operation, fd, &mut libc::epoll_event { events: events as u32, u64: 7 }))
@@ -161,7 +161,7 @@ fn timers() {
     let began = Instant::now();
     let timed_out = Condvar::new().wait_timeout(Mutex::new(()).lock().unwrap(), MOMENT).unwrap().1.timed_out();
     say("a condition", (timed_out, began.elapsed() >= MOMENT));
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     unsafe {
         let timer = libc::timerfd_create(libc::CLOCK_MONOTONIC, 0);
         let time = |ms: i64| libc::timespec { tv_sec: ms / 1_000, tv_nsec: ms % 1_000 * 1_000_000 };
@@ -193,7 +193,7 @@ fn timers() {
     }
 }
 
-/// A thread that spins for another one, and reads a clock meanwhile.
+/// Busy-waits for another thread, and reads a clock in each iteration.
 fn spin(name: &str, read_clock: fn()) {
     let flag = AtomicU32::new(0);
     thread::scope(|scope| {
@@ -215,7 +215,7 @@ extern "C" fn handle(_: i32) {
 }
 
 fn signals() -> io::Result<()> {
-    // SAFETY: see the head of this file. The handler only counts.
+    // SAFETY: all pointers point to local values of the right type, and the handler only counts.
     unsafe {
         for (name, flags) in [("a read that restarts", libc::SA_RESTART), ("a read that is interrupted", 0)] {
             let action = libc::sigaction {
@@ -226,7 +226,7 @@ fn signals() -> io::Result<()> {
             libc::sigaction(libc::SIGUSR1, &raw const action, ptr::null_mut());
             let (mut reader, mut writer) = io::pipe()?;
             let reads = thread::spawn(move || kind(reader.read(&mut [0])));
-            // On a busy machine the thread may not wait yet when the first signals come.
+            // On a busy machine the thread may not be blocked in its read yet when the first signals arrive.
             for round in 0.. {
                 if reads.is_finished() || (flags != 0 && round == 3) {
                     break;
@@ -234,7 +234,7 @@ fn signals() -> io::Result<()> {
                 libc::pthread_kill(reads.as_pthread_t(), libc::SIGUSR1);
                 thread::sleep(MOMENT);
             }
-            let _ = writer.write(b"x"); // the reader may be gone
+            let _ = writer.write(b"x"); // The reader may be gone.
             say(name, reads.join().unwrap());
         }
         let set = set_of(libc::SIGUSR1);
@@ -310,10 +310,10 @@ fn blocked_calls() -> io::Result<()> {
     let write_all = |bytes: &[u8]| clients.iter().try_for_each(|mut client| client.write_all(bytes));
     write_all(b"a")?;
     let fd = server.as_raw_fd();
-    // SAFETY: see the head of this file.
+    // SAFETY: all pointers point to local values of the right type.
     let reads =
         thread::spawn(move || errno(unsafe { libc::recv(fd, [0u8; 3].as_mut_ptr().cast(), 3, libc::MSG_WAITALL) }));
-    // The reader is in its call once it has taken the first byte.
+    // Once the reader has taken the first byte, it is known to be inside its `recv` call.
     poll(&server, libc::POLLIN, 200);
     thread::sleep(MOMENT);
     while poll(&server, libc::POLLIN, 0) != 0 {

@@ -1,4 +1,4 @@
-//! A program for the tests of guests. Each argument is a step, such as `sleep 500`.
+//! A program for the tests that run programs in the simulation. Each argument is a step, such as `sleep 500`.
 #[cfg(target_os = "linux")]
 mod chance;
 #[cfg(target_os = "linux")]

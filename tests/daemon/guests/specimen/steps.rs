@@ -1,4 +1,4 @@
-//! What the arguments ask for.
+//! The steps that the command-line arguments can ask for.
 use std::{
     env, fs,
     io::{self, Read, Write},
@@ -33,7 +33,7 @@ pub fn take_all() -> io::Result<()> {
             "spin" => loop {
                 std::hint::spin_loop();
             },
-            // SAFETY: these calls touch no memory but the set.
+            // SAFETY: these calls touch no memory except the signal set.
             "fork" => _ = unsafe { libc::fork() },
             "alarm" => _ = unsafe { libc::alarm(1) },
             "signalfd" => _ = unsafe { libc::signalfd(-1, &kernel::set_of(libc::SIGTERM), 0) },
@@ -45,14 +45,14 @@ pub fn take_all() -> io::Result<()> {
     Ok(())
 }
 
-/// Counts the starts in a file.
+/// Counts in a file how often the program has started.
 fn count(file: &str) -> io::Result<()> {
     let start = fs::read(file).unwrap_or_default().len() + 1;
     println!("start {start}");
     fs::write(file, vec![b'.'; start])
 }
 
-/// Returns to each client what it sends.
+/// Runs an echo server.
 fn listen() -> io::Result<()> {
     let listener = TcpListener::bind("0.0.0.0:7000")?;
     thread::spawn(move || {
@@ -71,7 +71,8 @@ fn echo(address: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// `ADDRESS [SECONDS]`: says how an idle connection ends. After so many seconds the kernel probes it.
+/// Takes `ADDRESS [SECONDS]`, keeps an idle connection to that address, and prints how it ends. If SECONDS is given,
+/// TCP keepalive probes begin after that time.
 fn hold(arguments: &str) -> io::Result<()> {
     let (address, idle_s) =
         arguments.split_once(' ').map_or((arguments, None), |(address, idle)| (address, idle.parse().ok()));
@@ -84,7 +85,7 @@ fn hold(arguments: &str) -> io::Result<()> {
             unsafe { libc::setsockopt(stream.as_raw_fd(), level, name, ptr::from_ref::<i32>(&value).cast(), 4) };
         }
     }
-    // A member closes a connection on which HTTP/2 does not begin.
+    // Send the HTTP/2 preface, because a member closes a connection that never starts HTTP/2.
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")?;
     println!("connected");
     match io::copy(&mut stream, &mut io::sink()) {
