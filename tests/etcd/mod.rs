@@ -1,6 +1,7 @@
-//! Comparisons with real etcds, which `tests/reference-etcd/build.sh` installs. They may use `support`, and nothing of `daemon`.
+//! These tests compare detcd with real etcd releases, which `tests/reference-etcd/build.sh` installs. They may use
+//! `support`, but not `daemon`.
 //!
-//! - `random`, `api`, `etcdctl`, `operator` and `monitoring` ask both servers the same.
+//! - `random`, `api`, `etcdctl`, `operator` and `monitoring` send the same requests to both servers.
 //! - `settings` and `installations` start both in the same way.
 //! - `files`, `takeover` and `mixed` give one server the files or the messages of the other.
 //! - `needs` checks that a test counts as ignored if etcd is missing.

@@ -1,4 +1,5 @@
-//! A test that this machine cannot run counts as ignored, never as passed. `tests/probes.rs` finds out what is missing.
+//! A test that cannot run on this machine counts as ignored, never as passed. `tests/probes.rs` finds out what is
+//! missing.
 use regex::Regex;
 use std::{
     fs,
@@ -8,19 +9,20 @@ use std::{
 
 const FINDS_ETCD: &str = concat!("ReferenceEtcd::", "find()");
 
-/// A function with its attributes. rustfmt puts its closing brace below its first word.
+/// A function in the tests' source, with its attributes. Its end is easy to find, because rustfmt aligns the closing
+/// brace with its first word.
 struct Function {
     file: PathBuf,
     name: String,
     attributes: String,
-    /// Another file can call it by its name alone.
+    /// Whether another file can call the function by its name alone.
     is_shared: bool,
-    /// From the end of the name on.
+    /// The source text after the function's name.
     body: String,
 }
 
 impl Function {
-    /// The type that it returns.
+    /// The function's return type.
     fn returns(&self) -> Option<&str> {
         self.body.lines().next()?.split_once("-> ")?.1.strip_suffix(" {")
     }
@@ -55,7 +57,8 @@ fn functions_below(path: &Path) -> Vec<Function> {
     }
 }
 
-/// Whether `caller` calls `callee`, as far as names tell. A function of the caller's own file hides those of others.
+/// Whether `caller` calls `callee`, judging by names only. A function in the caller's own file hides functions of the
+/// same name in other files.
 fn calls(caller: &Function, callee: &Function, all: &[Function]) -> bool {
     let name = &callee.name;
     let is_plain_call = |(at, _): (usize, &str)| caller.body[..at].ends_with([' ', '(', '&']);
@@ -65,7 +68,8 @@ fn calls(caller: &Function, callee: &Function, all: &[Function]) -> bool {
     is_by_type || is_plain && (caller.file == callee.file || callee.is_shared && !is_hidden())
 }
 
-/// The tests that use etcd, also through other functions, and are not ignored without it.
+/// Returns the tests that use etcd, directly or through other functions, but are not marked as ignored when etcd is
+/// missing.
 fn unmarked(all: &[Function]) -> Vec<String> {
     let (mut users, mut others): (Vec<_>, Vec<_>) = all.iter().partition(|function| function.body.contains(FINDS_ETCD));
     let is_test = |function: &Function| function.attributes.contains("#[test]");
@@ -81,7 +85,7 @@ fn unmarked(all: &[Function]) -> Vec<String> {
     users.iter().map(|test| format!("{}: {}", test.file.display(), test.name)).collect()
 }
 
-/// CI has etcd, so nothing else would show there that the mark is missing.
+/// etcd is installed in CI, so without this test a missing `ignore` attribute would go unnoticed there.
 #[test]
 fn every_test_that_uses_etcd_is_ignored_without_it() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -65,7 +65,8 @@ fn compare(ctl: Ctl) {
     let new_member = Address::reserve("m3", true);
     let [etcd, detcd] = [Kind::Etcd36, Kind::Detcd].map(|kind| {
         let mut cluster = Cluster::prepare_tls(&reference.server(kind), &initial, &certificates);
-        // A low number causes checkpoints. After them the log is compacted, so that a new member needs a snapshot.
+        // A low snapshot count causes checkpoints, after which the log is compacted, so that a new member needs a
+        // snapshot.
         cluster.members.iter_mut().for_each(|member| member.set("snapshot-count", "20"));
         cluster.start_all();
         let certificates = &certificates;
@@ -152,11 +153,11 @@ impl Tasks<'_> {
             let row = list.lines().find(|row| row.contains(&url)).expect("every member has a row");
             row.split(", ").next().expect("ids come first").to_owned()
         };
-        // With one release of etcdctl the removed member is the leader, with the other a follower.
+        // With etcdctl 3.5 the removed member is the leader, and with 3.6 it is a follower.
         let (id, leader) = (id_of(REMOVED), id_of(if self.ctl == Ctl::V35 { REMOVED } else { 1 }));
         let moved = self.run(&[0, 1, 2], &format!("move-leader {leader}"));
         assert_eq!(moved.code, Some(0), "{moved:?}");
-        // Until a member knows the new leader, etcd may lose its requests.
+        // etcd may lose a member's requests until that member knows the new leader.
         self.cluster.catch_up();
         let words = format!("member remove {id}");
         let output = self.run_when_connected(&words);
@@ -166,7 +167,7 @@ impl Tasks<'_> {
         // etcd loses requests while there is no leader.
         self.run_until(&[0, 1], "endpoint health", |output| output.code == Some(0));
         self.run_and_record(&[1], "member list");
-        // The member is gone, so this must fail as with etcd.
+        // The member is already gone, so removing it again must fail as it does with etcd.
         self.run_and_record(&[0], &words);
         self.run_and_record(&[0, 1], "endpoint health");
         self.run_and_record(&[0, 1], "endpoint status -w table");
@@ -234,7 +235,7 @@ impl Tasks<'_> {
             assert!(start.elapsed() < HEALTHY_BOUND, "the new member has not caught up");
             sleep(Duration::from_millis(50));
         }
-        // etcd keeps more of its log, so there a snapshot may not be needed.
+        // etcd keeps more of its log, so its new member may not need a snapshot.
         if self.kind == Kind::Detcd && !etcd_is_under_test() {
             self.cluster.members[member].wait_logged("applied snapshot");
         }
@@ -244,7 +245,7 @@ impl Tasks<'_> {
     fn save_and_restore(&mut self) -> u32 {
         let dir = files::temp_dir();
         let file = dir.path().join("saved.db");
-        // From the new member, whose data came in a snapshot.
+        // The snapshot is saved from the new member, which itself received its data in a snapshot.
         let args = ["snapshot", "save", file.to_str().expect("UTF-8")].map(str::to_owned);
         let mut output = self.run_args(&[3], &args);
         // The path is different in each run.
@@ -276,8 +277,8 @@ impl Tasks<'_> {
         hash
     }
 
-    /// Runs `snapshot status` of both releases on the file. The output is compared with that for the other server, and
-    /// here with what detcd reads from the file.
+    /// Runs `snapshot status` of both releases on the file. The output is compared with the output for the other
+    /// server's file, and here with what detcd reads from the file.
     fn snapshot_status(&mut self, file: &Path, hash: u32, expected: impl Fn(Ctl) -> (Revision, u64)) {
         let words = ["snapshot", "status", file.to_str().expect("UTF-8"), "-w", "table"];
         for ctl in [Ctl::V35, Ctl::V36] {
@@ -345,7 +346,7 @@ impl Tasks<'_> {
             assert!(output.code.is_some_and(|code| code != 0), "{text}: {output:?}");
             assert!(!output.stdout.contains("/registry/"), "{text}: {output:?}");
             // Log lines are not compared. They contain the error of the last connection, which may be a TLS alert or a
-            // close.
+            // closed connection.
             output.stderr = output.stderr.lines().filter(|line| !line.starts_with('{')).map(str::to_owned).collect();
             self.outcomes.push(Outcome { line: self.outcomes.len(), text, args, output, lines: None });
         }
@@ -409,7 +410,7 @@ fn sort_members(line: &str) -> String {
     format!("ETCD_INITIAL_CLUSTER=\"{}\"", members.join(","))
 }
 
-/// The revision and all keys.
+/// Returns the store's revision and all keys.
 async fn everything(site: Site, serializable: bool) -> Result<(i64, Vec<KeyValue>), tonic::Status> {
     let all = Bytes::from_static(b"\0");
     let request = RangeRequest { key: all.clone(), range_end: all, serializable, ..Default::default() };
@@ -417,7 +418,7 @@ async fn everything(site: Site, serializable: bool) -> Result<(i64, Vec<KeyValue
     Ok((response.header.expect("a header").revision, response.kvs))
 }
 
-/// Keys like those of a Kubernetes API server: by kind, and most of them in a namespace.
+/// Returns a key like those of a Kubernetes API server, which are grouped by kind and mostly by namespace.
 fn key(number: usize) -> Bytes {
     const KINDS: [&str; 9] = [
         "pods",
@@ -435,8 +436,9 @@ fn key(number: usize) -> Bytes {
     format!("/registry/{kind}/{namespace}{kind}-{:x}-{number}", number * 2_654_435_761 % 1_048_576).into()
 }
 
-/// Values like those of a Kubernetes API server: a magic, then protobuf `{1: {1: version, 2: kind}, 2: object}`. The
-/// object has all bytes, including line feeds and invalid UTF-8.
+/// Returns a value like those of a Kubernetes API server: magic bytes, then the protobuf
+/// `{1: {1: version, 2: kind}, 2: object}`. The object contains all byte values, including line feeds and invalid
+/// UTF-8.
 fn value(number: usize, round: usize) -> Vec<u8> {
     let kind = field(1, &[field(1, b"v1"), field(2, b"Pod")].concat());
     let bytes = (0..200 + number * 7 % 1_500).map(|at| ((at * (number + 3) + round) ^ (at >> 3)) as u8);

@@ -1,4 +1,5 @@
-//! Plain HTTP at the URLs for clients: the JSON gateway, as Patroni, APISIX and many scripts use it, and who may use it from a browser.
+//! Tests plain HTTP at the client URLs: the JSON gateway as Patroni, APISIX and many scripts use it, and which web
+//! sites may call it from a browser.
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, net::http};
 use serde_json::Value;
 
@@ -80,7 +81,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ("", "{}"),
 ];
 
-/// What may differ between two correct servers.
+/// The fields whose values may differ between two correct servers.
 const MASKED: [&str; 8] =
     ["raft_term", "raftTerm", "raftIndex", "raftAppliedIndex", "dbSize", "dbSizeInUse", "TTL", "storageVersion"];
 
@@ -99,11 +100,11 @@ fn masked(value: Value) -> Value {
 fn answers(cluster: &Cluster) -> Vec<String> {
     let site = cluster.members[0].site();
     let answers = REQUESTS.iter().map(|(path, body)| {
-        // The header ends the streams that have no end of their own.
+        // The `Grpc-Timeout` header ends streams that would otherwise stay open.
         let timeout = if ["watch", "election/observe"].contains(path) { "2S" } else { "4S" };
         let answer =
             http::send(&site, &format!("POST /v3/{path}"), &[("Grpc-Timeout", timeout)], body).expect("an answer");
-        // etcd's gateway and its server race to notice the deadline.
+        // In etcd, either the gateway or the server may notice the deadline first, and their messages differ.
         let body_text =
             answer.body.replace("stream terminated by RST_STREAM with error code: CANCEL", "context deadline exceeded");
         let values = serde_json::Deserializer::from_str(&body_text).into_iter::<Value>();
@@ -143,7 +144,7 @@ fn mistakes_are_told_in_json() {
     check("POST /v3/kv/put", &long, 429, &["code\":8"]);
 }
 
-/// A long answer is sent in parts, and has all of them.
+/// A long response is sent in parts, and none of them may be missing.
 #[test]
 fn long_answers_are_complete() {
     let cluster = Cluster::start(1);

@@ -1,5 +1,5 @@
-//! Locks and elections. etcdctl's client library builds them from leases, transactions and watches. Other libraries use the services
-//! `v3lockpb.Lock` and `v3electionpb.Election`, which must answer as etcd's.
+//! Tests locks and elections. etcdctl's client library builds them from leases, transactions and watches. Other
+//! libraries use the services `v3lockpb.Lock` and `v3electionpb.Election`, which must answer as they do in etcd.
 use detcd_node::proto::{
     etcdserverpb::{
         LeaseGrantRequest, LeaseRevokeRequest, RangeRequest, ResponseHeader, kv_client::KvClient,
@@ -25,7 +25,7 @@ use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
-/// A client that waits for its turn does not get it in this time.
+/// How long the test waits to confirm that a client is still blocked on a lock or an election.
 const WAITING: Duration = Duration::from_millis(300);
 
 fn start(reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluster, words: &str) -> Background {
@@ -74,7 +74,7 @@ fn a_candidate_leads_once_the_leader_resigns() {
     }
 }
 
-/// The clients of one server. Each method returns what the server tells its client.
+/// The clients of one server. Each method returns the server's response as text.
 #[derive(Clone)]
 struct Clients {
     address: SocketAddr,
@@ -161,7 +161,7 @@ fn show(kv: &KeyValue) -> String {
     format!("{}={} ({create_revision}, {mod_revision}, {version}, {lease:x})", text(key), text(value))
 }
 
-/// What clients are told that want a lock.
+/// Makes a series of lock calls, and returns the responses.
 async fn locks(clients: &Clients) -> Vec<String> {
     let mut told = vec![
         clients.lock("door", 0xa).await,
@@ -201,7 +201,7 @@ async fn locks(clients: &Clients) -> Vec<String> {
     told
 }
 
-/// What clients are told that want to lead.
+/// Makes a series of election calls, and returns the responses.
 async fn elections(clients: &Clients) -> Vec<String> {
     let mut told = vec![clients.leader().await, clients.proclaim(None, "x").await, clients.resign(None).await];
     let mut client = clients.election.clone();
@@ -209,7 +209,7 @@ async fn elections(clients: &Clients) -> Vec<String> {
     sleep(WAITING).await;
     told.extend([clients.campaign(0xa, "ann").await, clients.leader().await]);
     let mut answers = observer.await.expect("no panic").expect("a stream").into_inner();
-    // An observer may leave out a leader's first value if the next one comes soon. So each is awaited.
+    // Each value is awaited, because an observer may miss a leader's first value if the next one follows quickly.
     let mut observed = async || {
         let answer = timeout(wait::BOUND, answers.message()).await.expect("the observer is told");
         show(&answer.expect("no error").expect("the stream goes on").kv.expect("a leader"))

@@ -1,4 +1,4 @@
-//! The JSON gateway, locks and the quota behave as etcd's.
+//! The JSON gateway, locks and the quota behave as they do in etcd.
 mod gateway;
 mod locks;
 mod quota;

@@ -1,5 +1,5 @@
-//! A full store: members refuse what would make it larger, until an operator has made space. The commands are those of etcd's
-//! manual, and their output is compared with etcd's.
+//! When the store is full, members refuse requests that would make it larger until an operator has freed space. The
+//! commands come from etcd's manual, and their output is compared with etcd's.
 use detcd_node::proto::etcdserverpb::{AlarmRequest, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use detcd_tests::support::{
     Addresses, Cluster, Ctl, Kind, ReferenceEtcd,
@@ -21,7 +21,7 @@ use tonic::Code;
 const QUOTA_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 1 << 20;
 
-/// More than any of the servers here can store.
+/// This is more values than any server in these tests can store.
 const VALUES_MAX: usize = 400;
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(60);
 const DEACTIVATE: i32 = 2;
@@ -62,7 +62,8 @@ fn a_full_store_accepts_writes_again_after_compaction_and_disarm() {
         cluster.members.iter_mut().for_each(|member| member.set("quota-backend-bytes", &QUOTA_BYTES.to_string()));
         cluster.start_all();
         fill(&cluster);
-        // The alarm is part of the replicated state, so it survives a restart. With it the member is not healthy.
+        // The alarm is part of the replicated state, so it survives a restart. While it is raised, the member is not
+        // healthy.
         cluster.member(0).kill9();
         cluster.member(0).launch();
         cluster.catch_up();
@@ -120,7 +121,7 @@ fn delete_and_compact(cluster: &Cluster) {
     });
 }
 
-/// A disk that is too small for the quota. Without the alarm the log would find no space, and the member would end.
+/// The disk is smaller than the quota. Without the alarm, the WAL would run out of space and the member would exit.
 #[test]
 fn a_member_lives_on_when_its_disk_is_nearly_full() {
     if etcd_is_under_test() {
@@ -133,7 +134,7 @@ fn a_member_lives_on_when_its_disk_is_nearly_full() {
     cluster.start_all();
     fill(&cluster);
     delete_and_compact(&cluster);
-    // The next checkpoint frees the space, so the alarm may return once.
+    // The space is only freed by the next checkpoint, so the alarm may be raised once more.
     runtime().block_on(async {
         let mut kv = kv(cluster.members[0].site()).await;
         let mut maintenance = maintenance_of(&cluster.members[0]).await;
@@ -158,7 +159,8 @@ fn a_member_lives_on_when_its_disk_is_nearly_full() {
     });
 }
 
-/// ZFS, for example, reserves no space for a file. Then the log may find none, although its file is long enough.
+/// Some file systems, such as ZFS, do not preallocate space. A write to the WAL may then fail although its file is long
+/// enough.
 #[test]
 fn a_member_waits_for_room_if_its_disk_cannot_reserve_any() {
     if etcd_is_under_test() {
@@ -200,8 +202,8 @@ fn a_member_waits_for_room_if_its_disk_cannot_reserve_any() {
     });
 }
 
-/// A script that starts the daemon with a data directory on a disk of its own, in a namespace of its own. `dir` is for the files that
-/// this needs.
+/// Writes a script that starts the daemon in its own namespace, with its data directory on a small tmpfs. The script
+/// and its helper files go into `dir`.
 fn on_small_disk(dir: &Path, data_dir: &Path) -> PathBuf {
     fs::create_dir_all(data_dir).expect("a directory");
     let (script, resizer, size, disk) = (dir.join("detcd"), dir.join("resizer"), dir.join(SIZE), data_dir.display());
@@ -220,13 +222,13 @@ fn on_small_disk(dir: &Path, data_dir: &Path) -> PathBuf {
     script
 }
 
-/// While this file exists, the disk is about to get the size that is in it.
+/// The name of a file that requests a new size for the disk. The file is removed once the disk has that size.
 const SIZE: &str = "size";
 
 /// Changes the size of the disk that `on_small_disk` has made with the same `dir`.
 fn resize_disk(dir: &Path, size: &str) {
     let (file, begun) = (dir.join(SIZE), Instant::now());
-    // The script must not find an empty file.
+    // The file is renamed into place, so that the script never finds it empty.
     let new = file.with_extension("new");
     fs::write(&new, size).and_then(|()| fs::rename(&new, &file)).expect("a file");
     while file.exists() {

@@ -1,7 +1,7 @@
 //! `etcdctl` prints the same with detcd as with etcd. Each script runs against both servers, on the same ports one
 //! after the other, and stdout, stderr and exit codes are compared.
 //!
-//! Our own `etcdctl` prints the same as that of etcd 3.6, with both servers, apart from the remarks beside an error.
+//! With both servers, our own `etcdctl` prints the same as etcd 3.6's, except for the hints that accompany an error.
 //!
 //! To add a case, add a line to a file in `scripts/`. `SCRIPT=name` runs one file only.
 mod tls;
@@ -66,7 +66,8 @@ impl Setup {
     }
 }
 
-/// Runs the scripts with these names, or all if `only` is empty, against both servers. [`Ctl::Ours`] includes [`Ctl::V36`].
+/// Runs the scripts with these names, or all if `only` is empty, against both servers. With [`Ctl::Ours`], they also
+/// run with [`Ctl::V36`].
 fn compare(ctl: Ctl, setup: Setup, only: &[&str]) {
     let reference = ReferenceEtcd::find();
     let (mut commands, mut reports) = (0, Vec::new());
@@ -87,14 +88,15 @@ fn compare(ctl: Ctl, setup: Setup, only: &[&str]) {
     assert!(reports.is_empty(), "{setup}: {} differ\n{}", reports.len(), reports.join("\n"));
 }
 
-/// Returns the number of commands, and a report of each whose output differs.
+/// Runs one script against both servers. Returns the number of commands, and a report for each command whose output
+/// differs.
 fn run_on_both(
     (name, steps): &(String, Vec<Step>),
     reference: &ReferenceEtcd,
     ctl: Ctl,
     setup: &Setup,
 ) -> (usize, Vec<String>) {
-    // Each script starts with an empty store, so it can contain revisions.
+    // Each script starts with an empty store, so it can refer to fixed revisions.
     let addresses = setup.addresses();
     let run = |kind, ctl| script::run(steps, reference, ctl, &setup.start(kind, reference, &addresses));
     let theirs = if ctl == Ctl::Ours { Ctl::V36 } else { ctl };
@@ -104,7 +106,8 @@ fn run_on_both(
     let plain = |outcomes: &[Outcome]| -> Vec<_> {
         outcomes.iter().map(|outcome| Outcome { output: without_remarks(&outcome.output), ..outcome.clone() }).collect()
     };
-    // One member shows that our client understands etcd. Three of etcd take long to start.
+    // Our client runs against etcd only with one member. That shows that it understands etcd, and three etcd members
+    // are slow to start.
     let kinds = if setup.members == 1 { &[Kind::Etcd36, Kind::Detcd][..] } else { &[Kind::Detcd] };
     for kind in kinds.iter().filter(|_| ctl == Ctl::Ours) {
         let differences = script::differences(&plain(&etcd), &plain(&run(*kind, ctl)));

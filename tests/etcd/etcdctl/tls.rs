@@ -1,4 +1,4 @@
-//! Some of the scripts, with TLS for clients and peers.
+//! Runs some of the scripts with TLS for clients and peers.
 use super::{Setup, compare};
 use detcd_tests::support::{Certificates, Ctl};
 

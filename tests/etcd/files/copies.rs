@@ -1,5 +1,5 @@
-//! Many operators of etcd copy `member/snap/db` as a backup. After a clean stop this file has all data. While the member runs, it lacks the
-//! last writes. detcd refuses to start a cluster that was restored from such a copy.
+//! Many operators of etcd copy `member/snap/db` as a backup. After a clean stop this file has all data. While the
+//! member runs, it lacks the last writes. detcd refuses to start a cluster that was restored from such a copy.
 use detcd_node::proto::etcdserverpb::{HashKvRequest, StatusRequest};
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,
@@ -20,7 +20,7 @@ use std::{
 };
 
 const CHECKPOINT_BOUND: Duration = Duration::from_secs(20);
-/// A member that refuses to start ends at once. The time is for a busy machine.
+/// A member that refuses to start should exit at once. This timeout is generous to allow for a busy machine.
 const END_BOUND: Duration = Duration::from_secs(15);
 
 fn db(member: &Member) -> PathBuf {
@@ -42,7 +42,7 @@ fn copy_of_next_db(member: &Member, before: Option<&[u8]>, to: &Path) {
     fs::copy(db(member), to).expect("a copy");
 }
 
-/// A cluster of one member whose data `etcdutl snapshot restore` has made from a copy. It does not run yet.
+/// Prepares a one-member cluster from a copy of `db`, with `etcdutl snapshot restore`. The cluster is not started.
 fn restored(reference: &ReferenceEtcd, copy: &Path) -> Cluster {
     let addresses = Addresses::reserve(1);
     let cluster = Cluster::prepare(&detcd_tests::support::binaries::detcd(), &addresses);
@@ -103,16 +103,17 @@ fn a_copy_of_a_running_members_database_is_refused() {
     };
     cluster.member(0).set("snapshot-count", "100");
     cluster.start_all();
-    // The checkpoint comes after more than 100 entries, of which a few are no puts. Each put adds a revision, from 2 on.
+    // The checkpoint comes after more than 100 entries, a few of which are not puts. Each put adds a revision, starting
+    // at 2.
     put_keys(cluster.members[0].address.client, 110);
     copy_of_next_db(&cluster.members[0], None, &copy);
     let mut restored = refuses(&copy);
-    // If this is all that is left, the operator can have it.
+    // If the outdated copy is all that is left, the operator can choose to accept it.
     restored.member(0).set("accept-old-copy", "true");
     restored.start_all();
     assert!((90..=111).contains(&revision(&restored.members[0])));
 
-    // The file of a clean stop has everything, but only until the member runs again.
+    // After a clean stop the file has all data, but it becomes outdated once the member runs again.
     cluster.member(0).stop();
     let complete = fs::read(db(&cluster.members[0])).expect("the file");
     cluster.start_all();

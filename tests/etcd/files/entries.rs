@@ -1,5 +1,5 @@
-//! etcd 3.6 and detcd make the same of a log with entries that clients cannot cause: those of older versions and of etcd's leaders,
-//! and those that every member rejects.
+//! etcd 3.6 and detcd reach the same state from a log with entries that clients cannot cause: entries of older
+//! versions, entries that only etcd's leaders propose, and entries that every member rejects.
 use bytes::Bytes;
 use detcd_core::proto::{
     etcdserverpb::{
@@ -20,16 +20,16 @@ use prost::Message;
 use super::formats;
 use crate::etcd::random::differential;
 
-/// In seconds.
+/// The remaining TTL in the lease checkpoint, in seconds.
 const CHECKPOINTED: i64 = 1_000;
-/// How much the time that the lease has left may differ from the checkpoint, in seconds.
+/// How much the lease's remaining TTL may differ from the checkpoint, in seconds.
 const TTL_SLACK: u64 = 60;
 
 fn put(key: &'static str, lease: i64) -> PutRequest {
     PutRequest { key: key.into(), value: key.into(), lease, ..PutRequest::default() }
 }
 
-/// The requests of the log, in turn. The revisions are those of [`formats::state_machine`].
+/// The requests of the log, in order. The revisions are those of [`formats::state_machine`].
 fn requests(member: u64) -> Vec<InternalRaftRequest> {
     let lease = formats::LEASE.0;
     let request = InternalRaftRequest::default;
@@ -85,7 +85,8 @@ fn requests(member: u64) -> Vec<InternalRaftRequest> {
     ]
 }
 
-/// The entries with the requests. Half of them have a header, and the others only the id that old versions wrote.
+/// Encodes the requests as log entries. Half of them have a header, and the others have only the id that old versions
+/// wrote.
 fn entries(member: u64) -> Vec<Bytes> {
     let encode = |(number, mut request): (usize, InternalRaftRequest)| {
         let id = number as u64 + 1;
@@ -96,7 +97,7 @@ fn entries(member: u64) -> Vec<Bytes> {
         request.encode_to_vec().into()
     };
     let mut entries: Vec<Bytes> = requests(member).into_iter().enumerate().map(encode).collect();
-    // The first entry of a leader, and what etcd 3.5 writes for `cluster_version_set`.
+    // Add the first entry of a new leader, and the entry that etcd 3.5 writes instead of `cluster_version_set`.
     let version = Request {
         id: Some(9),
         method: Some("PUT".to_owned()),
@@ -112,7 +113,7 @@ fn entries(member: u64) -> Vec<Bytes> {
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn etcd_and_detcd_make_the_same_of_entries_that_no_client_causes() {
     let reference = ReferenceEtcd::find();
-    // Both data directories have the same member, so the two run one after the other.
+    // Both data directories belong to the same member, so the two servers run one after the other.
     let addresses = Addresses::reserve(1);
     let state_machine = formats::state_machine(&addresses, "3.6.0");
     let member = state_machine.membership.members().next().expect("a member").id;

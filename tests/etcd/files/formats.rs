@@ -44,7 +44,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The token that `member_flags` starts members with.
+/// The initial cluster token that `member_flags` gives to members.
 const TOKEN: &str = "detcd-tests";
 pub const LEASE: LeaseId = LeaseId(0x7000_0000_0000_0001);
 const NEGATIVE_LEASE: LeaseId = LeaseId(-5);
@@ -179,7 +179,7 @@ fn etcd_restores_a_snapshot_that_detcd_wrote() {
     check_stored(&cluster.members[0].data_dir, &state_machine);
 }
 
-/// `--bump-revision` adds a row with a form of its own; see [`detcd_core::mvcc`].
+/// `--bump-revision` adds a row with a special format; see [`detcd_core::mvcc`].
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
@@ -224,7 +224,7 @@ fn a_restore_with_bumped_revisions_is_read_as_etcd_reads_it() {
     let status = etcdutl(&reference, &["snapshot", "status", db.to_str().expect("UTF-8"), "-w", "json"]);
     assert_eq!(serde_json::from_str::<Value>(&status.stdout).expect("JSON"), expected_status(backend));
 
-    // Written by detcd again, the data still has the same hash.
+    // After detcd has written the data again, it still has the same hash.
     let mut cluster = Cluster::prepare(&reference.etcd(), &addresses);
     write_data_directory(&cluster.members[0].data_dir, &bumped, Vec::new());
     cluster.start_all();
@@ -263,7 +263,8 @@ fn etcd_starts_on_a_data_directory_that_detcd_wrote() {
     if etcd_is_under_test() {
         return;
     }
-    // 3.5.1 loads leases with ids from 0 up, so it loses negative ones, also from its own data directories.
+    // etcd 3.5.1 loads only leases with ids from 0 up. It therefore loses leases with negative ids, even from its own
+    // data directories.
     let versions: [(_, _, &[LeaseId]); 2] =
         [(reference.etcd(), "3.6.0", &[]), (reference.etcd_35(), "3.5.0", &[NEGATIVE_LEASE])];
     for (binary, cluster_version, lost) in versions {
@@ -280,8 +281,8 @@ fn etcd_starts_on_a_data_directory_that_detcd_wrote() {
     }
 }
 
-/// Writes a data directory for the only member: the backend, the snapshot, and a log that begins after it with these committed
-/// entries.
+/// Writes a data directory for the only member: the backend, the snapshot, and a log that begins after it with these
+/// committed entries.
 pub fn write_data_directory(path: &Path, state_machine: &StateMachine, entries: Vec<Bytes>) {
     let (index, term) = (state_machine.applied(), state_machine.applied_term());
     let (wal_dir, snap_dir) = (path.join("member/wal"), path.join("member/snap"));
@@ -323,7 +324,7 @@ fn check_served(client: SocketAddr, state_machine: &StateMachine, lost: &[LeaseI
             assert_eq!(response.header.expect("a header").revision, last);
             assert_eq!(response.kvs, range(state_machine, revision), "at revision {revision}");
         }
-        // Up to 3.5 a request at the compacted revision itself fails.
+        // Up to etcd 3.5, a request at exactly the compacted revision fails.
         for revision in [0, last - 1, last].into_iter().filter(|at| *at == 0 || *at > first) {
             let hash = maintenance.hash_kv(HashKvRequest { revision }).await.expect("a hash").into_inner();
             let expected = store.hash(Revision(revision)).expect("the revision is readable").hash;

@@ -1,9 +1,10 @@
-//! The lines that programs look for when a member does not start.
+//! Compares the log lines that other programs look for when a member does not start.
 use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd, cluster::Member, wait};
 use serde_json::Value;
 use std::net::TcpListener;
 
-/// The message, the error and the variable in the fatal line of each server.
+/// Lets `spoil` break the start of each server, and returns the message, the error and the variable from its fatal log
+/// line.
 fn fatal_lines<T>(spoil: impl Fn(&mut Member) -> T) -> [[Value; 3]; 2] {
     let reference = ReferenceEtcd::find();
     let addresses = Addresses::reserve(1);

@@ -1,4 +1,5 @@
-//! What installations of etcd do with it. The scripts are in `tests/ecosystem/installations`, and each must also pass with etcd.
+//! Tests the ways in which real installations use etcd. The scripts are in `tests/ecosystem/installations`, and each
+//! must also pass with etcd.
 mod log;
 mod profiles;
 mod raft_flags;

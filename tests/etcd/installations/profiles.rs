@@ -1,9 +1,9 @@
-//! `--enable-pprof`, with the tool of Go.
+//! Tests `--enable-pprof` with `go tool pprof`.
 use detcd_tests::support::{Addresses, Cluster, binaries::detcd, clients::auth::call, files, process};
 use serde_json::json;
 use std::{process::Command, thread::scope, time::Duration};
 
-/// Go builds its tool at the first call.
+/// The timeout is long, because Go compiles its pprof tool on first use.
 const BOUND: Duration = Duration::from_secs(600);
 
 #[test]

@@ -1,4 +1,4 @@
-//! `--pre-vote=false` and `--max-learners`.
+//! Tests `--pre-vote=false` and `--max-learners`.
 use detcd_tests::support::{
     Addresses, Cluster, Kind, ReferenceEtcd, binaries::detcd, clients::auth::call, net::http::Site, wait,
 };
@@ -32,7 +32,7 @@ fn count_members(site: &Site) -> Option<usize> {
     list["members"].as_array().map(Vec::len)
 }
 
-/// The member reads its log again at each start.
+/// This matters because a member replays its log at each start.
 #[test]
 fn another_limit_on_learners_changes_no_earlier_decision() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
@@ -55,7 +55,7 @@ fn another_limit_on_learners_changes_no_earlier_decision() {
     assert!(member.log_text().contains("it has 3, so give this member the --max-learners of the others"));
 }
 
-/// etcd writes no limit into its entries.
+/// etcd does not record the limit on learners in its log entries.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn another_limit_does_not_add_a_learner_that_etcd_has_refused() {

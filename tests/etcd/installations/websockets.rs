@@ -1,4 +1,4 @@
-//! The gateway over WebSockets.
+//! Tests the JSON gateway over WebSockets.
 use detcd_tests::support::{
     Addresses, Cluster, Kind, ReferenceEtcd,
     binaries::detcd,
@@ -52,7 +52,7 @@ fn a_watch_gets_the_same_messages_as_from_etcd() {
         let site = cluster.members[0].site();
         let mut socket = Socket::open(&site, "watch", &[("origin", "https://other.test")]).expect("a WebSocket");
         let created = socket.ask(watch());
-        // It is longer than a frame of the gateway.
+        // This value is longer than one frame of the gateway.
         call(&site, "", "kv/put", json!({ "key": KEY, "value": "eHh4".repeat(50_000) })).expect("a put");
         let event = socket.receive();
         let progress = socket.ask(json!({ "progress_request": {} }));
@@ -90,7 +90,7 @@ fn each_request_for_the_progress_of_many_busy_watches_is_answered() {
     scope(|scope| {
         let asking = scope.spawn(|| {
             for _ in 0..20 {
-                // The request comes while the watches get an event.
+                // The progress request arrives while the watches are receiving an event.
                 socket.receive();
                 socket.send(json!({ "progress_request": {} }));
                 while socket.receive()["result"]["watch_id"] != "-1" {}

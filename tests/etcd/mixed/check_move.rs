@@ -1,4 +1,4 @@
-//! `detcd check-move` beside a running etcd.
+//! Tests `detcd check-move` while etcd is running.
 use super::etcd;
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,
@@ -9,7 +9,7 @@ use detcd_tests::support::{
 };
 use std::process::Command;
 
-/// The exit code and the output.
+/// Runs `detcd check-move` with the member's flags, and returns its exit code and output.
 fn check(member: &Member, more: &[&str]) -> (Option<i32>, String) {
     let mut command = Command::new(detcd());
     command.arg("check-move").args(member.args()).args(more);

@@ -1,4 +1,4 @@
-//! No answer and no limit of detcd harms a member of etcd beside it.
+//! In a mixed cluster, none of detcd's responses or limits harms a member that runs etcd.
 use super::{
     etcd,
     relay::{Relay, Rule},
@@ -35,7 +35,7 @@ const CLIENTS: usize = 600;
 const LEASE: i64 = 7;
 const TTL: i64 = 600;
 
-/// Member 0 runs `program` and leads. The others run etcd. There is a lease.
+/// Starts the cluster and grants a lease. Member 0 runs `program` and leads, and the others run etcd.
 fn start(mut cluster: Cluster, program: &Path) -> Cluster {
     cluster.member(0).set_binary(program);
     cluster.start_all();
@@ -44,20 +44,21 @@ fn start(mut cluster: Cluster, program: &Path) -> Cluster {
     cluster
 }
 
-/// Returns the time to live, or the error.
+/// Renews the lease, and returns its TTL or the error.
 async fn renew(site: Site, channel: Channel) -> Result<i64, String> {
     let requests = tokio_stream::iter([LeaseKeepAliveRequest { id: LEASE }]);
     let answer = async {
         let mut client = LeaseClient::with_origin(channel, origin(site));
         let mut answers = client.lease_keep_alive(requests).await?.into_inner();
         let answer = answers.message().await?;
-        // The client's HTTP/2 library closes a connection on which too many frames came for streams that were dropped.
+        // Read the stream to its end, because the client's HTTP/2 library closes a connection that gets too many frames
+        // for dropped streams.
         answers.message().await.map(|_| answer)
     };
     answer.await.map(|answer| answer.expect("an answer").ttl).map_err(|status| status.message().to_owned())
 }
 
-/// All clients renew at once at a follower, three times. The first time the leader pauses.
+/// Lets all clients renew the lease at once through a follower, three times. In the first round the leader is paused.
 fn assert_that_all_renew(cluster: &mut Cluster) {
     let runtime = runtime();
     let site = cluster.members[1].site();
@@ -120,7 +121,8 @@ fn a_leader_that_comes_back_without_its_data_ends_no_lease() {
     assert_eq!(runtime().block_on(renewal), Ok(TTL));
 }
 
-/// The member of detcd has no stream from the leader, and the third member hears late that detcd has taken over.
+/// The detcd member has no stream from the leader, and the third member learns late that the detcd member has become
+/// leader.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_former_leader_survives_a_read_that_it_passes_on() {
@@ -135,7 +137,7 @@ fn a_former_leader_survives_a_read_that_it_passes_on() {
     next.add(format!("/raft/stream/message/{reader:x}"), Rule::Delay(Duration::from_millis(200)));
     cluster.member(2).stop();
     cluster.member(2).restart();
-    // A request for a read index, with its receiver and its sender.
+    // These bytes encode a read index request, with its receiver and its sender.
     let mut passed_on = vec![0x08, 0x0f, 0x10];
     encode_varint(of_detcd, &mut passed_on);
     passed_on.push(0x18);
@@ -145,7 +147,8 @@ fn a_former_leader_survives_a_read_that_it_passes_on() {
         scope.spawn(|| {
             let end = std::time::Instant::now() + wait::BOUND;
             while !is_over.load(Relaxed) && std::time::Instant::now() < end {
-                let _ = call(&cluster.members[1].site(), "", "kv/range", json!({ "key": "aw==" })); // the leader changes
+                // The read may fail, because the leader changes.
+                let _ = call(&cluster.members[1].site(), "", "kv/range", json!({ "key": "aw==" }));
             }
         });
         wait::until("the former leader has passed a read on", || {

@@ -1,4 +1,4 @@
-//! Tokens, leases and corruption checks in a cluster of etcd and detcd.
+//! Tests tokens, leases and corruption checks in a mixed cluster of etcd and detcd.
 use super::etcd;
 use detcd_tests::support::{
     Addresses, Cluster,
@@ -30,7 +30,7 @@ fn tokens_leases_and_corruption_checks_work_whichever_program_leads() {
     auth::enable(&sites[1]);
     for (leader, follower) in [(0, 1), (1, 0)] {
         let token = log_in(&sites[follower], "root", "secret").expect("a token");
-        // etcd waits only for the entry before a log-in, and then rejects a token that it has not applied yet.
+        // etcd waits only for the log entry before a login, so it rejects a token whose login it has not applied yet.
         for site in &sites {
             wait::until("the token is known", || call(site, &token, "kv/range", json!({ "key": "aw==" })).is_ok());
         }

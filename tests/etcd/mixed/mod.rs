@@ -1,6 +1,6 @@
-//! A cluster of etcd becomes one of detcd and one of etcd again, member by member, while it serves.
+//! A cluster moves from etcd to detcd and back, one member at a time, while it serves clients.
 //!
-//! `DETCD_FROM` names another etcd than the reference, as `cargo xtask takeover` does.
+//! `DETCD_FROM` selects an etcd binary other than the reference one. `cargo xtask takeover` uses this.
 mod check_move;
 mod harmless;
 mod leases;
@@ -34,9 +34,9 @@ use tokio::runtime::Runtime;
 const MEMBERS: usize = 3;
 /// The pause of each client after a write.
 const PAUSE: Duration = Duration::from_millis(20);
-/// More than a leader of detcd keeps of its log for a store of this size.
+/// This is more of the log than a detcd leader keeps for a store of this size.
 const LOG_TAIL_BYTES: usize = 3 << 20;
-/// After two election timeouts a leader of detcd keeps no entries for a silent follower.
+/// After two election timeouts, a detcd leader no longer keeps entries for a follower that does not respond.
 const FOLLOWER_FORGOTTEN: Duration = Duration::from_millis(2_500);
 
 fn etcd() -> Option<PathBuf> {
@@ -44,7 +44,7 @@ fn etcd() -> Option<PathBuf> {
     Some(env::var_os("DETCD_FROM").map_or_else(|| reference.etcd(), PathBuf::from))
 }
 
-/// etcd then keeps so little of its log that a member which was away needs a snapshot.
+/// Makes etcd keep so little of its log that a member which was down needs a snapshot.
 fn keep_little(member: &mut Member) {
     member.set("snapshot-count", "100");
     member.set("snapshot-catchup-entries", "10");
@@ -102,7 +102,7 @@ impl Move {
         assert!(events.iter().all(|own| *own == events[0]), "{step}: the watchers have different events");
     }
 
-    /// Starts another program on the member's directory.
+    /// Restarts the member with another binary on the same data directory.
     fn swap(&mut self, number: usize, binary: &Path, needs_snapshot: bool) {
         self.cluster.member(number).stop();
         if needs_snapshot {
@@ -152,7 +152,7 @@ fn members_move_to_detcd_and_back_on_their_directories() {
     moving.check(MEMBERS - 1, "at the start");
     for binary in [detcd(), etcd] {
         for number in 0..MEMBERS {
-            // For the first one, a member of the other program leads.
+            // While the first member is swapped, the leader still runs the other program.
             moving.swap(number, &binary, number == 0);
             moving.check(number, &format!("member {number} runs {}", binary.display()));
         }

@@ -1,4 +1,4 @@
-//! Stands at a member's peer URL, and passes connections on to the port at which the member really listens.
+//! A relay listens at a member's peer URL, and forwards connections to the port on which the member really listens.
 use detcd_tests::support::{cluster::Member, free_port};
 use std::{
     io::{self, Read, Write},
@@ -8,23 +8,23 @@ use std::{
     time::Duration,
 };
 
-/// What happens to the connections whose first request has a path.
+/// What the relay does with a connection whose first request is for a given path.
 #[derive(Clone)]
 pub enum Rule {
     Refuse,
-    /// Each part of the answer waits so long.
+    /// Each part of the response is delayed by this time.
     Delay(Duration),
 }
 
 #[derive(Clone, Default)]
 pub struct Relay {
     rules: Arc<Mutex<Vec<(String, Rule)>>>,
-    /// What callers have sent.
+    /// All bytes that callers have sent through the relay.
     requests: Arc<Mutex<Vec<u8>>>,
 }
 
 impl Relay {
-    /// The member must not run yet. The relay lasts as long as this process.
+    /// Puts a relay in front of a member that is not running yet. The relay lasts as long as this process.
     pub fn before(member: &mut Member) -> Relay {
         let target = free_port();
         member.set("listen-peer-urls", &format!("http://{target}"));
@@ -40,7 +40,7 @@ impl Relay {
         relay
     }
 
-    /// For new connections.
+    /// Adds a rule, which applies only to new connections.
     pub fn add(&self, path: String, rule: Rule) {
         self.rules.lock().unwrap().push((path, rule));
     }

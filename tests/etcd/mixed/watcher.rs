@@ -1,4 +1,4 @@
-//! A client that watches all keys from the first revision on, and goes on at another member when its stream ends.
+//! A client that watches all keys from the first revision on, and resumes at another member when its stream ends.
 use detcd_node::proto::{
     etcdserverpb::{WatchCreateRequest, WatchRequest, watch_client::WatchClient, watch_request::RequestUnion},
     mvccpb::KeyValue,
@@ -21,13 +21,13 @@ use tonic::{
     codegen::tokio_stream::{self, StreamExt},
 };
 
-/// That of the first write.
+/// The revision of the first write.
 const FIRST_REVISION: i64 = 2;
 
 pub struct Watcher(Arc<Mutex<Vec<KeyValue>>>);
 
 impl Watcher {
-    /// `first` is the number of the member at which it begins.
+    /// Starts the watcher. `first` is the number of the member that it connects to first.
     pub fn start(runtime: &Runtime, load: Arc<Load>, first: usize) -> Watcher {
         let events = Arc::<Mutex<Vec<KeyValue>>>::default();
         let watcher = Watcher(events.clone());
@@ -42,7 +42,8 @@ impl Watcher {
         watcher
     }
 
-    /// Waits for them. Each write changes one key, so there must be one event for each revision.
+    /// Waits for all events up to this revision, and returns them. Each write changes one key, so there must be exactly
+    /// one event for each revision.
     pub fn events_up_to(&self, revision: i64) -> Vec<KeyValue> {
         let events = || self.0.lock().expect("the watcher does not panic");
         wait::until("the watcher has caught up", || events().last().is_some_and(|last| last.mod_revision >= revision));

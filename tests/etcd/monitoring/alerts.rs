@@ -1,7 +1,8 @@
 //! The alerts of etcd-mixin, which operators of etcd have in their Prometheus, fire on detcd.
 //!
-//! Each test causes trouble, and records the members' metrics meanwhile. `reference-etcd/alerts` evaluates the alerts. In the recording
-//! there are 30 seconds between two scrapes, so that a test need not take as long as an alert waits.
+//! Each test causes a problem while it records the members' metrics, and `reference-etcd/alerts` then evaluates the
+//! alerts. The recording pretends that scrapes are 30 seconds apart, so that a test need not last as long as an alert
+//! takes to fire.
 use detcd_node::proto::etcdserverpb::PutRequest;
 use detcd_tests::support::{
     Addresses, Cluster, ReferenceEtcd,
@@ -17,12 +18,12 @@ use std::{collections::BTreeSet, fmt::Write, process::Command, thread::sleep, ti
 const SCRAPE_SECONDS: u64 = 30;
 const QUOTA_BYTES: usize = 16 << 20;
 const VALUE_BYTES: usize = 200 << 10;
-/// What each call of fdatasync takes on the slow disk.
+/// How long each `fdatasync` takes on the slow disk.
 const SLOW_SYNC_MS: u64 = 1_200;
-/// From this round trip time on, the alerts call a member slow.
+/// The round-trip time from which the alerts consider a member slow.
 const SLOW_ANSWER_SECONDS: f64 = 0.15;
 
-/// Answers of `/metrics`, as `reference-etcd/alerts` reads them.
+/// Recorded responses of `/metrics`, in the format that `reference-etcd/alerts` reads.
 #[derive(Default)]
 struct Recording {
     scrapes: String,
@@ -30,7 +31,7 @@ struct Recording {
 }
 
 impl Recording {
-    /// Scrapes all members. One that does not run gives no answer.
+    /// Scrapes all members. A member that is down yields no metrics.
     fn scrape(&mut self, cluster: &Cluster) {
         self.seconds += SCRAPE_SECONDS;
         for member in &cluster.members {
@@ -65,12 +66,13 @@ fn cluster(members: usize, flags: &[(&str, &str)]) -> Cluster {
     cluster
 }
 
-/// The alerts are the same for etcd, but its members take longer to start and to elect.
+/// Returns `None` if the binary under test is etcd. The same alerts fire for etcd, but its members take longer to start
+/// and to elect a leader.
 fn reference() -> Option<ReferenceEtcd> {
     (!etcd_is_under_test()).then(ReferenceEtcd::find)
 }
 
-/// Sends so many puts in this time, and returns how many failed.
+/// Sends `count` puts within the given time, and returns how many failed.
 fn put_many(cluster: &Cluster, count: usize, within: Duration) -> usize {
     runtime().block_on(async {
         let kv = kv(cluster.members[0].site()).await;
@@ -200,7 +202,7 @@ fn alerts_of_a_slow_disk() {
     recording.check(&reference, &expected);
 }
 
-/// A member that hardly runs answers late. The members measure this every four seconds.
+/// A member that is paused most of the time answers late. Its peers measure the round-trip time every four seconds.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn an_alert_of_slow_communication() {
@@ -211,7 +213,7 @@ fn an_alert_of_slow_communication() {
     let site = cluster.members[0].site();
     let measured = || http::metric(&site, "etcd_network_peer_round_trip_time_seconds_sum").expect("a metric");
     recording.scrape(&cluster);
-    // A late answer counts for nine scrapes, and the alert waits for twenty.
+    // A late answer affects nine scrapes, and the alert fires only after twenty.
     for _ in 0..4 {
         let mut before = measured();
         wait::until("a late answer is measured", || {

@@ -17,7 +17,7 @@ use detcd_tests::support::{
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::codegen::tokio_stream;
 
-/// What detcd does not have, and why. A star stands for any end of a name.
+/// The metrics of etcd that detcd lacks, each with the reason. A star matches any suffix.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("go_*", "there is no Go runtime"),
     ("etcd_server_go_version", "there is no Go runtime"),
@@ -102,13 +102,13 @@ fn metrics(cluster: &Cluster) -> BTreeMap<String, Shape> {
     metrics
 }
 
-/// Makes events of every kind, because some metrics appear with the first one.
+/// Causes events of every kind, because some metrics appear only after their first event.
 fn use_everything(cluster: &mut Cluster) {
     runtime().block_on(call_everything(cluster));
     for path in ["/livez", "/readyz", "/health"] {
         assert_eq!(http::get(cluster.members[0].site(), path).expect("an answer").status, 200);
     }
-    // This member then needs a snapshot.
+    // After missing these writes, this member needs a snapshot.
     cluster.member(2).kill9();
     put_keys(cluster.members[0].address.client, 30);
     cluster.start_all();

@@ -1,9 +1,10 @@
-//! Draws the settings of one start, and writes them as flags, as variables or as a file.
+//! Generates random settings for one start of a server, and writes them as flags, as environment variables or as a
+//! config file.
 use fastrand::Rng;
 
 use super::spellings::{FLAGS, Mark, NAMES, OWN_CLUSTER, Spellings, TEXTS, YAML};
 
-/// The times are short, so that etcd soon has a leader.
+/// The default settings of a start. The timeouts are short, so that etcd elects a leader quickly.
 const USUAL: [(&str, &str); 8] = [
     ("data-dir", "data"),
     ("listen-client-urls", "http://{C}"),
@@ -16,7 +17,8 @@ const USUAL: [(&str, &str); 8] = [
 ];
 pub const FILE: &str = "etcd.yml";
 
-/// What a server is started with. The texts have the placeholders of `spellings.rs`.
+/// The arguments, variables and config file that a server is started with. They contain the placeholders that
+/// `spellings.rs` describes.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     pub args: Vec<String>,
@@ -27,7 +29,7 @@ pub struct Settings {
 #[derive(Debug, Clone, Copy)]
 pub enum Encoding {
     Utf8,
-    /// As editors on Windows save it.
+    /// UTF-8 with a byte order mark, as editors on Windows save it.
     Utf8WithMark,
     Utf16,
 }
@@ -35,7 +37,7 @@ pub enum Encoding {
 #[derive(Debug)]
 pub struct Case {
     pub name: &'static str,
-    /// Those of an earlier start, if there is one.
+    /// The settings of an earlier start on the same directory, if there is one.
     pub earlier: Option<Settings>,
     pub settings: Settings,
     pub marks: Vec<Mark>,
@@ -44,7 +46,7 @@ pub struct Case {
 struct Setting {
     name: &'static str,
     value: &'static str,
-    /// Whether it needs quotes in a file.
+    /// Whether the value needs quotes in a config file.
     is_text: bool,
 }
 
@@ -64,7 +66,7 @@ pub fn draw(seed: u64) -> Case {
         settings.push(Setting { name, value: pick(&mut rng, values), is_text });
         marks.push(mark);
     }
-    // In these cases etcd keeps the default URL in its list.
+    // In these cases etcd keeps the default URL in its list of initial members.
     let has_suffix = settings.iter().any(|setting| setting.name == "discovery-srv-name" && !setting.value.is_empty());
     marks.extend((has_no_list && (name == "default" || has_suffix)).then_some(OWN_CLUSTER));
     rng.shuffle(&mut settings);
@@ -86,7 +88,8 @@ fn pick<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
     items[rng.usize(..items.len())]
 }
 
-/// Most are right, because one wrong setting hides all others.
+/// Picks a random row of the table. Valid rows are favoured, because one invalid setting hides the effect of all
+/// others.
 fn spellings(rng: &mut Rng, table: &[Spellings]) -> Spellings {
     let is_right = rng.u8(..100) < 85;
     let rows = Vec::from_iter(table.iter().copied().filter(|(_, mark, _)| (*mark == Mark::Right) == is_right));
@@ -103,9 +106,9 @@ fn as_flags(rng: &mut Rng, settings: &[Setting]) -> Settings {
         }
         let dashes = pick(rng, &["--", "--", "--", "-"]);
         match rng.u8(..100) {
-            // The later one counts.
+            // If a flag is given twice, the later value counts.
             0..5 if *name == "name" => written.args.extend(["--name=old".into(), format!("--name={value}")]),
-            // This is wrong for a switch.
+            // A value in a separate argument is invalid for a boolean flag.
             5..20 => written.args.extend([format!("{dashes}{name}"), (*value).into()]),
             _ => written.args.push(format!("{dashes}{name}={value}")),
         }
@@ -124,7 +127,8 @@ fn as_file(rng: &mut Rng, settings: &[Setting]) -> Settings {
     let mut text = pick(rng, &["", "", "---\n", "# etcd\n\n", "name: old\n"]).to_owned();
     let has_capitals = rng.u8(..100) < 25 && !text.starts_with("name");
     for Setting { name, value, is_text } in settings {
-        // etcd looks for its old names a second time, and then in small letters only. It takes `Cors` for a field of another type.
+        // etcd looks up its old key names in a second pass, and only in lower case. It mistakes `Cors` for a field of
+        // another type.
         let key = if has_capitals && rng.bool() && !name.starts_with("experimental") && *name != "cors" {
             capitalised(rng, name)
         } else {

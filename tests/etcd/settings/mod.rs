@@ -1,4 +1,5 @@
-//! Gives the same settings to etcd and to detcd, and compares whether they start, and with which name, directory, addresses and limits.
+//! Gives the same settings to etcd and to detcd, and compares whether they start, and with which name, directory,
+//! addresses and limits.
 //!
 //! `DETCD_SETTINGS=1..2000` chooses other seeds.
 mod draw;
@@ -23,9 +24,10 @@ use self::{
 };
 
 const COMPATIBILITY: &str = include_str!("../../../docs/reference/compatibility.md");
-/// Most of a start is waiting.
+/// The number of cases that run in parallel, which helps because a start is mostly waiting.
 const THREADS: usize = 4;
-/// A member may serve before it has published its name.
+/// The most times that the test inspects a member. It retries because a member may serve before it has published its
+/// name.
 const LOOKS: usize = 50;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,7 +103,7 @@ fn drawn_settings_mean_the_same_to_both() {
     assert!(results.len() < 100 || 2 * both > results.len() && 10 * neither > results.len());
 }
 
-/// That with this title, up to the next one.
+/// Returns the section of the compatibility page that has this title.
 fn section(title: &str) -> &'static str {
     let (_, rest) = COMPATIBILITY.split_once(&format!("\n## {title}\n")).expect("the page has this section");
     rest.split("\n## ").next().unwrap_or(rest)
@@ -138,7 +140,7 @@ fn each_flag_and_command_of_etcd_is_there_or_listed_as_missing() {
         ours.split("Not implemented").nth(1).and_then(|rest| rest.split("Without effect").next()).expect("two lists");
     assert!(flags(&theirs).len() > 100 && flags(refused).iter().all(|flag| is_listed(flag)), "{refused}");
     for flag in flags(&theirs) {
-        // Only an unknown flag is an error before `--help`.
+        // With `--help` at the end, only an unknown flag causes an error.
         assert!(help(detcd(), &format!("{flag}=1")).is_some(), "detcd does not know {flag}");
     }
     let commands = Vec::from_iter(

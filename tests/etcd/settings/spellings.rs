@@ -1,13 +1,15 @@
-//! Settings as templates and people write them.
+//! Lists the ways in which templates and people spell each setting.
 //!
-//! `{C}`, `{D}`, `{M}` and `{P}` stand for four addresses, `{N}` for the member's name, and `{HOME}` for its working directory.
+//! `{C}`, `{D}`, `{M}` and `{P}` stand for four addresses, `{N}` for the member's name, and `{HOME}` for its working
+//! directory.
 
-/// What the two servers do with a spelling. The text of a difference stands in `docs/reference/compatibility.md`.
+/// How the two servers react to a spelling. Where they differ, the variant holds the text that describes the difference
+/// in `docs/reference/compatibility.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mark {
-    /// Both start, unless another setting is against it.
+    /// Both servers start, unless another setting prevents it.
     Right,
-    /// Neither starts, or only with data.
+    /// Neither server starts, unless it already has data.
     Wrong,
     /// Only etcd starts.
     Refused(&'static str),
@@ -17,14 +19,14 @@ pub enum Mark {
 
 use Mark::{Accepted, Refused, Right, Wrong};
 
-/// A name, and values for it.
+/// The name of a setting, how the servers react, and the values that cause this reaction.
 pub type Spellings = (&'static str, Mark, &'static [&'static str]);
 
 pub const OTHER_TYPE: Mark = Accepted("a value of another type");
 const UNCHECKED: Mark = Accepted("any value for a flag without effect");
 pub const OWN_CLUSTER: Mark = Accepted("a peer URL of its own without `--initial-cluster`");
 
-/// They read the same as flags, as variables, and in quotes in a file.
+/// Values that mean the same in a flag, in an environment variable, and quoted in a config file.
 pub const TEXTS: &[Spellings] = &[
     ("data-dir", Right, &["data", "./data", "data/", "{HOME}/data", "other dir", "dätä", "01", "a/b/c", "a=b", ""]),
     ("wal-dir", Right, &[""]),
@@ -108,7 +110,7 @@ pub const TEXTS: &[Spellings] = &[
     ("discovery", Right, &[""]),
 ];
 
-/// As flags and as variables.
+/// Values for flags and environment variables.
 pub const FLAGS: &[Spellings] = &[
     ("heartbeat-interval", Right, &["20", "020", "0x10", "1_5", "0b1010", "0o12"]),
     ("heartbeat-interval", Wrong, &["0", "20ms", "20.0", "-20", " 20", "1e1", "100"]),
@@ -158,7 +160,7 @@ pub const FLAGS: &[Spellings] = &[
     ("v", Right, &["3"]),
 ];
 
-/// As they stand in a file, behind the colon.
+/// Values as they are written after the colon in a YAML config file.
 pub const YAML: &[Spellings] = &[
     (
         "heartbeat-interval",

@@ -1,4 +1,4 @@
-//! Starts a server with drawn settings, and finds out what it has made of them.
+//! Starts a server with random settings, and finds out how it has interpreted them.
 use detcd_launcher::{Log, Process};
 use detcd_tests::support::{
     clients::auth::call,
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use super::draw::{Encoding, FILE, Settings};
 
-/// Of the line "starting an etcd server".
+/// The fields that are compared in the log line "starting an etcd server".
 const FIELDS: [&str; 22] = [
     "name",
     "data-dir",
@@ -43,9 +43,9 @@ const FIELDS: [&str; 22] = [
     "max-learners",
 ];
 
-/// The place of one case. Both servers use it, one after the other.
+/// The addresses and the directory of one test case. Both servers use them, one after the other.
 pub struct Place {
-    /// `{C}`, `{D}`, `{M}` and `{P}`.
+    /// The addresses that replace the placeholders `{C}`, `{D}`, `{M}` and `{P}`.
     addresses: [SocketAddr; 4],
     name: &'static str,
     dir: TempDir,
@@ -67,7 +67,7 @@ impl Place {
     }
 
     pub fn clear(&self) {
-        let _ = fs::remove_dir_all(self.home()); // there may be none
+        let _ = fs::remove_dir_all(self.home()); // The directory may not exist.
         fs::create_dir(self.home()).expect("a directory");
     }
 
@@ -81,7 +81,7 @@ impl Place {
         self.addresses[0].into()
     }
 
-    /// Waits until the server serves. The error is the last line of one that has ended.
+    /// Starts the server and waits until it serves. If it exits instead, the error is the last line of its output.
     pub fn start(&self, binary: &Path, settings: &Settings) -> Result<Server<'_>, String> {
         if let Some((text, encoding)) = &settings.file {
             fs::write(self.home().join(FILE), encode(&self.fill(text), *encoding)).expect("a file");
@@ -113,7 +113,7 @@ fn encode(text: &str, encoding: Encoding) -> Vec<u8> {
 }
 
 impl Server<'_> {
-    /// What it says of its settings, and what shows of them.
+    /// Returns the settings that the server has logged, and those that can be observed in its behaviour.
     pub fn observe(&self) -> Map<String, Value> {
         let site = self.place.site();
         let log_file = fs::read_to_string(self.place.home().join("etcd.log")).ok();
@@ -142,7 +142,7 @@ impl Server<'_> {
 }
 
 impl Place {
-    /// The directories with segments of a write-ahead log.
+    /// Returns the directories that contain WAL segments.
     fn logs(&self) -> Vec<PathBuf> {
         let mut found = Vec::new();
         let mut waiting = vec![self.home()];
@@ -156,7 +156,8 @@ impl Place {
     }
 }
 
-/// There are none if the log has another format, or only warnings.
+/// Returns the settings that the server has logged. There are none if the log has another format or contains only
+/// warnings.
 fn logged_settings(log: &str) -> Map<String, Value> {
     let lines = log.lines().filter_map(|line| serde_json::from_str::<Map<String, Value>>(line).ok());
     let mut line = lines
@@ -164,7 +165,7 @@ fn logged_settings(log: &str) -> Map<String, Value> {
         .find(|line| line.get("msg").is_some_and(|text| text == "starting an etcd server"))
         .unwrap_or_default();
     line.retain(|name, _| FIELDS.contains(&name.as_str()));
-    // etcd repeats a URL that a file has twice.
+    // etcd repeats a URL that the config file lists twice.
     line.values_mut().filter_map(Value::as_array_mut).for_each(Vec::dedup);
     line
 }

@@ -1,7 +1,7 @@
 //! The data directories in `tests/data/etcd-files/clusters`, one archive for each cluster.
 //!
-//! Each has the directory of every member, as [`Original`](super::original::Original) left it, and `expected.json`. The members' URLs are in
-//! their files. So every archive has loopback addresses of its own.
+//! Each archive has the directory of every member, as [`Original`](super::original::Original) left it, and
+//! `expected.json`. The members' URLs are stored in their files, so every archive has its own loopback addresses.
 use super::expected::Expected;
 use detcd_tests::support::{Address, Addresses, Cluster, binaries::detcd, files};
 use std::{
@@ -23,7 +23,7 @@ pub fn all() -> Vec<PathBuf> {
     files::with_extension(&directory(), "xz")
 }
 
-/// Keeps other test processes off the archives' addresses until it is dropped.
+/// Returns a file lock that keeps other test processes from using the archives' addresses until it is dropped.
 pub fn lock_addresses() -> File {
     let file = File::create(env::temp_dir().join("detcd-test-clusters.lock")).expect("a lock file");
     file.lock().expect("the file can be locked");
@@ -39,7 +39,8 @@ pub fn addresses(number: u8, members: u8) -> Addresses {
     Addresses { members: (0..members).map(address).collect() }
 }
 
-/// Writes the directories of a stopped cluster. The space that etcd reserved for its log becomes a hole.
+/// Writes the directories of a stopped cluster to an archive. The space that etcd preallocated for its WAL becomes a
+/// hole in a sparse file.
 pub fn write(name: &str, cluster: &Cluster, expected: &Expected) {
     let root = files::temp_dir();
     let archive = directory().join(format!("{name}.tar.xz"));
@@ -69,7 +70,7 @@ fn run(command: &mut Command) {
     assert!(status.success(), "{command:?}: {status}");
 }
 
-/// A cluster of detcd on the directories of an archive. It does not run yet.
+/// Prepares a detcd cluster on the directories of an archive, without starting it.
 pub fn read(archive: &Path) -> (Cluster, Expected) {
     let mut tar = Vec::new();
     lzma_rs::xz_decompress(&mut &fs::read(archive).expect("an archive")[..], &mut tar).expect("an xz file");
@@ -95,7 +96,7 @@ pub fn read(archive: &Path) -> (Cluster, Expected) {
     (cluster, expected)
 }
 
-/// Writes a file without the zeros at its end, which become a hole.
+/// Writes a sparse file, in which the trailing zeros become a hole.
 fn write_sparse(path: &Path, content: &[u8]) {
     fs::create_dir_all(path.parent().expect("it is in a directory")).expect("a directory");
     let end = content.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);

@@ -1,4 +1,5 @@
-//! What a cluster serves after a takeover: the members and every acknowledged write, and no more votes than a majority.
+//! Checks a cluster after a takeover: it must have the same members and every acknowledged write, and its quorum must
+//! be exactly a majority.
 use detcd_node::proto::etcdserverpb::{Member, RangeRequest};
 use detcd_tests::support::{
     Address, Addresses, Cluster,
@@ -19,12 +20,12 @@ use tonic::Status;
 
 /// A learner must have the latest writes within this time.
 const CATCH_UP_BOUND: Duration = Duration::from_secs(20);
-/// A minority gets this time for a read that it must not answer. Members elect a leader after one to two seconds.
+/// How long the test waits to confirm that a minority does not answer a read. An election takes one to two seconds.
 const MINORITY_TIME: Duration = Duration::from_millis(2_500);
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Expected {
-    /// Sorted by id.
+    /// The members, sorted by id.
     pub members: Vec<Member>,
     pub keys: BTreeMap<String, String>,
 }
@@ -93,7 +94,8 @@ impl Expected {
         assert_eq!(read.len(), self.keys.len(), "{} has keys that no client wrote: {read:?}", site.address);
     }
 
-    /// Checks that the cluster takes writes without any one of its voters, and that fewer than a majority answer no read.
+    /// Checks that the cluster takes writes without any one of its voters, and that fewer than a majority answer no
+    /// read.
     pub fn check_quorum(&mut self, cluster: &mut Cluster) {
         let voters: Vec<_> = self.voters().map(str::to_owned).collect();
         if voters.len() > 2 {

@@ -1,4 +1,5 @@
-//! What happened to the clusters that detcd takes over. Each leaves other traces of its members in the files.
+//! The membership histories of the etcd clusters that detcd takes over. Each history leaves different traces of its
+//! members in the files.
 use super::original::Original;
 
 #[derive(Debug)]
@@ -16,10 +17,10 @@ pub static HISTORIES: [History; 4] = [
     History { name: "replaced-and-moved", initial: 3, run: replaced_and_moved },
 ];
 
-/// The log of each member begins with the cluster.
+/// In this history, each member's log reaches back to the start of the cluster.
 pub static LEFT_BEHIND: History = History { name: "left-behind", initial: 3, run: left_behind };
 
-/// Only for etcd 3.4, whose `etcdctl` leaves the members of the old cluster in the backend.
+/// This history is only for etcd 3.4, whose `etcdctl` leaves the members of the old cluster in the restored backend.
 pub static RESTORED: History = History { name: "restored", initial: 3, run: restored };
 
 fn restored(etcd: &mut Original) {
@@ -35,7 +36,8 @@ fn left_behind(etcd: &mut Original) {
     etcd.put(5);
 }
 
-/// Two members joined as learners and were promoted, and one is a learner still. The first member lacks the last writes.
+/// Two members joined as learners and were promoted, and one is still a learner. The first member lacks the last
+/// writes.
 fn promoted(etcd: &mut Original) {
     etcd.put(3);
     for name in ["m1", "m2"] {
@@ -58,7 +60,7 @@ fn only_promoted_left(etcd: &mut Original) {
     etcd.put(5);
 }
 
-/// Two of three members were lost. The third went on alone, and another one joined it.
+/// Two of three members were lost. The third continued alone, and another one joined it.
 fn forced(etcd: &mut Original) {
     etcd.put(6);
     etcd.force_new_cluster("m1");

@@ -1,8 +1,9 @@
 //! detcd takes over the data directories of real clusters of etcd, and etcd gets them back.
 //!
-//! [`histories`] change the members of a cluster in every way that etcd knows. Afterwards every member starts as detcd on its
-//! directory. It must serve each acknowledged write and the right list of members, and a majority of the voters must be needed
-//! and sufficient. Then every member starts as the same etcd again, which must serve the same.
+//! [`histories`] change the members of a cluster in every way that etcd knows. Afterwards every member starts as detcd
+//! on its directory. It must serve each acknowledged write and the correct list of members, and a majority of the
+//! voters must be both necessary and sufficient for a quorum. Then every member starts as the same etcd again, which
+//! must serve the same data.
 //!
 //! `cargo xtask takeover` installs more versions of etcd, and runs all histories with each.
 mod archives;
@@ -19,13 +20,13 @@ use self::{
 use detcd_tests::support::{Addresses, Cluster, ReferenceEtcd, binaries::detcd, clients::versions};
 use std::{env, fmt::Debug, path::Path, thread};
 
-/// The number of members that a history may have, and of URLs for them.
+/// The highest number of members in a history, which is also the number of addresses reserved for them.
 const ADDRESSES: usize = 5;
 
 /// The number of clusters that run at the same time.
 const PARALLEL_MAX: usize = 6;
 
-/// Without snapshots, and with them.
+/// Each history runs once without snapshots and once with them.
 const SETTINGS: [Settings; 2] = [
     Settings { snapshot_count: None, signal: libc::SIGTERM, remove_snap_files: false },
     Settings { snapshot_count: Some(10), signal: libc::SIGKILL, remove_snap_files: false },
@@ -110,7 +111,7 @@ fn in_parallel<Case: Debug + Sync>(cases: Vec<Case>, run: impl Fn(&Case) + Sync)
     }
 }
 
-/// Makes a cluster with the etcd `from`, serves it with detcd, and then with the etcd `to`.
+/// Creates a cluster with the etcd binary `from`, runs it with detcd, and then runs it with the etcd binary `to`.
 fn take_over(from: &Path, to: &Path, history: &History, settings: Settings) {
     let mut original = Original::start(from, Addresses::reserve(ADDRESSES), history.initial, settings);
     (history.run)(&mut original);

@@ -1,4 +1,4 @@
-//! A cluster of a real etcd, and what its clients know about it.
+//! A cluster that runs a real etcd, together with the data that its clients expect it to have.
 use super::expected::{Expected, keys};
 use detcd_tests::support::{
     Addresses, Cluster,
@@ -20,10 +20,10 @@ use std::{
 use tonic::Status;
 
 pub struct Original {
-    /// The members, without those that were removed.
+    /// The cluster, without the members that were removed.
     pub cluster: Cluster,
     expected: Expected,
-    /// The URLs of every member that there may ever be: m0, m1 and so on.
+    /// The addresses of all members that the cluster may ever have, named m0, m1 and so on.
     addresses: Addresses,
     settings: Settings,
     etcd: PathBuf,
@@ -34,11 +34,11 @@ pub struct Original {
 /// How the members of a cluster run.
 #[derive(Debug, Clone, Copy)]
 pub struct Settings {
-    /// The number of entries between two snapshots. etcd's default is so large that the log reaches back to its beginning.
+    /// The number of entries between two snapshots. etcd's default is so large that the log is never truncated.
     pub snapshot_count: Option<u32>,
-    /// The signal that ends them: SIGTERM or SIGKILL.
+    /// The signal that stops the members: SIGTERM or SIGKILL.
     pub signal: i32,
-    /// Whether their `.snap` files are removed at the end. The log reaches back to its beginning, so nothing is lost.
+    /// Whether the members' `.snap` files are removed at the end. Nothing is lost, because the log is still complete.
     pub remove_snap_files: bool,
 }
 
@@ -142,8 +142,8 @@ impl Original {
         member.restart();
     }
 
-    /// Stops all members, and goes on with one of them alone. The last writes may be lost, because etcd drops entries of which this
-    /// member does not know that they are committed.
+    /// Stops all members, and restarts one of them alone with `--force-new-cluster`. The last writes may be lost,
+    /// because etcd drops the entries that this member does not know to be committed.
     pub fn force_new_cluster(&mut self, name: &str) {
         let signal = self.settings.signal;
         self.cluster.members.iter_mut().for_each(|member| _ = member.stop_with(signal));
@@ -159,7 +159,8 @@ impl Original {
         self.expected.keys = kept.expect("the member serves alone");
     }
 
-    /// Saves a backup, and goes on with a new cluster of this one member. Needs an `etcdctl` that can restore, beside `etcd`.
+    /// Saves a backup, and restores it as a new cluster with only this member. An `etcdctl` that can restore must be in
+    /// the same directory as `etcd`.
     pub fn restore(&mut self, name: &str) {
         let etcdctl = |args: &[&str]| {
             let output = Command::new(self.etcd.with_file_name("etcdctl")).args(args).output().expect("etcdctl starts");
@@ -189,7 +190,7 @@ impl Original {
         member.restart();
     }
 
-    /// Stops all members. Returns their directories with what etcd served last.
+    /// Stops all members. Returns the stopped cluster and the data that etcd served last.
     pub fn finish(mut self) -> (Cluster, Expected) {
         let mut members = runtime().block_on(until_done(&self.sites(), list)).expect("a list of members");
         members.sort_by_key(|member| member.id);
@@ -207,7 +208,7 @@ impl Original {
 
 impl Settings {
     fn apply(self, member: &mut Member) {
-        // Otherwise a conf change has to wait until all members were connected for 5 s.
+        // Without this setting, a conf change has to wait until all members have been connected for 5 s.
         member.set("strict-reconfig-check", "false");
         if let Some(count) = self.snapshot_count {
             member.set("snapshot-count", &count.to_string());

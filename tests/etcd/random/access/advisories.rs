@@ -1,4 +1,5 @@
-//! The ways around access control that etcd's advisories of 2026 describe. Each is denied, and the nearest harmless call is not.
+//! Tests the bypasses of access control that etcd's security advisories of 2026 describe. Each must be denied, while
+//! the most similar harmless call is allowed.
 use detcd_sim_core::{
     history::{
         Auth, Compare, Delete, Field, Grant, Keys, NO_END, Permission, Put, ROOT, Range, Relation, Request, Token, Txn,
@@ -9,7 +10,7 @@ use detcd_sim_core::{
 use super::{Call, Comparison};
 
 const USER: &str = "alice";
-/// The user may read and write this key, only write the next one, and do nothing with the last one.
+/// The user may read and write `OWN`, may only write `INBOX`, and has no permission for `SECRET`.
 const OWN: &str = "own";
 const INBOX: &str = "inbox";
 const SECRET: &str = "secret";
@@ -75,7 +76,7 @@ fn check(denied: Vec<Call>, permitted: Vec<Call>) {
     }
 }
 
-/// Each request by itself, in a transaction, and in a nested one.
+/// Returns each request three times: by itself, in a transaction, and in a nested transaction.
 fn at_each_depth(requests: impl IntoIterator<Item = Request>) -> Vec<Call> {
     let depths = |request: Request| [request.clone(), inside(request.clone()), inside(inside(request))];
     requests.into_iter().flat_map(depths).map(Call::Request).collect()

@@ -1,4 +1,5 @@
-//! Random calls of random users: those of the simulator's clients, and those that its runs leave out.
+//! Generates random calls by random users: the calls that the simulator's clients make, and others that they never
+//! make.
 use std::collections::VecDeque;
 
 use detcd_sim_core::{
@@ -19,13 +20,13 @@ users = 4
 keys = 6
 timeout_ms = 60_000
 mix = { txn = 60, delete = 15, lease = 30, contest = 25, maintenance = 12, alarm = 2, rare = 35, auth = 45 }";
-/// Go sorts longer lists in no particular order.
+/// The limit on a role's permissions, because Go's sort is not stable for longer lists.
 const PERMISSIONS_MAX: usize = 12;
 
 pub struct Calls {
     draw: Draw,
     requests: Requests,
-    /// These come first.
+    /// Calls that are made before any further random ones.
     planned: VecDeque<Call>,
 }
 
@@ -87,7 +88,7 @@ impl Calls {
                 Call::Request(Request::Auth(self.draw.one_of(&repairs)))
             }
             _ => Call::Request(match self.requests.next_for(&comparison.model) {
-                // Members remember different hashes of earlier revisions.
+                // Only the current revision is hashed, because members remember different hashes of earlier revisions.
                 Request::Maintenance(Maintenance::HashKv { .. }) => {
                     Request::Maintenance(Maintenance::HashKv { revision: 0 })
                 }
@@ -96,7 +97,8 @@ impl Calls {
         }
     }
 
-    /// About root, empty and unknown names, a user without a password, and permissions at the edges.
+    /// Returns an unusual auth request, which involves root, an empty or unknown name, a user without a password, or an
+    /// edge case of a permission.
     fn odd_request(&mut self) -> Auth {
         let user: Text = self.draw.one_of(&[ROOT, ROOT, "", "guest", "guest"]).into();
         let role: Text = self.draw.one_of(&[ROOT, ROOT, "", "unknown", "r1"]).into();
@@ -122,7 +124,7 @@ impl Calls {
         }
     }
 
-    /// They may have only some of a lock's keys, or end right after a key.
+    /// Returns a random key range. It may cover only some of a lock's keys, or end right after a key.
     fn keys(&mut self) -> Keys {
         const BOUNDS: [&str; 12] = [NO_END, "job/", "job/4", "job0", "k0", "k1", "k1\0", "k2", "k3", "k4", "k5", "l"];
         let [start, end] = [(); 2].map(|()| Text::from(self.draw.one_of(&BOUNDS)));
@@ -137,7 +139,8 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
         Request::Auth(Auth::GrantPermission(role, _)) => {
             model.state().users.roles.get(role).is_none_or(|granted| granted.len() < PERMISSIONS_MAX)
         }
-        // During an alarm etcd names the alarm before a denial, and detcd after it.
+        // Only denied attempts to raise an alarm are made, because during an alarm etcd reports the alarm before a
+        // denial, and detcd reports the denial first.
         Request::Maintenance(Maintenance::Raise(_)) => is_denied,
         // If the caller may write its own key but not read the others, etcd leaves that key behind.
         Request::Contest(Contest::Campaign { contender, .. }) if is_denied => {
@@ -150,7 +153,8 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
     }
 }
 
-/// etcd's decision about such a range depends on the shape of its interval tree.
+/// Whether the request has an empty key range. etcd's decision about such a range depends on the shape of its interval
+/// tree.
 fn has_empty_range(request: &Request) -> bool {
     let is_empty = |keys: &Keys| !keys.contains(&keys.start);
     match request {

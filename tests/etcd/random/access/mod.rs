@@ -1,4 +1,5 @@
-//! Access control: a real etcd 3.6, a real detcd and the model give each call the same decision, with the same code and text.
+//! Compares access control. A real etcd 3.6, a real detcd and the model must make the same decision on each call, with
+//! the same status code and message.
 mod advisories;
 mod calls;
 mod server;
@@ -20,7 +21,7 @@ use self::{
 use super::model::comparison::ask_model;
 
 const REQUESTS: u64 = 3_000;
-/// Each seed has new servers. With an even one they give out JWTs.
+/// The number of requests for one seed. Each seed gets new servers, which issue JWTs if the seed is even.
 const REQUESTS_A_SEED: u64 = 1_500;
 
 #[derive(Debug, Clone)]
@@ -33,11 +34,11 @@ enum Call {
 
 struct Comparison {
     runtime: Runtime,
-    /// etcd and detcd.
+    /// The etcd server and the detcd server, in that order.
     servers: [Server; 2],
     model: Model,
     signs_tokens: bool,
-    /// The user and the revision of each token, by its log-in.
+    /// The user and the auth revision of each token, by the login that issued it.
     logins: BTreeMap<u64, Identity>,
     calls: u64,
 }
@@ -80,12 +81,12 @@ impl Comparison {
         Comparison { runtime, servers, model: Model::default(), signs_tokens, logins: BTreeMap::new(), calls: 0 }
     }
 
-    /// That of the last call.
+    /// The id of the latest call.
     fn op(&self) -> OpId {
         OpId(self.calls)
     }
 
-    /// Returns etcd's outcome, or the difference.
+    /// Sends the call to both servers and the model. Returns etcd's outcome, or a description of how they differ.
     fn call(&mut self, call: &Call, token: &Option<Token>) -> Result<Outcome, String> {
         self.calls += 1;
         let (op, users) = (self.op(), self.model.state().users.clone());
@@ -100,7 +101,7 @@ impl Comparison {
             self.logins.insert(op.0, Identity { user: user.clone(), revision: users.revision });
         }
         let is_right = |outcome: &Outcome| match (outcome, call) {
-            // What these answer beyond the decision is compared elsewhere.
+            // For these calls only the decision is compared here. Other tests compare the rest of the response.
             (Outcome::Ok(_), Call::Request(Request::Maintenance(_)) | Call::Watch(_) | Call::Root(_)) => {
                 right.1.is_ok()
             }
@@ -122,7 +123,7 @@ impl Comparison {
         ))
     }
 
-    /// The caller, if the model lets the request pass.
+    /// Returns the caller's identity if the model permits the request, and otherwise the refusal.
     fn decide(&self, request: &Request, token: &Option<Token>) -> Result<Option<Identity>, Refusal> {
         validity::check(request)?;
         let caller = if is_public(request) { None } else { self.identify(token)? };
@@ -144,7 +145,7 @@ impl Comparison {
 }
 
 impl Call {
-    /// A request that needs the same rights.
+    /// Returns a request that needs the same permissions as this call.
     fn as_request(&self) -> Request {
         match self {
             Call::Request(request) => request.clone(),

@@ -18,7 +18,7 @@ use tonic::{
     codegen::tokio_stream::{self, StreamExt},
 };
 
-/// Only keeps the test from waiting for ever.
+/// This timeout only keeps the test from waiting forever.
 const ANSWER_BOUND: Duration = Duration::from_secs(60);
 /// No member has this id.
 const STRANGER: u64 = 7;
@@ -37,12 +37,12 @@ pub enum RootCall {
 pub struct Server {
     cluster: Cluster,
     wire: Wire,
-    /// The texts of this server's tokens.
+    /// The tokens that this server has issued.
     accounts: Accounts,
 }
 
 impl Server {
-    /// `tokens` is the value of `--auth-token`.
+    /// Starts the server. `tokens` is the value of `--auth-token`.
     pub fn start(runtime: &Runtime, reference: &ReferenceEtcd, kind: Kind, tokens: &str) -> Server {
         let mut cluster = Cluster::prepare(&reference.server(kind), &Addresses::reserve(1));
         for (flag, value) in [("unsafe-no-fsync", "true"), ("bcrypt-cost", "4"), ("auth-token", tokens)] {
@@ -70,7 +70,7 @@ impl Server {
         outcome
     }
 
-    /// The reason of a denial is written as the error of any other call.
+    /// Creates a watch. If it is denied, the reason is returned in the same form as the error of any other call.
     async fn watch(&self, keys: &Keys) -> Result<(), String> {
         let (key, range_end) = (convert::bytes(&keys.start), convert::end(keys));
         let create = RequestUnion::CreateRequest(pb::WatchCreateRequest { key, range_end, ..Default::default() });

@@ -1,5 +1,5 @@
-//! Turns the generator's requests into etcd's messages, and adds what the simulator's types cannot say: malformed fields, ids of
-//! watches, alarms of no kind and invalid conf changes.
+//! Turns the generator's requests into etcd's messages, and adds what the simulator's types cannot express: malformed
+//! fields, watch ids, alarms without a type, and invalid conf changes.
 use crate::etcd::random::requests::Requests;
 use bytes::Bytes;
 use detcd_node::proto::etcdserverpb::{
@@ -52,18 +52,19 @@ pub struct Messages {
     /// The request from which the last message was made, if any.
     pending: Option<Request>,
     random: Rng,
-    /// All compactions, and those before the last restart. A server may have forgotten their hashes, and hashes again what is left.
+    /// The revisions of all compactions. `forgotten` has those before the last restart: a server may have forgotten
+    /// their hashes, and then hashes the remaining data again.
     compactions: BTreeSet<i64>,
     forgotten: BTreeSet<i64>,
-    /// The request that ends an alarm, after this many other requests.
+    /// The request that clears the current alarm, and the number of other requests to send before it.
     alarm: Option<(usize, AlarmRequest)>,
     is_replayed: bool,
 }
 
 impl Messages {
-    /// `is_replayed` tells whether servers will replay the log of the requests. etcd's members disagree about a transaction that writes,
-    /// and reads at a revision that cannot be read: the one that answers the client rejects it, and those that only replay it apply the
-    /// writes (etcd's issue 18667). detcd always rejects it.
+    /// `is_replayed` says whether servers will later replay the log of these requests. That matters for a transaction
+    /// that writes and also reads at an unreadable revision: the etcd member that answers the client rejects it, but
+    /// members that only replay it apply its writes (etcd issue 18667). detcd always rejects it.
     pub fn new(seed: u64, is_replayed: bool) -> Messages {
         Messages {
             requests: Requests::at_edges(Seed(seed)),
@@ -97,7 +98,7 @@ impl Messages {
         }
     }
 
-    /// To be called after each message, with the revision of its answer unless that was an error.
+    /// Must be called after each message, with the revision of the response, or `None` if the response was an error.
     pub fn answered(&mut self, revision: Option<i64>) {
         let Some((request, revision)) = self.pending.take().zip(revision) else { return };
         if let Request::Compact(compact) = request {
@@ -106,12 +107,12 @@ impl Messages {
         self.requests.learn(&request, &Outcome::Ok(Answer { member: 0, revision, term: 0, body: Body::Done }));
     }
 
-    /// To be called when the servers have restarted.
+    /// Must be called when the servers have restarted.
     pub fn restarted(&mut self) {
         self.forgotten.clone_from(&self.compactions);
     }
 
-    /// The request that ends the present alarm. Members with an alarm are not healthy.
+    /// Returns the request that clears the current alarm, because members with an alarm are not healthy.
     pub fn end_alarm(&mut self) -> Option<Message> {
         self.alarm.take().map(|(_, end)| Message::Alarm(end))
     }
@@ -124,7 +125,8 @@ impl Messages {
         self.random.u32(..number) == 0
     }
 
-    /// `None` for a request whose answer differs between two clusters, such as the status.
+    /// Converts a request to a message. Returns `None` if its response differs between any two clusters, as the status
+    /// does.
     fn convert(&self, request: &Request) -> Option<Message> {
         Some(match request {
             Request::Range(range) => Message::Range(convert::range(range)),
@@ -205,7 +207,7 @@ impl Messages {
         if self.one_in(50) {
             compare.result = self.random.i32(-1..6);
         }
-        // The target is unknown, or of another kind than the value.
+        // Sometimes make the target unknown, or of a different kind than the value.
         if self.one_in(20) {
             compare.target = self.random.i32(-1..7);
         }
@@ -231,7 +233,7 @@ impl Messages {
     fn alarm(&mut self) -> AlarmRequest {
         const ACTIVATE: i32 = 1;
         const DEACTIVATE: i32 = 2;
-        // One alarm at a time. With more, hardly any request would have an effect.
+        // Only one alarm is raised at a time, because with more, hardly any request would have an effect.
         let action = self.random.i32(0..3);
         let request = AlarmRequest {
             action: if self.alarm.is_some() && action == ACTIVATE { DEACTIVATE } else { action },
@@ -263,7 +265,7 @@ impl Messages {
     }
 }
 
-/// Writes each character as one byte, so that keys with U+00FF are no longer UTF-8. The order of keys stays.
+/// Writes each character as one byte, so that keys with U+00FF are no longer UTF-8. The order of the keys is preserved.
 fn to_latin1<const N: usize>(keys: [&mut Bytes; N]) {
     for key in keys {
         *key = convert::text(key).chars().map(|character| u8::try_from(character).expect("it is in Latin-1")).collect();

@@ -1,10 +1,11 @@
 //! detcd and etcd 3.6 answer the same random requests in the same way, and understand each other's logs.
 //!
-//! After some requests the two servers are killed and take over each other's data directory. Then the comparison goes on. In some
-//! pairs the directories lose their backend file, so that each server must apply the other one's whole log. As the answers are still the
-//! same, both have made the same store of it: each request reads it, and one in forty compares the hash of its history.
+//! After some requests, the two servers are killed and swap their data directories, and the comparison continues. In
+//! some pairs the backend file is deleted too, so that each server must apply the other's whole log. If the responses
+//! are still equal, both have built the same store from the log, because every request reads the store and one in forty
+//! compares the hash of its history.
 //!
-//! Every field is compared except ids of members and times. Of a header, only the revision counts.
+//! Every field is compared except member ids and times. In a response header, only the revision is compared.
 mod messages;
 mod server;
 
@@ -34,12 +35,12 @@ use std::{
 };
 use tonic::Code;
 
-/// Pairs of clusters that are compared at the same time, each with a seed of its own.
+/// The number of pairs of clusters that are compared at the same time, each with its own seed.
 const PAIRS: u64 = 4;
 const REQUESTS: usize = 24_000;
-/// How often the servers take over each other's data directory. After an even number each has its own one again.
+/// How often the servers swap their data directories. After an even number of swaps, each has its own again.
 const HANDOVERS: usize = 2;
-/// The requests before a difference that are printed.
+/// The number of requests before a difference that are printed with it.
 const SHOWN: usize = 6;
 /// A watch must get its events within this time.
 const EVENTS_BOUND: Duration = Duration::from_secs(10);
@@ -78,7 +79,7 @@ fn random_requests_have_the_same_answers() {
     assert!(differences.is_empty(), "{} differences\n{}", differences.len(), differences.join("\n"));
 }
 
-/// Two clusters of one member. One runs etcd, and the other detcd.
+/// Two clusters with one member each. One runs etcd, and the other runs detcd.
 struct Pair {
     seed: u64,
     /// The cluster that runs etcd comes first.
@@ -94,7 +95,7 @@ impl Pair {
     fn new(reference: &ReferenceEtcd, seed: u64) -> Pair {
         let clusters = [Kind::Etcd36, Kind::Detcd].map(|kind| {
             let mut cluster = Cluster::prepare(&reference.server(kind), &Addresses::reserve(1));
-            // If there is a snapshot, the log alone does not suffice.
+            // Avoid snapshots if the whole log is to be applied, because after a snapshot the log alone is not enough.
             let entries = if applies_whole_log(seed) { "1000000" } else { "1000" };
             cluster.member(0).set("snapshot-count", entries);
             cluster.start_all();
@@ -104,8 +105,8 @@ impl Pair {
         Pair { seed, clusters, messages, made: 0, recent: VecDeque::new(), differences: Vec::new() }
     }
 
-    /// Kills both servers, and starts each on the other's data directory. There the members, the leases and the hash of the history
-    /// must be as before.
+    /// Kills both servers, and starts each on the other's data directory. After the restart, the members, the leases
+    /// and the hash of the history must be as before.
     fn hand_over(&mut self, reference: &ReferenceEtcd) {
         self.clusters.reverse();
         let states = |clusters: &[Cluster; 2]| {
@@ -114,7 +115,8 @@ impl Pair {
                 [first.await, second.await]
             })
         };
-        // After this, the present revision is none that was compacted. etcd would return the hash of that compaction.
+        // This put ensures that the current revision is not a compacted one, for which etcd would return the hash from
+        // that compaction.
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         runtime().block_on(async {
             for cluster in &self.clusters {
@@ -126,7 +128,7 @@ impl Pair {
             let member = cluster.member(0);
             member.kill9();
             if applies_whole_log(self.seed) {
-                // detcd writes none before its first checkpoint.
+                // detcd has no `db` file before its first checkpoint.
                 let removed = fs::remove_file(member.data_dir.join("member/snap/db"));
                 assert!(removed.is_ok() || kind == Kind::Etcd36, "etcd has a backend: {removed:?}");
             }
@@ -143,14 +145,14 @@ impl Pair {
         }
     }
 
-    /// Makes so many requests. Returns whether the comparison can go on.
+    /// Makes the given number of requests. Returns whether the comparison can continue.
     fn compare(&mut self, requests: usize) -> bool {
         runtime().block_on(async {
             let (mut etcd, mut detcd) = self.connect().await;
             for number in 0..requests {
                 let last = if number == requests - 1 { self.messages.end_alarm() } else { None };
                 let request = last.unwrap_or_else(|| self.messages.next());
-                // These end watches that may be behind, and what such a watch gets depends on time.
+                // These requests end watches that may lag behind, and what such a watch has received depends on timing.
                 let ends_watches = matches!(&request, Message::Compact(_)) || request.cancels_watch();
                 let ends_round = number % ROUND == ROUND - 1 || number == requests - 1;
                 if (ends_round || ends_watches)
@@ -160,7 +162,7 @@ impl Pair {
                     return false;
                 }
                 if ends_round {
-                    // Otherwise there would be more and more watches.
+                    // Reconnecting drops the watches, which would otherwise pile up.
                     (etcd, detcd) = self.connect().await;
                 }
                 let (expected, answer) = tokio::join!(etcd.ask(request.clone()), detcd.ask(request.clone()));
@@ -177,7 +179,7 @@ impl Pair {
         tokio::join!(etcd, detcd)
     }
 
-    /// Notes the answers of etcd and of detcd. Returns whether the comparison can go on.
+    /// Records the responses of etcd and detcd. Returns whether the comparison can continue.
     fn note(&mut self, request: Message, expected: &Answer, answer: &Answer) -> bool {
         self.messages.answered(if let Answer::Response { revision, .. } = expected { Some(*revision) } else { None });
         if self.recent.len() == SHOWN {
@@ -211,22 +213,24 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// Three pairs in four do. The fourth makes requests whose effect in etcd depends on whether etcd replays them, see [`Messages::new`].
+/// Whether the servers swap their data directories, which three of four pairs do. The fourth pair makes requests whose
+/// effect in etcd depends on whether etcd replays them; see [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }
 
-/// Whether the data directories lose their backend at a hand-over.
+/// Whether the backend file is deleted when the servers swap their data directories.
 fn applies_whole_log(seed: u64) -> bool {
     seed % 2 == 1
 }
 
-/// Waits until the watches of both servers have got the same, and says what differs if they do not.
+/// Waits until the watches of both servers have received the same events. If they do not, returns the difference.
 async fn watches_differ(etcd: &Server, detcd: &Server) -> Option<String> {
-    // etcd looks ten times a second for watches that are behind.
+    // etcd checks ten times a second for watches that lag behind.
     if let Some(last) = etcd.last_old_watch {
         tokio::time::sleep((last + BEHIND).saturating_duration_since(Instant::now())).await;
-        // A watch without events does not show that it is behind, but a compaction would end it.
+        // Ask the metric, because a watch without events gives no sign that it lags behind, yet a compaction would end
+        // it.
         let behind = || http::metric(etcd.address, "etcd_debugging_mvcc_slow_watcher_total");
         wait::until("no watch of etcd is behind", || behind() == Some(0.0));
     }
@@ -234,7 +238,7 @@ async fn watches_differ(etcd: &Server, detcd: &Server) -> Option<String> {
     loop {
         let mut both = [etcd, detcd].map(|server| server.notices.lock().expect("no panic"));
         if *both[0] == *both[1] {
-            // The last one says whether the watch is open.
+            // Keep the last notice of each watch, because it says whether the watch is still open.
             for notices in both.iter_mut().flat_map(|all| all.values_mut()) {
                 notices.drain(..notices.len() - 1);
             }

@@ -1,4 +1,4 @@
-//! One server under comparison: asks it, and notes what its watches get.
+//! Sends requests to one of the compared servers, and records what its watches receive.
 use super::messages::Message;
 use detcd_node::proto::{
     etcdserverpb::{
@@ -23,19 +23,19 @@ use tonic::{
     codegen::tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream},
 };
 
-/// The largest answer. Transactions may read all versions of all keys many times.
+/// The largest response that is accepted. It is high because transactions may read all versions of all keys many times.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// A server must answer within this time.
 const ANSWER_BOUND: Duration = Duration::from_secs(10);
 
-/// What a client got: the response as text without ids and times, or the error.
+/// What a client received: the response as text without ids and times, or the error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
     Response { revision: i64, text: String },
     Error(Code, String),
 }
 
-/// What a watch got. The number of responses in which the events came does not count.
+/// One thing that a watch has received. How the events were split into responses is not compared.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Notice {
     Created { revision: i64 },
@@ -52,7 +52,7 @@ pub struct Server {
     renewals: mpsc::Sender<LeaseKeepAliveRequest>,
     renewed: Streaming<LeaseKeepAliveResponse>,
     watches: mpsc::Sender<WatchRequest>,
-    /// Notices by watch. New ones are added while requests are made.
+    /// The notices of each watch, by watch id. New ones are added while requests are made.
     pub notices: Arc<Mutex<BTreeMap<i64, Vec<Notice>>>>,
     /// The id of each watch that was created or cancelled, and whether it was created.
     changed: mpsc::Receiver<(i64, bool)>,
@@ -62,7 +62,7 @@ pub struct Server {
 }
 
 impl Drop for Server {
-    /// The watches do not end with their requests.
+    /// Stops the task that reads the watches, because the watch stream does not end when its requests do.
     fn drop(&mut self) {
         self.noting.abort();
     }
@@ -131,7 +131,7 @@ impl Server {
                     Ok(granted) => granted,
                     Err(status) => return error(status),
                 };
-                // The server has chosen the id. Later requests could not name it.
+                // The server has chosen the lease's id, so later requests could not refer to it. It is revoked at once.
                 call!(lease.lease_revoke(LeaseRevokeRequest { id }))
             }
             Message::Grant(request) => call!(lease.lease_grant(request)),
@@ -221,7 +221,7 @@ async fn note(
                 own.push(Notice::Canceled { compact_revision, reason: cancel_reason });
             }
         }
-        // Nobody waits if the test is over.
+        // The receiver is gone once the test is over.
         if (created || canceled) && change.send((watch_id, created)).await.is_err() {
             return;
         }

@@ -15,9 +15,9 @@ use tokio::{net::TcpStream, time::timeout};
 use super::watches;
 use crate::etcd::random::requests::Requests;
 
-/// After so many requests, watches of the history that is left are compared.
+/// After each round of this many requests, watches of the uncompacted history are compared.
 const ROUND: u64 = 2_000;
-/// Only keeps the test from waiting for ever.
+/// This timeout only keeps the test from waiting forever.
 const ANSWER_BOUND: Duration = Duration::from_secs(60);
 
 pub struct Comparison {
@@ -38,7 +38,7 @@ impl Comparison {
         Comparison { seed: Seed(seed), wire, model: Model::default(), member }
     }
 
-    /// Returns the number of events that were compared, or the first difference.
+    /// Runs the comparison. Returns the number of watch events that were compared, or the first difference.
     pub async fn run(mut self, mut requests: Requests, count: u64) -> Result<usize, String> {
         let mut events = 0;
         for number in 1..=count {
@@ -87,7 +87,7 @@ pub async fn connect(address: SocketAddr) -> Wire {
     Wire { channel: Channel::from(sender), origin: origin(address), op: OpId(0), requires_leader: false }
 }
 
-/// The revision in the header, and the answer.
+/// Returns the revision that the model expects in the response header, and the response that it expects.
 pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Outcome) -> (i64, Result<Body, Refusal>) {
     let result = match request {
         Request::Contest(Contest::Lock { contender, .. }) => {
@@ -96,7 +96,7 @@ pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Ou
         Request::Contest(Contest::Campaign { contender, value, .. }) => return campaign(model, contender, value),
         _ if request.writes() => model.apply(request),
         _ => {
-            // The model has no log.
+            // The model has no Raft log, so these fields are copied from etcd's response.
             let raft = match outcome {
                 Outcome::Ok(Answer { body: Body::Status { raft, .. }, .. }) => {
                     RaftStatus { leader: Some(member), ..*raft }
@@ -110,7 +110,7 @@ pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Ou
     (if request.has_revision() { model.state().revision } else { 0 }, result)
 }
 
-/// The header is that of the first step.
+/// Applies a campaign to the model. The revision in the response header is that of the campaign's first step.
 fn campaign(model: &mut Model, contender: &Contender, value: &Text) -> (i64, Result<Body, Refusal>) {
     let entered = model.apply(&contest::enter(contender, value));
     let revision = model.state().revision;

@@ -12,11 +12,12 @@ use detcd_tests::support::{Addresses, Cluster, Kind, ReferenceEtcd};
 use self::comparison::Comparison;
 use super::requests::Requests;
 
-/// If a range has more than twelve keys, etcd returns those that are equal by the sort target in no particular order.
+/// The scenario has few keys, because in a range with more than twelve, etcd returns keys with an equal sort target in
+/// no particular order.
 const SCENARIO: &str = "claim = 'The model answers as etcd does.'
 workload = { keys = 6, timeout_ms = 60_000, mix = { txn = 40, lease = 15, contest = 20, maintenance = 15, alarm = 1, rare = 25 } }";
 const REQUESTS: u64 = 10_000;
-/// Each seed has a new etcd.
+/// The number of requests for one seed. Each seed gets a new etcd.
 const REQUESTS_A_SEED: u64 = 10_000;
 
 #[test]

@@ -14,12 +14,12 @@ use tokio::{sync::mpsc, time::timeout};
 use tonic::codegen::tokio_stream::wrappers::UnboundedReceiverStream;
 
 const WATCHES: usize = 40;
-/// etcd ignores a request for progress while a watch is behind. It is asked again after this time.
+/// The time after which a progress request is repeated, because etcd ignores it while a watch lags behind.
 const RETRY: Duration = Duration::from_millis(20);
 /// The id in a progress notification for all watches of a stream.
 const ALL_WATCHES: i64 = -1;
 
-/// Returns the number of events, or the first difference.
+/// Compares etcd's events with the model's. Returns the number of events, or the first difference.
 pub async fn compare(wire: &Wire, model: &Model, seed: Seed) -> Result<usize, String> {
     let mut draw = seed.draws();
     let watches: Vec<_> = (0..WATCHES).map(|_| draw_watch(&mut draw, model)).collect();
@@ -68,7 +68,8 @@ async fn deliver(wire: &Wire, watches: &[Watch]) -> Vec<Vec<WatchedEvent>> {
     let mut created = 0;
     loop {
         let Ok(response) = timeout(RETRY, responses.message()).await else {
-            // Earlier, the answer could overtake events that etcd holds back until it has announced their watch.
+            // Ask for progress only after all watches are created. Otherwise the response could overtake events that
+            // etcd holds back until it has confirmed their watch.
             if created == watches.len() {
                 send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
             }

@@ -1,4 +1,5 @@
-//! Moves the fields of a request to edges that the simulator's clients do not reach. Many of the results are invalid.
+//! Changes the fields of a request to edge cases that the simulator's clients never produce. Many of the resulting
+//! requests are invalid.
 use detcd_sim_core::{
     history::{
         Compare, Delete, Field, Keys, Lease, Maintenance, NO_END, Put, Range, Request, SortBy, SortOrder, Text, Txn,
@@ -8,16 +9,17 @@ use detcd_sim_core::{
     world::seed::{Draw, Seed},
 };
 
-/// It has no locks, because etcd sorts more than twelve keys in no particular order if they are equal by the sort target.
+/// The scenario has no locks, whose keys would bring the total above twelve. Beyond that number, etcd returns keys with
+/// an equal sort target in no particular order.
 pub const SCENARIO: &str = "claim = 'All answer alike at the edges.'
 [workload]
 keys = 11
 serializable_percent = 50
 mix = { put = 270, get = 110, range = 125, delete = 50, compare_and_set = 10, txn = 260, lease = 55, compact = 2, contest = 0, maintenance = 85, alarm = 0, rare = 80 }";
-/// They replace the scenario's keys at random, so some transactions write a key twice.
+/// These keys replace the scenario's keys at random, so some transactions write a key twice.
 const KEYS: [&str; 11] = ["a", "b", "c", "aa", "ab", "ba", "b\0", "c\0\0", "\0", "\u{ff}", "\u{ff}\u{ff}"];
 const LEASES: [i64; 7] = [1, 2, 3, 77, i64::MAX, -5, 0];
-/// No lease expires during a comparison.
+/// The TTL is so long that no lease expires during a comparison.
 const TTL_SECONDS: i64 = 100_000;
 
 pub struct Edges {
@@ -33,7 +35,7 @@ impl Edges {
         Edges { draw: seed.draws(), revision: 1, compacted: 0 }
     }
 
-    /// The request has succeeded at this revision.
+    /// Records that the request has succeeded at this revision.
     pub fn learn(&mut self, request: &Request, revision: i64) {
         self.revision = self.revision.max(revision);
         if let Request::Compact(compact) = request {
@@ -50,7 +52,8 @@ impl Edges {
             Request::Txn(txn) => self.txn(txn),
             Request::Compact(compact) => compact.revision = self.revision(),
             Request::Maintenance(Maintenance::HashKv { revision }) => *revision = self.revision(),
-            // The simulator's clients seldom revoke or renew leases that live so long.
+            // Turn half of the grants into revokes and renewals, which the simulator's clients seldom send for such
+            // long-lived leases.
             Request::Grant(_) if self.draw.chance(50) => {
                 *request = self.draw.one_of(&[Request::Revoke, Request::Renew])(Lease { lease })
             }
@@ -94,13 +97,13 @@ impl Edges {
         keys.end = (keys.end.is_some() || self.draw.chance(25)).then(|| self.end());
     }
 
-    /// Values are often equal, for compares and sorts.
+    /// Returns a random value. Values are often equal, so that compares and sorts meet ties.
     fn value(&mut self) -> Text {
         let length = self.draw.one_of(&[0, 1, 1, 1, 2, 100]);
         String::from_iter((0..length).map(|_| self.draw.one_of(&['0', '1', '2', '3']))).into()
     }
 
-    /// A revision at an edge, or anywhere.
+    /// Returns a random revision, which is often a boundary value.
     fn revision(&mut self) -> i64 {
         let near = self.draw.one_of(&[-2, -1, 0, 1, 2]);
         match self.draw.below(12) {
@@ -148,7 +151,8 @@ impl Edges {
             }
             self.mutate(operation);
         }
-        // Equal compares stay equal. Otherwise one in a long list would nearly always be invalid.
+        // Equal compares are changed in the same way, because otherwise a long list would nearly always contain an
+        // invalid one.
         for equal in txn.compares.chunk_by_mut(|first, second| first == second) {
             self.compare(&mut equal[0]);
             equal.fill(equal[0].clone());

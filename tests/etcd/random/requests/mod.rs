@@ -1,4 +1,4 @@
-//! The generator of random requests: those of the simulator's clients, except those that depend on time or break etcd.
+//! Generates the same random requests as the simulator's clients, except those that depend on time or break etcd.
 mod edges;
 
 use std::collections::BTreeSet;
@@ -13,9 +13,9 @@ use detcd_sim_core::{
 
 use self::edges::Edges;
 
-/// Added to each shorter time to live, so that no lease expires.
+/// This is added to every TTL that is shorter than it, so that no lease expires.
 const EXTRA_TTL_SECONDS: i64 = 900;
-/// With more leases, one is revoked.
+/// If there are more leases than this, one is revoked instead of granting another.
 const LEASES_MAX: usize = 12;
 
 pub struct Requests {
@@ -29,13 +29,13 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// The workload of the scenario says which requests are drawn.
+    /// The scenario's workload determines which random requests are generated.
     pub fn new(seed: Seed, scenario: &str) -> Requests {
         let options = Scenario::parse("the scenario", scenario).expect("it is valid").workload;
         Requests { seed, options, known: Known::default(), drawn: 0, edges: None, recreated: BTreeSet::new() }
     }
 
-    /// Requests whose keys, revisions, leases and limits are often at an edge.
+    /// Creates a generator whose keys, revisions, leases and limits are often edge cases.
     pub fn at_edges(seed: Seed) -> Requests {
         Requests { edges: Some(Edges::new(seed.child("edges", 0))), ..Requests::new(seed, edges::SCENARIO) }
     }
@@ -63,7 +63,7 @@ impl Requests {
         }
     }
 
-    /// The next request whose answer the model can tell.
+    /// Returns the next request whose response the model can predict.
     pub fn next_for(&mut self, model: &Model) -> Request {
         loop {
             match self.next() {
@@ -78,7 +78,8 @@ impl Requests {
         }
     }
 
-    /// A watch about the same keys and revisions, if the requests are [at the edges](Requests::at_edges).
+    /// Returns a watch on the same keys and revisions as the requests, if the generator was made by
+    /// [`Requests::at_edges`].
     pub fn watch(&mut self) -> Option<Watch> {
         self.edges.as_mut().map(Edges::watch)
     }
@@ -96,8 +97,8 @@ impl Requests {
 
     fn breaks_etcd(&self, request: &Request) -> bool {
         match request {
-            // After a compaction at 0, etcd returns its hash for the current revision. After one at a revision that has deleted
-            // a key and created it again, etcd loses the key.
+            // After a compaction at 0, etcd returns that compaction's hash for the current revision. After a compaction
+            // at a revision that has deleted a key and created it again, etcd loses the key.
             Request::Compact(compact) => compact.revision == 0 || self.recreated.contains(&compact.revision),
             // etcd panics if a put needs a key that its transaction has deleted.
             _ => puts_of_deleted_keys(request, &mut Vec::new()).into_iter().any(Put::needs_key),
@@ -107,21 +108,21 @@ impl Requests {
 
 fn can_be_compared(request: &Request, model: &Model) -> bool {
     match request {
-        // A lock or a campaign would wait if another key is first.
+        // A lock or a campaign would block if another contender's key is first in the queue.
         _ if let Some(own) = request.entrant() => {
             contest::first(&model.store, &own.name, model.state().revision).is_none_or(|first| first.key == own.key())
         }
         Request::Contest(Contest::Observe { .. }) => false,
-        // Without TLS, etcd serves them only over HTTP/1.
+        // Without TLS, etcd serves these pages only over HTTP/1.
         Request::Maintenance(Maintenance::Page(_)) => false,
-        // For 0 the server chooses an id.
+        // If the lease id is 0, the server chooses one.
         Request::Grant(grant) => grant.lease != 0,
         _ => true,
     }
 }
 
-/// The puts of a transaction that may follow a deletion of their key. etcd accepts them only if the deleted range has no end.
-/// `deleted` collects these ranges.
+/// The puts of a transaction that may follow a deletion of their key. etcd accepts them only if the deleted range has
+/// no end. `deleted` collects these ranges.
 fn puts_of_deleted_keys<'a>(request: &'a Request, deleted: &mut Vec<&'a Keys>) -> Vec<&'a Put> {
     let mut puts = Vec::new();
     match request {
