@@ -25,12 +25,12 @@ pub enum Kind {
     Etcd36,
 }
 
-/// An `etcdctl`.
+/// Which `etcdctl` to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ctl {
     V35,
     V36,
-    /// The daemon under test, under that name.
+    /// The daemon under test, started under the name `etcdctl`.
     Ours,
 }
 
@@ -46,20 +46,20 @@ impl Ctl {
 /// The daemon under test. The first call builds it, unless `DETCD_BIN` names a binary.
 ///
 /// # Panics
-/// If the build fails.
+/// Panics if the build fails.
 pub fn detcd() -> PathBuf {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| named_or_built("DETCD_BIN", "detcd"));
     BINARY.clone()
 }
 
-/// As [`detcd`], with `DETCD_SIM_BIN`.
+/// The simulator. The first call builds it, unless `DETCD_SIM_BIN` names a binary.
 pub fn simulator() -> PathBuf {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| named_or_built("DETCD_SIM_BIN", "detcd-sim"));
     BINARY.clone()
 }
 
-/// Builds a program with the packages selected that a plain `cargo test` selects. Then its dependencies have the same
-/// features, so after `cargo test` only the program itself is left to compile.
+/// Returns the binary that `variable` names, or else builds `program`. The build selects the same packages as a plain
+/// `cargo test`, so the dependencies have the same features and only the program itself has to be compiled.
 fn named_or_built(variable: &str, program: &str) -> PathBuf {
     if let Some(path) = env::var_os(variable) {
         return path.into();
@@ -69,7 +69,8 @@ fn named_or_built(variable: &str, program: &str) -> PathBuf {
     let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.args(["build", "--bin", program, "--profile", profile, "--message-format", "json-render-diagnostics"]);
     command.current_dir(workspace).stderr(Stdio::inherit());
-    // Cargo describes the running test in these. Build scripts would see other values than before, and run again.
+    // Cargo sets these variables for the running test. If they were passed on, build scripts would see changed values
+    // and run again.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|start| name.to_string_lossy().starts_with(start)) {
             command.env_remove(name);
@@ -84,7 +85,8 @@ fn named_or_built(variable: &str, program: &str) -> PathBuf {
     binary.expect("cargo names the binary that it built")
 }
 
-/// A directory in which `etcd`, `etcdctl` and `etcdutl` are the daemon under test. If that is an etcd, they are the files beside it.
+/// Returns a directory in which `etcd`, `etcdctl` and `etcdutl` are links to the daemon under test. If the daemon under
+/// test is etcd, this is etcd's own directory.
 pub fn tools() -> PathBuf {
     static DIR: LazyLock<PathBuf> = LazyLock::new(|| {
         let binary = fs::canonicalize(detcd()).expect("the daemon exists");
@@ -102,8 +104,8 @@ pub fn tools() -> PathBuf {
     DIR.clone()
 }
 
-/// Whether `DETCD_BIN` is an etcd, which shows that the tests themselves are right. Tests then skip what detcd does
-/// differently on purpose.
+/// Whether `DETCD_BIN` is an etcd. Such a run checks that the tests themselves are correct, and tests then skip what
+/// detcd deliberately does differently.
 pub fn etcd_is_under_test() -> bool {
     detcd().file_name().is_some_and(|name| name == "etcd")
 }
@@ -118,7 +120,7 @@ impl ReferenceEtcd {
     /// Finds the releases, and builds the daemon. A test that calls this needs `#[cfg_attr(no_etcd, ignore = "...")]`.
     ///
     /// # Panics
-    /// If a release is missing.
+    /// Panics if a release is missing.
     pub fn find() -> ReferenceEtcd {
         let root = match env::var_os("DETCD_REFERENCE_ETCD") {
             Some(root) => PathBuf::from(root),
@@ -132,7 +134,7 @@ impl ReferenceEtcd {
                 missing.display()
             );
         }
-        // The build may take minutes, in which an etcd that runs already would close idle connections.
+        // Build the daemon now. The build may take minutes, during which a running etcd would close idle connections.
         detcd();
         ReferenceEtcd { root }
     }
@@ -150,12 +152,12 @@ impl ReferenceEtcd {
         self.root.join("3.6/etcdutl")
     }
 
-    /// Evaluates the alerts of etcd-mixin.
+    /// The program that evaluates the alerts of etcd-mixin.
     pub fn alerts(&self) -> PathBuf {
         self.root.join("3.6/alerts")
     }
 
-    /// Clients that use etcd's own library.
+    /// The load generator, whose clients use etcd's own Go library.
     pub fn load(&self) -> PathBuf {
         self.root.join("3.6/load")
     }

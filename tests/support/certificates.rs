@@ -17,11 +17,11 @@ use tempfile::TempDir;
 #[derive(Debug)]
 pub struct Certificates {
     pub ca: PathBuf,
-    /// A member's, for both listeners and for its calls to other members.
+    /// The certificate that a member uses for both listeners and for its calls to other members.
     pub member: Identity,
-    /// A client's, which cannot be used to serve.
+    /// A client certificate, which is not valid for a server.
     pub client: Identity,
-    /// Like a member's, but signed by another authority.
+    /// A certificate like a member's, but signed by another authority.
     pub stranger: Identity,
     _dir: TempDir,
 }

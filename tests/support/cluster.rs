@@ -23,7 +23,8 @@ use tempfile::TempDir;
 
 /// A started member must serve within this time, even if the machine is busy with other tests.
 pub const READY_BOUND: Duration = Duration::from_secs(30);
-/// A stopping leader first transfers its leadership, which may take etcd's request timeout.
+/// The timeout for a stop. A stopping leader first transfers its leadership, which may take as long as etcd's request
+/// timeout.
 pub const STOP_BOUND: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 const LOG_TAIL_LINES: usize = 12;
@@ -56,14 +57,15 @@ impl Cluster {
         Cluster::start_on(&detcd(), &Addresses::reserve(members))
     }
 
-    /// The same with TLS for clients and peers.
+    /// Like [`Self::start`], but with TLS for clients and peers.
     pub fn start_tls(members: usize, certificates: &Arc<Certificates>) -> Cluster {
         let mut cluster = Cluster::prepare_tls(&detcd(), &Addresses::reserve_tls(members), certificates);
         cluster.start_all();
         cluster
     }
 
-    /// A cluster of either kind. Two clusters on the same addresses, one after the other, have the same member ids.
+    /// Starts a cluster of etcd or of detcd. Two clusters that use the same addresses one after the other get the same
+    /// member ids.
     pub fn start_kind(kind: Kind, reference: &ReferenceEtcd, addresses: &Addresses) -> Cluster {
         Cluster::start_on(&reference.server(kind), addresses)
     }
@@ -74,7 +76,7 @@ impl Cluster {
         cluster
     }
 
-    /// The members before their processes are started.
+    /// Sets up the members without starting their processes.
     pub fn prepare(binary: &Path, addresses: &Addresses) -> Cluster {
         Cluster::build(binary, addresses, None)
     }
@@ -123,13 +125,14 @@ impl Cluster {
         self.members.last_mut().expect("just added")
     }
 
-    /// Starts every member that is down, then waits until all of them serve. The first cannot serve alone.
+    /// Starts every member that is down, then waits until all of them serve. It starts all of them before it waits,
+    /// because one member cannot serve without a quorum.
     pub fn start_all(&mut self) {
         self.members.iter_mut().for_each(Member::launch);
         self.members.iter_mut().for_each(Member::wait_ready);
     }
 
-    /// [`Member::catch_up`] for every member that runs.
+    /// Calls [`Member::catch_up`] for every running member.
     pub fn catch_up(&self) {
         self.members.iter().filter(|member| member.runs()).for_each(Member::catch_up);
     }
@@ -180,7 +183,7 @@ impl Member {
         self.flags.set(flag, value);
     }
 
-    /// Sets the server for the next start.
+    /// Sets the binary that the member runs at its next start.
     pub fn set_binary(&mut self, binary: &Path) {
         self.binary = binary.to_owned();
     }
@@ -189,7 +192,7 @@ impl Member {
         self.site.clone()
     }
 
-    /// Whether it was started and not stopped since.
+    /// Whether the member was started and has not been stopped since.
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
@@ -238,8 +241,8 @@ impl Member {
         http::get(self.site(), "/health").is_ok_and(|response| response.status == 200)
     }
 
-    /// Waits until it has applied everything that any member has acknowledged. Before that, its status, hashes, snapshots,
-    /// alarms in `/health` and serializable reads may be older.
+    /// Waits until the member has applied everything that any member has acknowledged. Before that, its status, hashes,
+    /// snapshots, alarms in `/health` and serializable reads may be stale.
     #[track_caller]
     pub fn catch_up(&self) {
         wait::until_ok(|| match http::get(self.site(), "/readyz/linearizable_read") {
@@ -248,13 +251,13 @@ impl Member {
         });
     }
 
-    /// Waits until it has logged these words since its latest start.
+    /// Waits until the member has logged these words since its latest start.
     #[track_caller]
     pub fn wait_logged(&self, words: &str) {
         wait::until(&format!("{} logs {words:?}", self.address.name), || self.log_text().contains(words));
     }
 
-    /// Its log since its latest start.
+    /// The member's log since its latest start.
     pub fn log_text(&self) -> String {
         self.log.text()
     }
@@ -281,7 +284,7 @@ impl Member {
         self.wait_ready();
     }
 
-    /// Stops it with SIGTERM.
+    /// Stops the member with SIGTERM.
     pub fn stop(&mut self) -> ExitStatus {
         self.stop_with(libc::SIGTERM)
     }
@@ -292,7 +295,7 @@ impl Member {
         process.wait(STOP_BOUND).unwrap_or_else(|| panic!("{} ignores signal {signal}", self.address.name))
     }
 
-    /// Waits until it ends by itself; `None` if it still runs after `bound`.
+    /// Waits until the member exits by itself. Returns `None` if it is still running after `bound`.
     pub fn wait_ended(&mut self, bound: Duration) -> Option<ExitStatus> {
         let status = self.process.as_mut().expect("a started member").wait(bound);
         self.process.take_if(|_| status.is_some());

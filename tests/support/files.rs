@@ -21,18 +21,18 @@ pub fn library(dir: &Path, functions: &str) -> PathBuf {
     library
 }
 
-/// A file or directory. If its entries before and after are equal, nothing has changed it.
+/// The state of a file or directory. If it is equal before and after an action, the action has not changed the file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     pub path: PathBuf,
-    /// Shows a file that was replaced by one with the same bytes.
+    /// The inode reveals a file that was replaced by another with the same content.
     pub inode: u64,
     pub mode: u32,
     pub bytes: u64,
     pub crc: u32,
 }
 
-/// `root` and everything below it, sorted. Empty if `root` does not exist.
+/// Returns the state of `root` and everything below it, sorted. The result is empty if `root` does not exist.
 pub fn digest(root: &Path) -> Vec<Entry> {
     let mut entries = Vec::new();
     if root.exists() {
@@ -71,7 +71,7 @@ fn file_crc(path: &Path) -> io::Result<u32> {
 /// ```text
 /// | length: u56 LE, bytes | 0x80 + pad: u8, or 0 | record: length bytes | pad: zeros up to 8-byte alignment |
 /// ```
-/// The log ends at a length of zero.
+/// A length of zero marks the end of the WAL.
 pub fn wal_records(segment: &[u8]) -> Vec<(usize, usize)> {
     let (mut records, mut offset) = (Vec::new(), 0);
     while let Some(header) = segment.get(offset..).and_then(|rest| rest.first_chunk::<8>()) {

@@ -1,4 +1,4 @@
-//! What the tests of whole programs are built from. A part may use those that stand before it here.
+//! The building blocks for tests of whole programs. Each module may use only the modules that are listed before it.
 //!
 //! - `wait` waits for what happens in the background, and `net` speaks HTTP and gRPC.
 //! - `files`, `certificates`, `binaries`, `process` and `cluster` start servers, with the crate `detcd-launcher`.

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-/// What a process printed, and its exit code, which is `None` if a signal ended it or its time was over.
+/// What a process printed, and its exit code, which is `None` if a signal ended it or it timed out.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output<Stdout = String> {
     pub stdout: Stdout,
@@ -22,7 +22,7 @@ pub fn run(command: Command, stdin: &str, bound: Duration) -> Output {
     Output { stdout: String::from_utf8_lossy(&stdout).into_owned(), stderr, code }
 }
 
-/// The same for output that may not be UTF-8.
+/// Like [`run`], but for output that may not be UTF-8.
 pub fn run_for_bytes(mut command: Command, stdin: &str, bound: Duration) -> Output<Vec<u8>> {
     let (stdout, stderr, mut input) = (scratch(), scratch(), scratch());
     input.write_all(stdin.as_bytes()).and_then(|()| input.rewind()).expect("a scratch file");
@@ -55,7 +55,7 @@ fn bytes(file: &File) -> Vec<u8> {
     bytes
 }
 
-/// Runs a bash script as root in a network of its own. When the script ends, its processes are killed.
+/// Runs a bash script as root in its own network namespace. When the script ends, its processes are killed.
 pub fn sandbox(script: &str) -> Command {
     let mut command = Command::new("unshare");
     command.args([

@@ -1,17 +1,18 @@
-//! Waits for what happens in the background. On a busy machine any process may stall, so no short time is long enough.
+//! Waits for things that happen in the background. The timeout is long, because on a busy machine any process may
+//! stall.
 use std::{
     thread::sleep,
     time::{Duration, Instant},
 };
 
-/// Only a test that fails waits so long.
+/// The timeout of a wait, which only a failing test reaches.
 pub const BOUND: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(20);
 
 /// Repeats `check` until it succeeds.
 ///
 /// # Panics
-/// With its last error, after [`BOUND`].
+/// Panics with the last error of `check` if it has not succeeded after [`BOUND`].
 #[track_caller]
 pub fn until_ok(mut check: impl FnMut() -> Result<(), String>) {
     let begun = Instant::now();
@@ -21,7 +22,7 @@ pub fn until_ok(mut check: impl FnMut() -> Result<(), String>) {
     }
 }
 
-/// The same for a condition, which `what` puts in words.
+/// Waits until a condition holds, like [`until_ok`]. `what` describes the condition for the panic message.
 #[track_caller]
 pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
     until_ok(|| if holds() { Ok(()) } else { Err(format!("expected that {what}")) });

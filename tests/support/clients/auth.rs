@@ -2,10 +2,10 @@
 use crate::support::net::http::{self, Site};
 use serde_json::{Value, json};
 
-/// The key `k`, as the gateway takes it.
+/// The key `k`, in base64 for the JSON gateway.
 pub const KEY: &str = "aw==";
 
-/// Calls the gateway. An empty token is left out. The error is the text of the server.
+/// Calls the JSON gateway. An empty token is not sent. On failure, returns the server's error message.
 pub fn call(site: &Site, token: &str, path: &str, body: Value) -> Result<Value, String> {
     let headers = [("Authorization", token)];
     let headers = &headers[..usize::from(!token.is_empty())];
@@ -20,7 +20,8 @@ pub fn log_in(site: &Site, name: &str, password: &str) -> Result<String, String>
     Ok(answer["token"].as_str().expect("a token").to_owned())
 }
 
-/// Enables authentication with the users root:secret, and ann:apple, who may read `k`.
+/// Enables authentication with two users: root with the password `secret`, and ann with the password `apple`, who may
+/// read `k`.
 pub fn enable(site: &Site) {
     let steps = [
         ("user/add", json!({ "name": "root", "password": "secret" })),

@@ -1,4 +1,4 @@
-//! The calls of gRPC that many tests make, and a runtime for them.
+//! The gRPC calls that many tests make, and a runtime for them.
 use super::conf_changes::until_done;
 use crate::support::{
     Cluster,
@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use tokio::runtime::{Builder, Runtime};
 use tonic::Code;
 
-/// The largest response that a client accepts. All keys must fit.
+/// The largest response that a client accepts. A read of all keys must fit into it.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 pub fn runtime() -> Runtime {

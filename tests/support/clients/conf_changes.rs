@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-/// The time for a conf change. It may have to wait for a leader, for connections, and for killed members to return.
+/// The timeout for a conf change. It may have to wait for a leader, for connections, and for killed members to return.
 const CONF_CHANGE_BOUND: Duration = Duration::from_secs(60);
-/// The timeout of one request for it.
+/// The timeout of a single request within a conf change.
 const CALL_BOUND: Duration = Duration::from_secs(10);
 
 /// The environment variables that `etcdctl member add` prints for a new member.
@@ -56,7 +56,8 @@ pub async fn list(site: &Site) -> Result<Vec<Member>, Status> {
     Ok(cluster.member_list(MemberListRequest { linearizable: true }).await?.into_inner().members)
 }
 
-/// Removes a member. NotFound is a success, because an earlier request with an unknown outcome may have removed it.
+/// Removes a member. NotFound counts as a success, because an earlier request with an unknown outcome may have removed
+/// it.
 pub async fn remove(sites: &[Site], id: u64) -> Result<(), Status> {
     let once = async |site: &Site| {
         let mut cluster = cluster(site).await?;
@@ -68,8 +69,8 @@ pub async fn remove(sites: &[Site], id: u64) -> Result<(), Status> {
     until_done(sites, once).await
 }
 
-/// Adds a member and returns all members. A URL that is in use is a success, because an earlier request with an unknown
-/// outcome may have added the member.
+/// Adds a member and returns all members. The error that the URL is in use counts as a success, because an earlier
+/// request with an unknown outcome may have added the member.
 pub async fn add(sites: &[Site], url: &str, is_learner: bool) -> Result<Vec<Member>, Status> {
     let once = async |site: &Site| {
         let mut cluster = cluster(site).await?;
@@ -82,8 +83,8 @@ pub async fn add(sites: &[Site], url: &str, is_learner: bool) -> Result<Vec<Memb
     until_done(sites, once).await
 }
 
-/// Promotes a learner. The request fails until the learner has caught up. A member that is no learner is a success, because an
-/// earlier request with an unknown outcome may have promoted it.
+/// Promotes a learner. The request fails until the learner has caught up. The error that the member is not a learner
+/// counts as a success, because an earlier request with an unknown outcome may have promoted it.
 pub async fn promote(sites: &[Site], id: u64) -> Result<(), Status> {
     let once = async |site: &Site| match cluster(site).await?.member_promote(MemberPromoteRequest { id }).await {
         // The error for a learner that has not caught up begins with the same words.

@@ -1,4 +1,4 @@
-//! Runs `etcdctl`, to its end or as a watcher in the background, and `etcdutl`.
+//! Runs `etcdctl`, either to completion or in the background, and runs `etcdutl`.
 use crate::support::{
     binaries::{Ctl, ReferenceEtcd},
     process::{self, Output, Process, handle, scratch, text},
@@ -11,12 +11,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// `etcdctl` has a timeout of 5 s itself. This one ends a process that hangs.
+/// The time after which a hanging `etcdctl` is killed. Its own timeout is 5 s.
 const RUN_BOUND: Duration = Duration::from_secs(20);
 const ETCDUTL_BOUND: Duration = Duration::from_secs(30);
 /// A watcher must print the expected lines within this time.
 const LINES_BOUND: Duration = Duration::from_secs(30);
-/// After the expected lines a watcher gets this time to print unexpected ones.
+/// After a watcher has printed the expected lines, the test waits this long to catch unexpected ones.
 const GRACE: Duration = Duration::from_millis(100);
 
 /// Runs `etcdctl --endpoints=... args` to its end, with `stdin` as its input.
@@ -24,7 +24,7 @@ pub fn run(reference: &ReferenceEtcd, ctl: Ctl, endpoints: &str, args: &[String]
     process::run(command(reference, ctl, endpoints, args), stdin, RUN_BOUND)
 }
 
-/// The same for output that may not be UTF-8.
+/// Like [`run`], but for output that may not be UTF-8.
 pub fn run_for_bytes(reference: &ReferenceEtcd, ctl: Ctl, endpoints: &str, args: &[String]) -> Output<Vec<u8>> {
     process::run_for_bytes(command(reference, ctl, endpoints, args), "", RUN_BOUND)
 }
@@ -38,7 +38,7 @@ pub fn etcdutl(reference: &ReferenceEtcd, args: &[&str]) -> Output {
     output
 }
 
-/// An `etcdctl` in the background. Its input stays open, because it would stop at the input's end.
+/// An `etcdctl` that runs in the background. Its stdin stays open, because it would exit at the end of its input.
 #[derive(Debug)]
 pub struct Background {
     process: Process,
@@ -58,7 +58,7 @@ impl Background {
         Background { process, stdin: input, stdout, stderr }
     }
 
-    /// Waits until it has printed this many lines. `false` if it takes too long.
+    /// Waits until the process has printed this many lines. Returns `false` on a timeout.
     pub fn has_printed(&self, lines: usize) -> bool {
         let start = Instant::now();
         while text(&self.stdout).lines().count() < lines {
@@ -70,7 +70,7 @@ impl Background {
         true
     }
 
-    /// As Ctrl-C does.
+    /// Sends SIGINT, as Ctrl-C does.
     pub fn interrupt(&mut self) {
         self.process.signal(libc::SIGINT);
     }
@@ -79,7 +79,7 @@ impl Background {
         self.process.ended().is_some()
     }
 
-    /// Waits until it ends by itself. The exit code is `None` if it does not.
+    /// Waits until the process exits by itself. The exit code is `None` if it does not.
     pub fn wait_ended(mut self) -> Output {
         self.process.wait(RUN_BOUND);
         self.finish(0)

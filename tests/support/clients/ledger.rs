@@ -15,7 +15,7 @@ pub struct Seen {
 #[derive(Debug, Default)]
 pub struct Ledger {
     keys: BTreeMap<String, Key>,
-    /// No two puts have the same revision, even of different keys.
+    /// The revisions of all acknowledged puts. No two puts may have the same revision, even if their keys differ.
     acknowledged_revisions: BTreeSet<i64>,
 }
 
@@ -105,7 +105,8 @@ impl Key {
 mod tests {
     use super::*;
 
-    /// The writes of a1 and a2 were acknowledged at revisions 2 and 3, that of x1 was not. Then a2 was read.
+    /// Returns a ledger in which the writes of a1 and a2 were acknowledged at revisions 2 and 3, the write of x1 was
+    /// not, and a2 was then read.
     fn ledger() -> Ledger {
         let mut ledger = Ledger::default();
         for (value, revision) in [("a1", 2), ("a2", 3)] {
@@ -132,7 +133,7 @@ mod tests {
             }
         }
         check(Some(seen(3, 2, "a2")), "");
-        check(Some(seen(9, 3, "x1")), ""); // the write with the unknown outcome took effect
+        check(Some(seen(9, 3, "x1")), ""); // The write with the unknown outcome took effect.
         check(None, "lost: no such key");
         check(Some(seen(2, 1, "a1")), "lost: the read returned an older one");
         check(Some(seen(3, 2, "x1")), "not the one acknowledged");

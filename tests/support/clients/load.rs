@@ -67,7 +67,7 @@ pub struct Load {
     wrong_acknowledgement: Mutex<Option<String>>,
     /// See [`Load::final_errors`].
     final_errors: Mutex<BTreeSet<String>>,
-    /// Each write holds it for reading. A check holds it for writing, so that no write runs meanwhile.
+    /// Each write holds this lock for reading. A check holds it for writing, so that no write runs during the check.
     writes: RwLock<()>,
     stop: AtomicBool,
 }
@@ -77,7 +77,7 @@ impl Load {
         Load::with_pauses(runtime, sites, Duration::ZERO)
     }
 
-    /// Each client pauses after each write.
+    /// Starts clients that pause after each write.
     pub fn with_pauses(runtime: &Runtime, sites: Vec<Site>, pause: Duration) -> Arc<Load> {
         let load = Arc::new(Load {
             final_errors: Mutex::default(),
@@ -155,7 +155,7 @@ impl Load {
         self.ledger.lock().expect("no client panicked").acknowledged_count()
     }
 
-    /// Errors of members after which a client would not try again.
+    /// The errors that members have returned and after which a client would not retry.
     pub fn final_errors(&self) -> BTreeSet<String> {
         self.final_errors.lock().expect("no client panicked").clone()
     }
@@ -165,10 +165,10 @@ impl Load {
         format!("{} writes acknowledged, {} unknown", ledger.acknowledged_count(), ledger.unknown_count())
     }
 
-    /// Waits until a write is acknowledged beyond the first `before`.
+    /// Waits until more than `before` writes have been acknowledged.
     ///
     /// # Panics
-    /// If that takes too long, because a run without writes would show nothing.
+    /// Panics if that takes too long, because a run without writes would prove nothing.
     pub fn await_progress(&self, before: usize) {
         let start = Instant::now();
         while self.acknowledged() <= before {
@@ -193,8 +193,8 @@ impl Load {
     }
 }
 
-/// Whether the connection has ended, or it is an error that etcd passes on from its library while it hands its leadership over or ends:
-/// "raft proposal dropped" and "raft: stopped".
+/// Whether the error is transient. That is the case if the connection has ended, and for the errors that etcd passes on
+/// from its Raft library during a leader transfer or a stop: "raft proposal dropped" and "raft: stopped".
 fn is_passing(status: &Status) -> bool {
     status.source().is_some() || ["Service was not ready", "raft"].iter().any(|text| status.message().starts_with(text))
 }

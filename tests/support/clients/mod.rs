@@ -1,4 +1,4 @@
-//! What clients and operators do with a running cluster. It may use all of `support` but `script`.
+//! Helpers that act as clients and operators of a running cluster. They may use all of `support` except `script`.
 pub mod auth;
 pub mod calls;
 pub mod conf_changes;

@@ -25,7 +25,8 @@ fn of_cluster(member: &Member) -> Option<MinorVersion> {
     versions["etcdcluster"].as_str()?.parse().ok()
 }
 
-/// Waits until every member has this cluster version. The leader compares the versions of the members every few seconds.
+/// Waits until every member has this cluster version. The leader compares the versions of the members every few
+/// seconds.
 #[track_caller]
 pub fn wait_for(expected: MinorVersion, cluster: &Cluster) {
     for member in &cluster.members {

@@ -31,7 +31,7 @@ impl Channel {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let Some(tls) = tls else { return Channel::on(stream).await };
-        // Go's gRPC servers reject connections without it.
+        // Go's gRPC servers reject TLS connections that do not negotiate `h2` with ALPN.
         let mut tls = rustls::ClientConfig::clone(&tls);
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let stream = TlsConnector::from(Arc::new(tls)).connect(address.ip().into(), stream).await?;
@@ -41,7 +41,7 @@ impl Channel {
     async fn on(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<Channel> {
         let builder = http2::Builder::new(TokioExecutor::new());
         let (requests, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        // Ends when all clones of the channel are dropped or the server closes the connection.
+        // This task ends when all clones of the channel are dropped or the server closes the connection.
         tokio::spawn(async move { drop(connection.await) });
         Ok(Channel { requests })
     }

@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
     pub status: u16,
-    /// Values by lower-case name.
+    /// The header values, by lower-case header name.
     pub headers: BTreeMap<String, String>,
     pub body: String,
 }
@@ -45,7 +45,8 @@ pub fn request(site: impl Into<Site>, method: &str, path: &str) -> io::Result<Re
     send(site, &format!("{method} {path}"), &[], "")
 }
 
-/// `line`: the method and the path. The headers `Host`, `Content-Length` and `Connection` are added.
+/// Sends a request. `line` has the method and the path. The headers `Host`, `Content-Length` and `Connection` are
+/// added.
 pub fn send(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &str) -> io::Result<Response> {
     let Site { address, tls } = site.into();
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;

@@ -25,7 +25,7 @@ pub struct Frame {
     pub payload: Vec<u8>,
 }
 
-/// A connection on which the server may send as much as it wants.
+/// A connection whose flow-control windows let the server send as much as it wants.
 pub struct Connection {
     stream: TcpStream,
     received: BufReader<TcpStream>,
@@ -36,10 +36,11 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&len[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// The beginning of a gRPC call.
+/// Returns the HEADERS frame that begins a gRPC call.
 pub fn call(stream: u32, path: &str) -> Vec<u8> {
     let text = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
-    // `:method: POST`, `:scheme: http`, then `:path` and `content-type`, which are not added to the table.
+    // In HPACK, these bytes are `:method: POST` and `:scheme: http`, then `:path` and `content-type` as literals that
+    // are not added to the dynamic table.
     let headers = [&[0x83, 0x86, 0x04], &text(path)[..], &[0x0f, 0x10], &text("application/grpc")].concat();
     frame(HEADERS, END_HEADERS, stream, &headers)
 }
@@ -61,7 +62,7 @@ impl Connection {
         let window = frame(WINDOW_UPDATE, 0, 0, &(i32::MAX - 65_535).to_be_bytes());
         let mut connection = Connection { stream, received };
         connection.send(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &settings[..], &window].concat())?;
-        // The server's windows count from then on.
+        // Wait for the server's SETTINGS, because its flow-control windows apply from then on.
         while connection.receive()?.kind != SETTINGS {}
         connection.send(&frame(SETTINGS, ACK, 0, &[]))?;
         Ok(connection)
@@ -71,10 +72,10 @@ impl Connection {
         self.stream.write_all(frames)
     }
 
-    /// Sends the frames while the caller receives.
+    /// Sends the frames from another thread, so that the caller can receive in the meantime.
     pub fn send_meanwhile(&self, frames: Vec<u8>) -> io::Result<()> {
         let mut stream = self.stream.try_clone()?;
-        // If the server closes the connection, the caller sees it.
+        // A write error is ignored, because the caller notices if the server closes the connection.
         std::thread::spawn(move || stream.write_all(&frames));
         Ok(())
     }
@@ -93,7 +94,7 @@ impl Connection {
         Ok(Frame { kind, flags, stream, payload })
     }
 
-    /// Receives until so many calls have ended.
+    /// Receives frames until `calls` calls have ended.
     pub fn receive_ends(&mut self, calls: usize) -> io::Result<()> {
         let mut ended = 0;
         while ended < calls {

@@ -1,8 +1,8 @@
 //! Masks those parts of `etcdctl`'s output that may differ between two correct servers.
 //!
-//! Masked are times, sizes, raft terms and indexes, the server's version, and which member leads; the number of leaders
-//! is still compared. A value is masked only if it has the expected shape, so a missing one is noticed. Tables are
-//! reduced to their cells, because the widths of columns depend on masked values.
+//! The masked values are times, sizes, Raft terms and indexes, the server's version, and which member leads. The number
+//! of leaders is still compared. A value is masked only if it has the expected shape, so a missing one is noticed.
+//! Tables are reduced to their cells, because the widths of columns depend on masked values.
 //!
 //! Everything else must be equal: revisions, versions, values and counts, and also endpoints, member ids and cluster
 //! ids, because both servers run on the same ports.
@@ -15,19 +15,19 @@ const EVERYWHERE: &[(&str, &str)] = &[
     (r#""raft_term":\d+"#, r#""raft_term":TERM"#),
     (r#""RaftTerm" : \d+"#, r#""RaftTerm" : TERM"#),
     (r"\. took [0-9.]+[mµn]?s", ". took TIME"),
-    // How long a lease has left.
+    // These patterns match the remaining TTL of a lease.
     (r"remaining\(\d+s\)", "remaining(TIME)"),
     (r#""ttl":\d+,"granted-ttl""#, r#""ttl":TIME,"granted-ttl""#),
     (r#""TTL" : \d+\n"GrantedTTL""#, "\"TTL\" : TIME\n\"GrantedTTL\""),
-    // In etcdctl's log lines on stderr.
+    // These patterns occur in etcdctl's log lines on stderr.
     (r#""ts":("[^"]+"|[0-9.]+)"#, r#""ts":TIME"#),
     (r"etcd-endpoints://0x[0-9a-f]+/", "etcd-endpoints://POINTER/"),
     (r"LocalAddr: '[^']+'", "LocalAddr: PORT"),
-    // The endpoint to which `etcdctl` was connected first.
+    // This is the endpoint to which `etcdctl` happened to connect first.
     (r"Peer\{Addr: '[^']+'", "Peer{Addr: ENDPOINT"),
 ];
 
-/// For `endpoint status` and `endpoint health`.
+/// Patterns and replacements for `endpoint status` and `endpoint health`.
 const ENDPOINT: &[(&str, &str)] = &[
     (r"took = [0-9.]+[mµn]?s", "took = TIME"),
     (r#""took":"[0-9.]+[mµn]?s""#, r#""took":TIME"#),
@@ -42,7 +42,7 @@ const ENDPOINT: &[(&str, &str)] = &[
     (r#""Leader" : [1-9]\d*"#, r#""Leader" : ID"#),
 ];
 
-/// For `snapshot save`.
+/// Patterns and replacements for `snapshot save`.
 const SNAPSHOT: &[(&str, &str)] =
     &[(r#""size":"\d+(\.\d+)? [kM]?B""#, r#""size":BYTES"#), (r#""took":"[^"]+""#, r#""took":TIME"#)];
 
@@ -57,7 +57,7 @@ const COLUMNS: &[(&str, &str)] = &[
     ("RAFT INDEX", r"^\d+$"),
     ("RAFT APPLIED INDEX", r"^\d+$"),
     ("TOOK", r"^[0-9.]+[mµn]?s$"),
-    // The hash of a snapshot file, which contains raft's index and term.
+    // The hash of a snapshot file varies, because the file contains the Raft index and term.
     ("HASH", r"^[0-9a-f]{1,8}$"),
     ("TOTAL SIZE", r"^\d+(\.\d+)? [kM]?B$"),
 ];
@@ -100,7 +100,8 @@ pub fn mask(args: &[String], output: &Output) -> Output {
     masked
 }
 
-/// Leaves out what etcd's tools and ours say beside an error: their log lines in JSON and their help, and our line of advice.
+/// Removes the text that accompanies an error: the JSON log lines and the help of etcd's tools, and the line of advice
+/// that ours print.
 pub fn without_remarks(output: &Output) -> Output {
     let is_remark = |line: &&str| {
         ["{\"level\":", "etcdctl: ", "etcdutl: ", "Run 'etcd", "stty: "].iter().any(|start| line.starts_with(start))

@@ -1,4 +1,5 @@
-//! Scripts of `etcdctl` commands. A script has no expected output, because etcd's output is the expected one.
+//! Runs scripts of `etcdctl` commands. A script does not contain its expected output, because that is whatever etcd
+//! prints.
 //!
 //! Each line is a command. Words are split as in a shell, with '...' and "..." (in which \n is a line feed).
 //!
@@ -35,7 +36,7 @@ use std::collections::BTreeMap;
 
 /// No server listens on this port (tcpmux).
 const NO_SERVER: &str = "127.0.0.1:1";
-/// The number of watchers, in etcd and in detcd.
+/// The metric for the number of watchers, which both etcd and detcd have.
 const WATCHERS_METRIC: &str = "etcd_debugging_mvcc_watcher_total";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -177,7 +178,8 @@ pub fn run(steps: &[Step], reference: &ReferenceEtcd, ctl: Ctl, cluster: &Cluste
                 let mut watcher = Background::start(reference, ctl, &endpoints, &with_flags(args), &step.stdin);
                 let own = step.stdin.lines().filter(|line| line.starts_with("watch ")).count().max(1);
                 watches += own;
-                // A watch misses earlier writes, and `etcdctl watch` does not report when it begins.
+                // Wait for the watch, because it would miss earlier writes and `etcdctl watch` does not report when it
+                // has begun.
                 wait::until(&format!("{name} watches"), || has_watches(cluster, watches) || watcher.has_ended());
                 assert!(watchers.insert(name, (args.clone(), watcher, own)).is_none(), "{name} was started before");
                 continue;
@@ -207,7 +209,7 @@ pub fn shows_local_state(args: &[String]) -> bool {
     match words[..] {
         ["endpoint", "status" | "hashkv", ..] | ["snapshot", "save", ..] => true,
         ["lease", "timetolive" | "keep-alive" | "list", ..] => true,
-        // It depends on the flags and the release.
+        // Whether `member list` is linearizable depends on the flags and the release.
         ["member", "list", ..] => true,
         _ => false,
     }
@@ -244,7 +246,7 @@ pub fn await_storage_version(member: &Member) {
     wait::until("the storage has the cluster's version", || updated() == Some(true));
 }
 
-/// Whether all members together have so many watches.
+/// Whether all members together have exactly `count` watches.
 fn has_watches(cluster: &Cluster, count: usize) -> bool {
     let counts = cluster.members.iter().map(|member| http::metric(member.site(), WATCHERS_METRIC));
     counts.sum::<Option<f64>>() == Some(count as f64)
