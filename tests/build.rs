@@ -1,4 +1,5 @@
-//! Generates Rust code from the `.proto` files, without `protoc`. `tidy/generated.rs` compares it with the committed code.
+//! Generates Rust code from the `.proto` files, without `protoc`. `tidy/generated.rs` compares it with the committed
+//! code.
 mod probes;
 
 use std::{
@@ -11,7 +12,8 @@ use std::{
 
 use protox::prost_reflect::DescriptorPool;
 
-/// The messages that code reads or writes by hand, with `detcd_proto::wire`. They get a constant for the number of each field.
+/// The messages that code reads or writes by hand, with `detcd_proto::wire`. They get a constant for the number of each
+/// field.
 const BY_HAND: &[&str] = &[
     "etcdserverpb::AuthUserAddRequest",
     "etcdserverpb::AuthUserChangePasswordRequest",
@@ -80,7 +82,7 @@ fn generate_services(proto: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     let services = ["etcd/rpc.proto", "etcd/lock.proto", "etcd/election.proto", "health.proto"];
     let mut files = protox::Compiler::new([proto])?;
     files.include_imports(true).open_files(services.map(|file| proto.join(file)))?;
-    // For the JSON gateway.
+    // The JSON gateway needs these descriptors.
     fs::write(out.join("types.bin"), files.encode_file_descriptor_set())?;
     let builder = tonic_prost_build::configure().bytes(".").build_transport(false).out_dir(out);
     let messages = ["mvccpb", "authpb", "etcdserverpb"];

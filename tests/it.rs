@@ -1,4 +1,5 @@
-//! All tests of this package. A test's name begins with its folders, so `cargo test --test it daemon::auth` runs one folder.
+//! All tests of this package. A test's name begins with its folders, so `cargo test --test it daemon::auth` runs one
+//! folder.
 mod daemon;
 mod etcd;
 mod tidy;

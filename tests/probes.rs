@@ -1,7 +1,7 @@
-//! Finds out at build time what this machine lacks, because only then can a test be marked as ignored.
+//! Finds out at build time what this machine lacks, because a test can only be marked as ignored at build time.
 //!
-//! Each thing that is missing sets a `cfg`, for `#[cfg_attr(no_etcd, ignore = "...")]`. None is set if `CI` is `true`: there a test
-//! that cannot run fails.
+//! Each thing that is missing sets a `cfg`, for `#[cfg_attr(no_etcd, ignore = "...")]`. None is set if `CI` is `true`:
+//! there a test that cannot run fails.
 use std::{
     env,
     fs::File,
@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// The `cfg`, and a script that fails if it must be set.
+/// Each `cfg` with a shell script. The `cfg` is set if the script fails.
 const SCRIPTS: [(&str, &str); 6] = [
     ("no_guests", "test \"$(uname -sm)\" = 'Linux x86_64' && setarch --addr-no-randomize true"),
     ("no_namespaces", "unshare --map-root-user --pid --fork --mount-proc true"),
@@ -35,14 +35,16 @@ pub fn set_cfgs(tests: &Path) {
     }
 }
 
-/// CI does not call this, so the etcd that it builds beside the tests does not make cargo build them again.
+/// Whether the reference etcd is installed. CI does not call this, so that building etcd there does not make cargo
+/// rebuild the tests.
 fn has_etcd(tests: &Path) -> bool {
     println!("cargo::rerun-if-env-changed=DETCD_REFERENCE_ETCD");
-    // A directory that the user has named must have etcd.
+    // If the user has named a directory, it must contain etcd, so the tests are not ignored.
     if env::var_os("DETCD_REFERENCE_ETCD").is_some() {
         return true;
     }
-    // Not `bin` itself, because cargo runs this at every build while a watched path does not exist.
+    // Watch the parent of `bin`, because cargo reruns a build script on every build while a watched path does not
+    // exist.
     let installer = tests.join("reference-etcd");
     println!("cargo::rerun-if-changed={}", installer.display());
     ["3.5", "3.6"].iter().all(|release| installer.join("bin").join(release).is_dir())
@@ -51,6 +53,6 @@ fn has_etcd(tests: &Path) -> bool {
 fn may_change_memory_of_child() -> bool {
     let Ok(mut child) = Command::new("cat").stdin(Stdio::piped()).spawn() else { return false };
     let memory = File::options().read(true).write(true).open(format!("/proc/{}/mem", child.id()));
-    // Waiting closes its input, which ends it.
+    // Waiting closes the child's stdin, which makes it exit.
     child.wait().is_ok() && memory.is_ok()
 }

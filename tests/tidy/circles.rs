@@ -1,8 +1,9 @@
-//! Finds circles between the modules of a crate: modules that depend on each other, directly or through others.
+//! Finds dependency cycles in a crate: modules that depend on each other, directly or through others.
 //!
 //! A module depends on what its code names through `crate::`, `super::` or `self::`; test code does not count. Only
 //! siblings are compared: when `a::b` uses `c::d`, then `a` depends on `c`. A module and its own submodules are one
-//! unit. An item that a module re-exports belongs to the submodule that has it. Items of the crate's root, re-exports included, belong to no module.
+//! unit. An item that a module re-exports belongs to the submodule that has it. Items of the crate's root, re-exports
+//! included, belong to no module.
 use super::{
     modules,
     source::{File, Tree, line_of},
@@ -24,21 +25,21 @@ static PATH: LazyLock<Regex> =
 /// The names from the crate's root down to a module; empty for the root itself.
 type ModulePath = Vec<String>;
 
-/// One module depends on a sibling.
+/// A dependency of a module on one of its siblings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dependency<'a> {
     pub from: String,
     pub to: String,
-    /// Where the first path is that makes the dependency, and that path.
+    /// The file and line of the first Rust path that causes the dependency, followed by that path.
     pub file: &'a str,
     pub line: usize,
     pub path: String,
-    /// The number of paths that make it.
+    /// The number of paths that cause the dependency.
     pub count: usize,
 }
 
-/// The shortest circle of each module that is in one, as a list of its dependencies. A circle that shares a dependency
-/// with a shorter one is left out, because it may disappear with that one.
+/// Returns the shortest cycle of each module that is in one, as a list of dependencies. A cycle that shares a
+/// dependency with a shorter one is left out, because breaking the shorter one may remove it too.
 pub fn circles(tree: &Tree) -> Vec<Vec<Dependency<'_>>> {
     let roots = tree.below("", "Cargo.toml").flat_map(|manifest| modules::roots(tree, manifest));
     let mut found = Vec::new();
@@ -61,7 +62,7 @@ pub fn circles(tree: &Tree) -> Vec<Vec<Dependency<'_>>> {
 
 type Siblings<'a> = BTreeMap<String, BTreeMap<String, Dependency<'a>>>;
 
-/// By parent module, which of its children depends on which.
+/// Returns, for each parent module, the dependencies among its children.
 fn dependencies<'a>(tree: &'a Tree, root: &str) -> BTreeMap<ModulePath, Siblings<'a>> {
     let folder = &root[..root.rfind('/').map_or(0, |slash| slash + 1)];
     let files = modules::reached(tree, root).into_iter().filter(|path| path != root);
@@ -86,19 +87,20 @@ fn dependencies<'a>(tree: &'a Tree, root: &str) -> BTreeMap<ModulePath, Siblings
     found
 }
 
-/// `a/b.rs` and `a/b/mod.rs` to `a`, `b`.
+/// Converts a file path to a module path. Both `a/b.rs` and `a/b/mod.rs` become `["a", "b"]`.
 fn module_path(path: &str) -> ModulePath {
     let path = path.strip_suffix(".rs").unwrap_or(path);
     path.strip_suffix("/mod").unwrap_or(path).split('/').map(str::to_owned).collect()
 }
 
-/// The submodules in files of their own that exist in tests only.
+/// Returns the submodules that have their own files and are compiled only for tests.
 fn test_modules(module: &[String], file: &File) -> Vec<ModulePath> {
     let names = TEST_MODULE.captures_iter(&file.code).map(|item| item[1].to_owned());
     names.map(|name| [module, &[name]].concat()).collect()
 }
 
-/// Every path from `crate`, `super` or `self` outside of test code, with its line; each once a line.
+/// Returns every path outside of test code that starts with `crate`, `super` or `self`, with its line. A path that
+/// occurs twice in a line counts once.
 fn paths(code: &str) -> BTreeSet<(Vec<String>, usize)> {
     let code = without_test_items(code);
     let mut found = Vec::new();
@@ -118,7 +120,7 @@ fn segments(path: &str) -> Vec<String> {
     path.split("::").map(|name| name.trim().to_owned()).collect()
 }
 
-/// The paths of a use tree: `a::{b, c::d as e}` has `a::b` and `a::c::d`.
+/// Expands a use tree into paths. For example, `a::{b, c::d as e}` gives `a::b` and `a::c::d`.
 fn expand(tree: &str, offset: usize, prefix: &[String], found: &mut Vec<(Vec<String>, usize)>) {
     let (mut depth, mut start) = (0, 0);
     for (at, char) in tree.char_indices().chain([(tree.len(), ',')]) {
@@ -137,7 +139,7 @@ fn expand(tree: &str, offset: usize, prefix: &[String], found: &mut Vec<(Vec<Str
                     expand(inner, inner_offset, &prefix, found);
                 } else if let Some(path) = branch.split(" as ").next().filter(|path| !path.trim().is_empty()) {
                     let mut names = [prefix, &segments(path)].concat();
-                    // `a::{self}` is `a`.
+                    // The path `a::{self}` means `a`.
                     names.pop_if(|name| name == "self" && !prefix.is_empty());
                     found.push((names, offset));
                 }
@@ -147,7 +149,7 @@ fn expand(tree: &str, offset: usize, prefix: &[String], found: &mut Vec<(Vec<Str
     }
 }
 
-/// Blanks every item under `#[cfg(test)]`, so that offsets stay.
+/// Replaces every item under `#[cfg(test)]` with spaces, so that offsets are preserved.
 fn without_test_items(code: &str) -> String {
     let mut out = code.as_bytes().to_vec();
     for (start, _) in code.match_indices(TEST_ATTRIBUTE) {
@@ -158,7 +160,7 @@ fn without_test_items(code: &str) -> String {
                 b'}' | b']' | b')' => depth -= 1,
                 _ => {}
             }
-            // Below 0 the item was the last field of a struct.
+            // A negative depth means that the item was the last field of a struct.
             if depth < 0 || depth == 0 && matches!(byte, b';' | b'}') {
                 end = offset + 1;
                 break;
@@ -169,7 +171,8 @@ fn without_test_items(code: &str) -> String {
     String::from_utf8(out).expect("whole items were blanked")
 }
 
-/// The deepest module that a path leads to. If that has the item from one of its submodules, the path goes on there.
+/// Returns the deepest module that a path leads to. If that module re-exports the item from a submodule, the path is
+/// followed into the submodule.
 fn resolve(module: &[String], names: &[String], modules: &BTreeMap<ModulePath, &File>) -> ModulePath {
     let mut target = if names[0] == "crate" { Vec::new() } else { module.to_vec() };
     for name in names {
@@ -201,7 +204,8 @@ fn origin(module: &[String], name: &str, modules: &BTreeMap<ModulePath, &File>) 
     Some(resolve(module, names, modules))
 }
 
-/// The shortest way from a module back to itself, without its end, and turned so that the first name is the smallest.
+/// Returns the shortest cycle from a module back to itself. The start is not repeated at the end, and the cycle is
+/// rotated so that the smallest name comes first.
 fn shortest_circle(siblings: &Siblings, start: &String) -> Option<Vec<String>> {
     let mut ways = VecDeque::from([vec![start.clone()]]);
     let mut seen = BTreeSet::new();
@@ -226,7 +230,7 @@ fn shortest_circle(siblings: &Siblings, start: &String) -> Option<Vec<String>> {
 mod tests {
     use super::*;
 
-    /// The circles of a crate `c` with these modules, as `file:line: from -> to`.
+    /// Checks that a crate `c` with these modules has the expected cycles, written as `file:line: from -> to`.
     #[track_caller]
     fn check(modules: &[(&str, &str)], expected: &[&str]) {
         let names = modules.iter().filter(|(name, _)| !name.contains('/')).map(|(name, _)| format!("mod {name};"));
@@ -246,7 +250,7 @@ mod tests {
         check(&[("a", "use crate::{\n    b::{self, Item},\n};"), ("b", "fn f() -> super::a::Item {}")], &mutual);
         let three = ["c/src/a.rs:1: a -> b", "c/src/b.rs:1: b -> d", "c/src/d.rs:1: d -> a"];
         check(&[("a", "use super::b;"), ("b", "use super::d;"), ("d", "use super::a;")], &three);
-        // Below the crate's top modules as well.
+        // Cycles are also found below the crate's top-level modules.
         let inner = [("a", "mod x; mod y;"), ("a/x", "use super::y::Item;"), ("a/y", "use crate::a::x;")];
         check(&inner, &["c/src/a/x.rs:1: x -> y", "c/src/a/y.rs:1: y -> x"]);
         let exported =

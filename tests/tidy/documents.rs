@@ -54,7 +54,7 @@ fn why_dead(tree: &Tree, from: &File, link: &str) -> Option<String> {
     (!anchors.contains(heading)).then(|| format!("{target} has no such heading"))
 }
 
-/// `docs` and `../a/b` to `a/b`.
+/// Resolves a relative path against a folder. For example, `docs` and `../a/b` give `a/b`.
 fn join(folder: &str, path: &str) -> String {
     let mut parts: Vec<_> = folder.split('/').filter(|part| !part.is_empty()).collect();
     for part in path.split('/') {
@@ -82,7 +82,7 @@ fn anchors(text: &str) -> BTreeSet<String> {
     anchors
 }
 
-/// Markdown without fenced code and code spans; lines stay.
+/// Removes fenced code and code spans from Markdown, but preserves the line numbers.
 fn without_code(text: &str) -> String {
     QUOTED.replace_all(&without_fences(text), "").into_owned()
 }
@@ -97,7 +97,7 @@ fn without_fences(text: &str) -> String {
     lines.collect()
 }
 
-/// What `docs/reference/guarantees.md` names and does not exist, and checkers that guard no guarantee.
+/// Reports names in `docs/reference/guarantees.md` that do not exist, and checkers that no guarantee mentions.
 ///
 /// A guarantee is a section `## 1. Title` with list items of code spans:
 ///
@@ -114,7 +114,7 @@ pub fn wrong_guarantees(tree: &Tree) -> Vec<Offence<'_>> {
     let (mut offences, mut guarding, mut item, mut sections) = (Vec::new(), BTreeSet::new(), "", 0);
     for (line, text) in (1..).zip(file.text.lines()) {
         sections += usize::from(text.starts_with("## ") && text[3..].starts_with(|char: char| char.is_ascii_digit()));
-        // An item goes on in the indented lines after it.
+        // A list item continues in the indented lines after it.
         if !text.starts_with(' ') {
             item = text.strip_prefix("- ").and_then(|text| text.split_once(':')).map_or("", |(item, _)| item);
         }

@@ -1,4 +1,4 @@
-//! After `cargo test`, the daemon and the simulator need no library that is not built yet.
+//! Checks that building the daemon and the simulator after `cargo test` compiles no further library.
 use super::source::TREE;
 use std::{collections::BTreeSet, env, process::Command};
 
@@ -9,7 +9,7 @@ fn tests_build_each_library_with_the_features_of_a_plain_build() {
     assert!(again.is_empty(), "a dev-dependency adds features to these; add them in tests/Cargo.toml: {again:#?}");
 }
 
-/// Each package with its features, if cargo follows these kinds of dependencies.
+/// Lists each package with its features, as `cargo tree` finds them when it follows these kinds of dependencies.
 fn libraries(edges: &str) -> BTreeSet<String> {
     let mut cargo = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}", "--edges=no-proc-macro", "--edges", edges]);

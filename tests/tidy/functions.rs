@@ -26,8 +26,8 @@ pub fn functions(file: &File) -> Vec<Function> {
     found.collect()
 }
 
-/// The offset of the body's closing brace, or `None` for a signature alone. A signature has braces and `;` only in
-/// brackets.
+/// Returns the offset of the body's closing brace, or `None` for a function without a body. Within a signature, braces
+/// and `;` occur only inside brackets.
 fn body_end(code: &str, start: usize) -> Option<usize> {
     let (mut nested, mut braces) = (0, 0);
     for (offset, byte) in code.bytes().enumerate().skip(start) {

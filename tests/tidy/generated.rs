@@ -1,4 +1,4 @@
-//! The Rust code for the `.proto` files is committed, so that who builds detcd needs no compiler for them.
+//! The Rust code for the `.proto` files is committed, so that building detcd needs no protobuf compiler.
 use super::source::TREE;
 use std::{fs, path::Path};
 

@@ -14,14 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 const FOLDER_ENTRIES_MAX: usize = 15;
-/// The entries of these folders are of one kind, so there may be more.
+/// These folders may exceed the limit on entries, because all their entries are of one kind.
 const FOLDERS_OF_ONE_KIND: [&str; 3] = ["sim/core/src/checkers", "sim/core/src/faults", "sim/src/commands"];
 
-/// Rule, file and reason. An exception that no offence needs any more is an offence itself.
+/// Exceptions to the rules, each with its rule, file and reason. An exception that is no longer needed is itself an
+/// offence.
 const EXCEPTIONS: &[(&str, &str, &str)] =
     &[("no_path_of_one_machine", "bench/src/measure/machine.rs", "a sample of the mounts that the kernel lists")];
 
-/// File, line and what is wrong there.
+/// A violation of a rule: the file, the line, and what is wrong there.
 type Offence<'a> = (&'a str, usize, String);
 
 #[test]
@@ -167,7 +168,7 @@ fn explain<'a>((path, line, found): Offence<'a>, why: &str) -> Offence<'a> {
     (path, line, format!("{found}: {why}"))
 }
 
-/// Fails if there are offences beside the rule's exceptions.
+/// Fails if there are offences that the rule's exceptions do not cover.
 #[track_caller]
 fn report<'a>(rule: &str, offences: impl Iterator<Item = Offence<'a>>) {
     let mut unused: BTreeSet<_> = EXCEPTIONS.iter().filter(|(of, ..)| *of == rule).map(|(_, path, _)| *path).collect();

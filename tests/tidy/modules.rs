@@ -1,4 +1,4 @@
-//! Finds the files that the compiler reads: from each crate's roots along every `mod name;`.
+//! Finds the files that the compiler reads, by following every `mod name;` from each crate's roots.
 use super::source::{File, Tree};
 use regex::Regex;
 use std::{
@@ -49,8 +49,8 @@ pub fn reached(tree: &Tree, root: &str) -> BTreeSet<String> {
     reached
 }
 
-/// Adds `path` and every file below it. The submodules of a root and of a `mod.rs` lie beside the file, those of
-/// another file in the folder with its name.
+/// Adds `path` and the files of all its submodules. The submodules of a crate root or a `mod.rs` are in the same
+/// folder. For any other file, they are in the folder that has the file's name.
 fn reach(tree: &Tree, path: &str, is_root: bool, reached: &mut BTreeSet<String>) {
     let Some(file) = tree.find(path) else { return };
     if !reached.insert(path.to_owned()) {
@@ -89,7 +89,7 @@ fn reach(tree: &Tree, path: &str, is_root: bool, reached: &mut BTreeSet<String>)
     }
 }
 
-/// `a/../b` to `b`.
+/// Normalises a path. For example, `a/../b` becomes `b`.
 fn normal(path: &Path) -> String {
     let mut out = PathBuf::new();
     for part in path.components() {

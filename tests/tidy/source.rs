@@ -29,10 +29,11 @@ pub struct Tree {
 
 /// A text file.
 pub struct File {
-    /// Relative to the repository's root, with forward slashes.
+    /// The path relative to the repository's root, with forward slashes.
     pub path: String,
     pub text: String,
-    /// The text of a Rust file with all comments and literals blanked: offsets and lines stay. Empty for other files.
+    /// The text of a Rust file with all comments and literals replaced by spaces, so that offsets and lines are
+    /// preserved. It is empty for other files.
     pub code: String,
 }
 

@@ -1,4 +1,4 @@
-//! Converts the present configuration to the types of the release.
+//! Converts the current configuration to the types of the earlier release.
 use std::sync::Arc;
 
 use detcd_node::config as present;

@@ -1,4 +1,4 @@
-//! The events of the release as present ones.
+//! Converts the events of the earlier release to the current types.
 use detcd_core::{event as present_event, types as present_types};
 use released_core::{
     event::{Members, NodeEvent, Role},

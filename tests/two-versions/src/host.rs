@@ -1,4 +1,4 @@
-//! The simulated machine, behind the traits of the release.
+//! Adapts the simulated machine to the traits of the earlier release.
 use std::{io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use detcd_node::runtime::host as present;
@@ -27,7 +27,7 @@ pub fn released(host: present::Host) -> Host {
     }
 }
 
-/// Methods that have the same types in both versions.
+/// Forwards methods that have the same types in both versions.
 macro_rules! forward {
     ($($method:ident $(<$life:lifetime>)? ($($name:ident: $kind:ty),*) -> $result:ty;)*) => {$(
         fn $method $(<$life>)? (&$($life)? self, $($name: $kind),*) -> $result {

@@ -1,4 +1,5 @@
-//! `cargo sim` with an earlier release of the node. The other files translate between its types and the present ones.
+//! Runs `cargo sim` with an earlier release of the node. The other files translate between its types and the current
+//! ones.
 mod config;
 mod events;
 mod host;

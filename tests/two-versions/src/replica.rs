@@ -1,4 +1,4 @@
-//! Tells the simulator what a replica of the release writes.
+//! Tells the simulator what a replica of the earlier release writes.
 use detcd_core::state_machine::command::LoggedCommand;
 use detcd_sim_core::engine::earlier_release::Witness;
 use released_core::{

@@ -7,7 +7,7 @@ use etcd_client::{
 use std::{env, fmt::Debug, time::Duration};
 use tokio::time::sleep;
 
-/// Ids that the server has chosen, and what is printed for them.
+/// The ids that the server has chosen, each with the placeholder that is printed instead.
 #[derive(Default)]
 struct Output(Vec<(String, &'static str)>);
 
