@@ -1,4 +1,4 @@
-//! What `cargo xtask` says about its tasks.
+//! The help texts of `cargo xtask`.
 use crate::tasks::{self, GROUPS, Task};
 
 pub fn overview() -> String {
@@ -18,7 +18,7 @@ pub fn of(task: &Task, script: &str) -> String {
     format!("{}\n\nNeeds:  {}\nTakes:  {}\nScript: {}\n", head_comment(script), needs(task), task.takes, task.script)
 }
 
-/// The error for a name that no task has.
+/// The error message for an unknown task name.
 pub fn unknown(name: &str) -> String {
     let names: Vec<_> = tasks::all().map(|task| task.name).collect();
     format!("there is no task '{name}'; use --help, or one of {}", names.join(", "))
@@ -28,7 +28,7 @@ fn needs(task: &Task) -> String {
     [task.programs, task.also_needs].concat().join(", ")
 }
 
-/// The docstring or the comment after the line with `#!`.
+/// Returns the script's docstring, or the comment that follows its `#!` line.
 fn head_comment(script: &str) -> String {
     let rest = script.split_once('\n').map_or("", |(_, rest)| rest);
     if let Some((docstring, _)) = rest.strip_prefix("\"\"\"").and_then(|rest| rest.split_once("\"\"\"")) {

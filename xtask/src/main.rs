@@ -1,4 +1,4 @@
-//! `cargo xtask`: the one entrance to the scripts of this repository. It uses only the standard library.
+//! `cargo xtask` is the single entry point for the scripts of this repository. It uses only the standard library.
 //!
 //! To add a task, write a script and list it in `tasks.rs`. The script's head comment is its `--help`.
 mod help;
@@ -37,7 +37,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the help that the arguments ask for. A task that starts does not return.
+/// Returns the help text that the arguments ask for. If they start a task instead, this function does not return.
 fn run(arguments: &[OsString]) -> Result<String, Failure> {
     let is_help = |argument: &OsString| ["--help", "-h", "help"].iter().any(|word| argument == word);
     let Some(name) = arguments.iter().find(|argument| !is_help(argument)) else { return Ok(help::overview()) };
@@ -54,14 +54,16 @@ fn run(arguments: &[OsString]) -> Result<String, Failure> {
     }
 }
 
-/// Replaces this process with the script, which so gets its input and its signals. Returns why that has failed.
+/// Replaces this process with the script, so that the script gets its input and signals. Returns only on failure, with
+/// the reason.
 fn start(task: &Task, arguments: &[OsString]) -> String {
     let missing = task.missing_programs();
     if !missing.is_empty() {
         return format!("{} needs what is not in PATH; install {}", task.name, missing.join(", "));
     }
     let mut script = Command::new(task.path());
-    // These describe this crate. Build scripts that watch them would run again, and once more in the next plain build.
+    // Cargo sets these variables for this crate. If they were passed on, build scripts that watch them would run again
+    // now, and once more in the next plain build.
     for (name, _) in env::vars_os() {
         if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             script.env_remove(name);

@@ -7,14 +7,14 @@ use std::{
 
 pub struct Task {
     pub name: &'static str,
-    /// From the root of the repository.
+    /// The script's path from the root of the repository.
     pub script: &'static str,
     pub summary: &'static str,
-    /// On two cores.
+    /// How long the task takes on two cores.
     pub takes: &'static str,
-    /// The task starts only if these are in `PATH`.
+    /// The programs that must be in `PATH` for the task to start.
     pub programs: &'static [&'static str],
-    /// What is not found through `PATH`, or is needed only with some arguments.
+    /// Requirements that are not found through `PATH`, or that apply only with some arguments.
     pub also_needs: &'static [&'static str],
 }
 
@@ -34,7 +34,8 @@ pub fn all() -> impl Iterator<Item = &'static Task> {
     GROUPS.into_iter().flat_map(|(_, tasks)| tasks)
 }
 
-/// Cargo's variable counts at run time too, because checkouts that share a build directory also share this program.
+/// Returns the repository's root. It prefers the run-time value of `CARGO_MANIFEST_DIR`, because checkouts that share a
+/// build directory also share this program.
 fn root() -> PathBuf {
     let own = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
     Path::new(&own).parent().expect("this crate is in the repository").to_owned()
@@ -281,7 +282,7 @@ mod tests {
 
     use super::*;
 
-    /// Scripts that only another script, a test or dpkg starts, or their folders.
+    /// Scripts, or folders of scripts, that are not tasks because only another script, a test or dpkg starts them.
     const PARTS: [&str; 11] = [
         "deploy/debian",
         "examples/python",

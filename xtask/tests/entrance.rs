@@ -1,9 +1,9 @@
-//! `cargo xtask` as a contributor calls it.
+//! Tests `cargo xtask` in the way that a contributor calls it.
 use std::process::{Command, Output};
 
 const XTASK: &str = env!("CARGO_BIN_EXE_xtask");
 
-/// `PATH` has no programs, so a task that starts by mistake fails at once.
+/// Runs `xtask` with no programs in `PATH`, so that a task that starts by mistake fails at once.
 fn without_programs(arguments: &[&str]) -> Output {
     Command::new(XTASK).args(arguments).env("PATH", "/nowhere").output().unwrap()
 }

@@ -1,4 +1,4 @@
-//! The simulator as the judge of a bug that `cargo xtask plant` has switched on.
+//! Checks whether the simulator finds a bug that `cargo xtask plant` has switched on.
 use std::{env, path::Path, time::Duration};
 
 use detcd_sim_core::{
