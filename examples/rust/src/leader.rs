@@ -45,7 +45,7 @@ async fn serve_term(
     tokio::select! { biased; () = renewing => Ok(()), result = leading => result }
 }
 
-/// Returns when a member says that the lease has run out.
+/// Renews the lease, and returns only when a member says that it has expired.
 async fn renew_carelessly(mut client: Client, lease: i64) {
     loop {
         match client.lease_keep_alive(lease).await {

@@ -1,11 +1,11 @@
-//! Keeps a lease alive, as all services here do that have one.
+//! Keeps a lease alive. Every service in this crate that has a lease uses this module.
 use std::time::Duration;
 
 use etcd_client::Client;
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub const TTL_S: i64 = 5;
-/// How long the owner relies on the lease. It is shorter than the lease, because clocks differ.
+/// How long the owner relies on the lease. This is shorter than the TTL, because clocks run at different speeds.
 const VALID: Duration = Duration::from_secs(4);
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -20,7 +20,7 @@ pub async fn enter(client: &mut Client, payment: u32, form: Form) {
         };
         let is_new = Compare::create_revision(key.clone(), CompareOp::Equal, 0);
         let entry = Txn::new().when([is_new]).and_then([TxnOp::put(key, payment.to_string(), None)]);
-        // If the key was there, an earlier attempt has created it.
+        // If the key already exists, an earlier attempt has created it.
         if let Ok(Ok(_)) = timeout(ANSWER, client.txn(entry)).await {
             return;
         }

@@ -20,7 +20,7 @@ pub async fn run(client: Client, write: impl Fn(i64) -> bool) {
     }
 }
 
-/// Returns when the lock is lost.
+/// Takes the lock and writes while holding it. Returns when the lock is lost.
 async fn hold(mut client: Client, write: impl Fn(i64) -> bool) -> Result<(), Error> {
     let begin = Instant::now();
     let lease = client.lease_grant(TTL_S, None).await?.id();

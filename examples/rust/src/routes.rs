@@ -18,7 +18,7 @@ pub type Routes = Arc<Mutex<BTreeMap<String, String>>>;
 const PREFIX: &str = "routes/";
 
 pub async fn follow(mut client: Client, routes: Routes, form: Form) {
-    // The first revision that the routes may lack. With 0 all are read.
+    // This is the first revision whose changes the routes may lack. 0 means that all routes must be read.
     let mut next = 0;
     loop {
         // An error means that the connection is broken.
@@ -51,7 +51,7 @@ async fn watch(client: &mut Client, routes: &Routes, next: &mut i64, form: Form)
     Ok(())
 }
 
-/// Returns the revision of the change.
+/// Applies an event to the routes, and returns its revision.
 fn apply(routes: &mut BTreeMap<String, String>, event: &Event) -> Result<i64, Error> {
     let kv = event.kv().expect("every event has a key");
     match event.event_type() {

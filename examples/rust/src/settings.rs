@@ -44,7 +44,7 @@ async fn watch(client: &mut Client, settings: &Settings, seen: &mut Option<i64>,
     let mut changes = client.watch(PREFIX, Some(options)).await?;
     while let Some(answer) = changes.message().await? {
         if answer.canceled() {
-            *seen = None; // these revisions are compacted
+            *seen = None; // The revisions that the watch needs were compacted.
             return Ok(());
         }
         for event in answer.events() {

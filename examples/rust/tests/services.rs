@@ -10,25 +10,26 @@ use services::{
 };
 use tokio::time::sleep;
 
-/// In place of `Client::connect(members, None)`.
+/// Connects to the simulated cluster. It replaces the `Client::connect(members, None)` of a real program.
 async fn connect(network: Network) -> Client {
     let channel = Channel::Custom(network.default_channel().into());
     Client::from_channel(channel, None).await.expect("it needs no password")
 }
 
-/// In place of `Client::connect` with the same two options.
+/// Connects to the simulated cluster. It replaces a `Client::connect` with the options for pings and a connect timeout.
 async fn connect_with_pings(network: Network) -> Client {
     let settings = ClientSettings::new().with_keep_alive(PING, PING).with_connect_timeout(CONNECT);
     let channel = network.channel_with(settings);
     Client::from_channel(Channel::Custom(channel.into()), None).await.expect("it needs no password")
 }
 
-/// Fewer seeds than usual, so that all examples take seconds.
+/// Uses fewer seeds than usual, so that all examples together take only seconds.
 fn test() -> Test {
     Test::default().seeds(1..=5)
 }
 
-/// Expects that this seed fails, and why. With other seeds than those of [`test`], another one may be the first.
+/// Asserts that `seed` fails with a message that contains `why`. If the environment selects other seeds than [`test`]
+/// does, a different seed may fail first.
 #[track_caller]
 fn fails(failure: Option<Failure>, seed: u64, why: &str) {
     // The command that repeats a failure of the mended form names one seed, with which the old form may hold.
@@ -164,7 +165,7 @@ fn each_payment_is_entered_once(form: Form) -> Option<Failure> {
         });
         for _ in 0..3 {
             sleep(Duration::from_millis(500)).await;
-            // A member writes a payment to its disk. The shop will not hear of it.
+            // A member is writing a payment to its disk. The shop is cut off before it gets the response.
             world.event("persist_started").await;
             shop.cut_off();
             sleep(Duration::from_secs(3)).await;
@@ -261,7 +262,7 @@ fn settings_outlive_their_member(form: Form) -> Option<Failure> {
         for number in [1, 2, 3] {
             sleep(Duration::from_secs(5)).await;
             world.member(number).power_off();
-            // The test's own channel finds a member that runs.
+            // The test uses its own channel, which finds a running member.
             let mut client = Client::from_channel(Channel::Tonic(world.network().channel()), None).await.unwrap();
             while client.put("settings/off", number.to_string(), None).await.is_err() {
                 sleep(Duration::from_millis(100)).await;

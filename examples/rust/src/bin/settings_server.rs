@@ -38,7 +38,7 @@ async fn serve(client: Client) -> Result<(), Box<dyn Error>> {
     loop {
         let (mut connection, _) = listener.accept().await?;
         let value = copy.lock().unwrap().get(KEY.as_bytes()).cloned().unwrap_or_default();
-        let _ = connection.write_all(&value).await; // the client may have left
+        let _ = connection.write_all(&value).await; // The client may have disconnected.
     }
 }
 
