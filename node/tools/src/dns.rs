@@ -1,4 +1,4 @@
-//! `--discovery-srv`: finds members in SRV records of the DNS.
+//! `--discovery-srv`: finds members in SRV records of the DNS. etcd does this in `client/pkg/srv/srv.go`.
 use detcd_os::resolver;
 
 /// What to do if no record is found.
@@ -7,9 +7,9 @@ pub const ADVICE: &str = "--discovery-srv needs a domain with such SRV records";
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Service {
-    /// The lowest comes first.
+    /// The record's priority. The lowest is tried first.
     pub priority: u16,
-    /// With the scheme that the name of the record stands for.
+    /// The URL, with the scheme that the record's name stands for.
     pub url: String,
 }
 

@@ -1,4 +1,4 @@
-//! Parts of a file, and the error that names one.
+//! Excerpts of a file, and the error that quotes one.
 
 /// How much of a wrong part an error shows, in characters.
 const FOUND_MAX: usize = 200;

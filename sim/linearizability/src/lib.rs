@@ -20,7 +20,7 @@
 //! - `formats` reads a file into a history (`history.rs`), with its times (`time.rs`). `order.rs` decides whether lines
 //!   or times order it, and `judge.rs` gives it a verdict with counts.
 //!
-//! Uses no other crate of detcd.
+//! This crate uses no other crate of detcd.
 mod excerpt;
 mod formats;
 mod history;

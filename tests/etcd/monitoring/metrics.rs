@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use tonic::codegen::tokio_stream;
 
-/// What detcd does not have, and why. A star stands for any end of a name.
+/// The metrics of etcd that detcd lacks, each with the reason. A star matches any suffix.
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("go_*", "there is no Go runtime"),
     ("etcd_server_go_version", "there is no Go runtime"),
@@ -211,10 +211,10 @@ fn metrics(cluster: &Cluster) -> BTreeMap<String, Shape> {
     metrics
 }
 
-/// Makes events of every kind, because some metrics appear with the first one.
+/// Causes events of every kind, because some metrics appear only after their first event.
 fn use_everything(cluster: &mut Cluster) {
     call_and_probe(cluster);
-    // This member then needs a snapshot.
+    // After missing these writes, this member needs a snapshot.
     cluster.member(2).kill9();
     put_keys(cluster.members[0].address.client, 30);
     cluster.start_all();

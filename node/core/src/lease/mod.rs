@@ -1,6 +1,6 @@
-//! Leases and the keys attached to them: the replicated part.
+//! Leases and the keys attached to them: the replicated part. The rules follow etcd's `server/lease/lessor.go`.
 //!
-//! May use `mvcc` and the basic types.
+//! This module may use `mvcc` and the basic types.
 mod deadlines;
 
 use std::ops::Bound;
@@ -28,7 +28,7 @@ pub fn ttl_min(heartbeat_ms: u64, election_ms: u64) -> i64 {
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Lease {
-    /// The time to live that was granted, in seconds.
+    /// The TTL that was granted, in seconds.
     pub ttl: i64,
     /// The seconds that were left at the last checkpoint. 0 if there was none since the last renewal.
     pub remaining: i64,
@@ -93,7 +93,7 @@ impl Leases {
     /// Creates a lease. Returns its TTL, which is `ttl_min` if `ttl` is shorter.
     pub fn grant(&mut self, id: LeaseId, ttl: i64, ttl_min: Option<i64>) -> Result<i64, RequestError> {
         if id == LeaseId(0) {
-            // As in etcd, whose server replaces 0 by an id before it replicates the grant.
+            // etcd refuses 0 here too. Its server replaces 0 by a new id before it replicates the grant.
             return Err(RequestError::LeaseNotFound);
         }
         let ttl = ttl.max(ttl_min.unwrap_or(self.ttl_min));
@@ -131,7 +131,8 @@ impl Leases {
         }
     }
 
-    /// Detaches these keys, which never descend, from these leases. A key that etcd has left may name a lease without being attached.
+    /// Detaches each key from the lease that it is paired with. The keys must be in ascending order. In data that etcd
+    /// wrote, a key may name a lease without being attached to it.
     pub fn detach<'a>(&mut self, keys: impl Iterator<Item = (LeaseId, &'a [u8])>) {
         let mut keys: Vec<_> = keys.filter(|(id, _)| *id != LeaseId(0)).collect();
         keys.sort_by_key(|(id, _)| *id);
@@ -192,7 +193,7 @@ mod tests {
         for (at, id) in ids.iter().enumerate() {
             assert_eq!(after(Some(*id)), ids[at + 1..]);
         }
-        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // a lease that does not exist
+        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // This lease does not exist.
         assert_eq!(after(Some(LeaseId(-9))), ids[4..]);
         assert!(ids.is_sorted_by_key(|id| id.0.to_be_bytes()));
     }

@@ -49,7 +49,7 @@ impl Replica {
         self.long_command.is_none() && self.consensus.has_committed_after(self.state_machine.applied())
     }
 
-    /// Applies an entry, or begins to. Returns the work.
+    /// Applies an entry, or starts applying it on another thread. Returns the work done.
     fn apply_entry(&mut self, entry: Entry, out: &mut Vec<Output>) -> Result<usize, String> {
         match entry.entry_type {
             EntryType::EntryNormal => self.apply_command(entry, out),
@@ -123,7 +123,7 @@ impl Replica {
         let note = |event| out.push(Output::Note(event));
         let (request, change, result) =
             change_members(&mut self.state_machine, &entry, self.config.learners_max, note)?;
-        // A change that the state machine rejects has no effect on raft either, on every member alike.
+        // A change that the state machine rejects has no effect on raft either. Every member rejects the same changes.
         self.consensus.apply_conf_change(index, result.is_ok().then_some(&change));
         let revision = self.state_machine.store.revision();
         let membership = &self.state_machine.membership;

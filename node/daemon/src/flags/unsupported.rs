@@ -83,7 +83,7 @@ const SUBJECTS: &[Subject] = &[
 /// A flag that detcd does not implement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unsupported {
-    /// Its default in etcd.
+    /// The flag's default in etcd.
     default: &'static str,
 }
 
@@ -96,7 +96,7 @@ pub fn find(name: &str) -> Option<Unsupported> {
 }
 
 impl Unsupported {
-    /// Whether the flag may stand without a value, meaning true.
+    /// Whether this is a boolean flag, which means true without a value.
     pub fn is_switch(self) -> bool {
         ["true", "false"].contains(&self.default)
     }

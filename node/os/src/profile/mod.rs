@@ -1,6 +1,6 @@
-//! Profiles of this process for `go tool pprof`: of the processor, and of the heap.
+//! CPU and heap profiles of this process, for `go tool pprof`.
 //!
-//! Uses no other part of this crate.
+//! This module uses no other part of this crate.
 mod format;
 mod heap;
 mod signal;
@@ -16,7 +16,7 @@ use self::{
     signal::unsampled,
 };
 
-/// Samples in a second of processor time, as in Go.
+/// The number of samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
 /// A signal may come while these shared libraries hold a lock that the walk of a stack needs, as when a module is
 /// loaded. A static binary has only the vDSO. In both kinds, [`unsampled`] protects the code that walks stacks.
@@ -30,7 +30,7 @@ pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
         Profile::Cpu(time) => of_cpu(time).await,
         Profile::Heap => spawn_blocking(|| unsampled(heap::profile)).await?,
     };
-    // The symbols may take more memory than the data.
+    // Free the symbols, which may take more memory than the data.
     spawn_blocking(backtrace::clear_symbol_cache).await?;
     profile
 }
@@ -48,7 +48,7 @@ fn find_temp_dir() -> io::Result<()> {
     Ok(())
 }
 
-/// Only one can be taken at a time.
+/// Takes a CPU profile. Only one can be taken at a time.
 async fn of_cpu(time: Duration) -> io::Result<Vec<u8>> {
     let start = || pprof::ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNSAMPLED_LIBRARIES).build();
     let profiler = spawn_blocking(move || unsampled(start)).await?.map_err(|error| match error {

@@ -1,4 +1,5 @@
-//! Turns the records of the log's segments back into a log.
+//! Turns the records of the log's segments back into a log. etcd's counterpart is `ReadAll` in
+//! `server/storage/wal/wal.go`.
 //!
 //! Of a long log only the end stays in memory. Of the entries before it the *outline* remains: the first one of each
 //! term, and those that say who the members are.
@@ -32,7 +33,7 @@ pub struct Replay {
 /// outline begins with the one that follows `before`, and there is at least one entry.
 #[derive(Default)]
 struct Log {
-    /// `None` until a record says where the entries begin.
+    /// The position before the first entry. `None` until a record says where the entries begin.
     before: Option<LogStart>,
     outline: Vec<Entry>,
     entries: VecDeque<Entry>,
@@ -65,13 +66,13 @@ struct LogStart {
     is_inferred: bool,
 }
 
-/// A snapshot record without a commit index that has reached it. Both are written at once. If a crash has left the
-/// record alone, the log continues as if the record did not exist.
+/// A snapshot record that no commit index has reached yet. Both are written at once. If a crash has left only the
+/// record, the log continues as if the record did not exist.
 struct PendingRecord {
     record: WalSnapshot,
     /// The offset of the record in the last segment, and the checksum up to there.
     position: Option<(usize, u32)>,
-    /// The log before the record, if it is of another history.
+    /// The log before the record, if that belongs to another history.
     replaced: Option<Log>,
 }
 
@@ -198,7 +199,7 @@ impl Replay {
     fn snapshot_record(&mut self, record: WalSnapshot, position: Option<(usize, u32)>) {
         self.drop_pending();
         let known = self.log.term(record.index);
-        // In the first segment a snapshot record may be of an index before the first entry.
+        // In the first segment, a snapshot record may have an index before the first entry.
         let of_before = self.log.last().is_none_or(|last| record.index < last) && known.is_none();
         let mut replaced = None;
         let before = Some(LogStart { index: record.index, is_inferred: false });
@@ -352,7 +353,7 @@ mod tests {
         [9, 10, 8, 9].map(entry).iter().for_each(|entry| writer.entry(&mut bytes, entry));
         let damaged = {
             let (mut writer, mut bytes) = (writer.clone(), bytes.clone());
-            writer.entry(&mut bytes, &entry(6)); // it was committed
+            writer.entry(&mut bytes, &entry(6)); // Entry 6 is already committed, so replacing it is damage.
             Bytes::from(bytes)
         };
         writer.snapshot(&mut bytes, &record(20));

@@ -123,8 +123,9 @@ impl Segment<'_> {
     /// Rewrites an existing segment. After its records only zeros remain. If the disk has no room for a second file,
     /// the old one is repaired in place.
     ///
-    /// An empty file must fit. The sync of the rename that gave the segment its name may have failed, and a later sync
-    /// makes that rename durable only with a new change of one of its two names.
+    /// The disk must have room for an empty file, which is always created. The sync of the rename that gave the segment
+    /// its name may have failed, and a later sync makes that rename durable only after one of its two names has changed
+    /// again.
     pub async fn rewrite_tail(&self, tail: &Tail) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {

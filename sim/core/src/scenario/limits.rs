@@ -12,7 +12,7 @@ macro_rules! limits {
     };
 }
 
-/// `detcd_core::limits` says what happens at each limit.
+/// Reads the limits. `detcd_core::limits` says what happens at each one.
 pub(super) fn read(fields: &mut Fields) -> Limits {
     limits! { fields,
         step_work_max: "One step of a member's main thread handles up to this many records and outputs. A command \

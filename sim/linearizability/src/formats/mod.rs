@@ -112,7 +112,7 @@ fn is_empty(text: &str) -> bool {
     text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text).trim().is_empty()
 }
 
-/// [`check_file`] with only the verdict.
+/// Like [`check_file`], but returns only the verdict.
 pub fn check_text(
     file: &str,
     text: &str,

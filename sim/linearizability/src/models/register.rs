@@ -13,7 +13,7 @@ pub type Value = Option<Arc<str>>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RegisterOp {
-    /// `None` if there is only one register.
+    /// The register's key. `None` if there is only one register.
     pub key: Option<Arc<str>>,
     pub action: RegisterAction,
     /// The version that was read or written.
@@ -56,18 +56,18 @@ impl fmt::Display for RegisterOp {
     }
 }
 
-/// `initial` is the first value of every register.
+/// The model of registers. `initial` is the first value of every register.
 #[derive(Debug, Clone, Default)]
 pub struct Registers {
     pub initial: Value,
-    /// Each write makes a new version, from 1.
+    /// Whether each write makes a new version, counted from 1.
     pub has_versions: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RegisterState {
     pub value: Value,
-    /// `None` if the registers have no versions.
+    /// The register's version. `None` if the registers have no versions.
     pub version: Option<u64>,
 }
 
@@ -166,7 +166,7 @@ mod tests {
         check("nil", read("nil"), Some("nil"));
         check("nil", read("1"), None);
         check("1", read("1"), Some("1"));
-        check("1", read("\"1\""), None); // a text is no number
+        check("1", read("\"1\""), None); // A text does not equal a number.
         check("1", write("2"), Some("2"));
         check("1", write("nil"), Some("nil"));
         check("1", cas("1", "2", true), Some("2"));

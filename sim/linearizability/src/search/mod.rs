@@ -36,8 +36,8 @@ const FIRST_ROUND_DIVISOR: u64 = 16;
 pub struct Budget(pub u64);
 
 impl Budget {
-    /// For a history of so many operations. Even if ten clients use one register all the time, a correct history needs
-    /// less. A short history takes a few seconds and a few hundred megabytes at most.
+    /// The default budget for a history of this many operations. Even if ten clients use one register all the time, a
+    /// correct history needs less. A short history takes a few seconds and a few hundred megabytes at most.
     pub fn of(operations: usize) -> Self {
         Budget(1_000_000 + 20 * operations as u64)
     }
@@ -74,7 +74,7 @@ impl Meter {
 enum Outcome {
     Linearized(Vec<OpRef>),
     Refuted(Violation),
-    /// The budget ended. `at` is the position of the furthest return that the search reached.
+    /// The budget is used up. `at` is the position of the furthest return that the search reached.
     Exhausted {
         at: u64,
     },

@@ -49,7 +49,7 @@ use crate::{
     long_work::unsent::Unsent,
 };
 
-/// Requests are short, and a member may have thousands of these connections.
+/// The read buffer is small, because requests are short and a member may have thousands of these connections.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 /// If more pings wait for their pongs, the oldest get none (RFC 6455, 5.5.3).
 const PINGS_MAX: usize = 16;
@@ -129,13 +129,13 @@ fn cookie(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 impl WebSocket {
-    /// Ends with the call, or when the client closes its side.
+    /// Serves the WebSocket until the call ends or the client closes its side.
     pub async fn serve(self, api: Arc<Api>) {
         let WebSocket { upgrade, method, headers } = self;
         let Ok(io) = upgrade.await else { return };
         let (reader, writer) = split(TokioIo::new(io));
         let writer = Writer { io: writer.into(), unsent: api.unsent.clone() };
-        // As for a body, JSON may be twice as long as the message.
+        // As in an HTTP body, the JSON may be twice as long as the message.
         let bytes_max = Some(2 * api.message_bytes_max);
         let config = WebSocketConfig::default().read_buffer_size(READ_BUFFER_BYTES);
         let config = config.max_message_size(bytes_max).max_frame_size(bytes_max);
@@ -174,7 +174,7 @@ async fn receive(
         match message {
             Message::Text(_) | Message::Binary(_) => {
                 stops = pending().boxed();
-                let _ = requests.send(message.into_data()).await; // the call may take no more
+                let _ = requests.send(message.into_data()).await; // The call may not take any more requests.
             }
             Message::Ping(ping) => drop(pings.send(ping)),
             Message::Close(None) => return Some(Bytes::new()),
@@ -245,7 +245,7 @@ impl Writer {
         let mut io = self.io.lock().await;
         let _unsent = self.unsent.part(Bytes::new());
         if self.write(&mut io, OpCode::Control(Control::Close), code).await.is_ok() {
-            let _ = io.shutdown().await; // the client may be gone
+            let _ = io.shutdown().await; // The client may be gone.
         }
     }
 }

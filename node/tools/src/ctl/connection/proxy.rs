@@ -13,7 +13,7 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// grpc-go resolves the proxy as it does a target, so this is the port for every scheme (`proxyURIResolver`).
 const DEFAULT_PORT: u16 = 443;
 
-/// To `host:port`, through the proxy if there is one for it.
+/// Connects to `host:port`, through the proxy if one applies to it.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let variable = |names: [&str; 2]| names.into_iter().flat_map(env::var).find(|value| !value.is_empty());
     let proxy = variable(["HTTPS_PROXY", "https_proxy"]).unwrap_or_default();
@@ -82,7 +82,7 @@ async fn tunnel(proxy: &Intercept, name: &str, target: &str) -> io::Result<TcpSt
     let login = proxy.basic_auth().and_then(|login| login.to_str().ok());
     let login = login.map(|login| format!("Proxy-Authorization: {login}\r\n")).unwrap_or_default();
     stream.write_all(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{login}\r\n").as_bytes()).await?;
-    // Byte by byte, because the member's first frame may follow at once.
+    // Read byte by byte, because the member's first frame may follow at once.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") && head.len() < HEAD_BYTES_MAX {
         head.push(stream.read_u8().await?);
