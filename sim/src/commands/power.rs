@@ -21,6 +21,7 @@ use super::common::{child, in_parallel, parse_time, try_one, usage_error};
 const SWARM: &str = "scenarios/mixed/swarm.toml";
 const CALM: &str = "scenarios/mixed/calm.toml";
 const REPORT: &str = "reports/power.md";
+const LINE_COLUMNS_MAX: usize = 120;
 const SHRUNK: &str = "reports/shrink.md";
 const REPROS: &str = "reports/runs/shrunk";
 
@@ -159,9 +160,9 @@ impl Row {
 /// Shrinks the runs that found these bugs, one after another, each on all cores.
 fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     let mut out = format!(
-        "`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a \
-         bug, and shrinks it on all cores,\nhere for up to {} seconds. The seconds of the table include the runs that check the result.\nThe repro file must fail for the same reason with the \
-         bug, and not without it. The files are left in\n`{REPROS}`.\n\n\
+        "`cargo sim power --shrink BUG...` takes the first run of the swarm that finds a bug, and shrinks it on all \
+         cores, here for up to {} seconds. The seconds in the table include the runs that check the result. The repro \
+         file must fail for the same reason with the bug, and pass without it. The files are left in `{REPROS}`.\n\n\
          | bug | seed | faults before | after | calls after | seconds | fails | fails without the bug |\n\
          |---|---:|---:|---:|---:|---:|---|---|\n",
         time.as_secs()
@@ -179,9 +180,9 @@ fn shrunk(rows: &[Row], time: Duration) -> Result<String, String> {
     }
     let all = faults_left.len();
     let small = faults_left.iter().filter(|faults| **faults <= 2).count();
-    Ok(format!(
+    Ok(wrap(&format!(
         "# How small failing runs become\n\nOf {all} failing runs, {small} shrink to two faults or fewer.\n\n{out}"
-    ))
+    )))
 }
 
 /// The row of the table for this bug, and the number of faults that are left. `before` is how many faults the run had.
@@ -221,12 +222,13 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
     let at_once = if at_once.is_empty() { "none".into() } else { at_once.join(", ") };
     let mut out = format!(
         "# What the simulator finds\n\n\
-         Of {all} bugs, the swarm finds {count} within {seeds} runs, {soon} of them within 20. `mixed/calm` finds {calm}.\n\n\
-         `cargo sim power --seeds {seeds} --jobs {jobs}` injects each bug. The swarm \
-         runs with seeds 1, 2, 3 and so on, until a\nchecker reports a violation or the run is aborted. The seconds are \
-         those until then, with {at_a_time}.\n\n\
-         Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of these bugs. \
-         [planted.md](planted.md) says how many are found of those that others plant.\n\n\
+         Of {all} bugs, the swarm finds {count} within {seeds} runs, {soon} of them within 20. `mixed/calm` finds \
+         {calm}.\n\n\
+         `cargo sim power --seeds {seeds} --jobs {jobs}` injects each bug. The swarm runs with seeds 1, 2, 3 and so \
+         on, until a checker reports a violation or the run is aborted. The table shows how many seconds that took, \
+         with {at_a_time}.\n\n\
+         Bugs for the fast world or for `cargo sim determinism` are left out. The authors of the checkers thought of \
+         these bugs. [planted.md](planted.md) says how many bugs are found that were planted independently.\n\n\
          The first {FEW_RUNS} runs find {at_once}. The others take longer:\n\n\
          | bug | runs | seconds | also found by one run of `mixed/calm` | reported by |\n|---|---:|---:|---|---|\n",
     );
@@ -235,10 +237,24 @@ fn render(rows: &[Row], seeds: u64, jobs: NonZeroUsize) -> String {
     let idle: Vec<_> = CHECKERS.iter().map(|(name, _)| *name).filter(|name| !has_reported(name)).collect();
     if !idle.is_empty() {
         out += &format!(
-            "\nThese checkers reported nothing in the swarm: {}. `cargo sim list-bugs` shows for each of them a bug and a \
-             scenario in which it does.\n",
+            "\nThese checkers reported nothing in the swarm: {}. For each of them, `cargo sim list-bugs` shows a bug \
+             and a scenario in which it reports a violation.\n",
             idle.join(", ")
         );
+    }
+    wrap(&out)
+}
+
+/// Wraps the paragraphs of a report at the repository's line width. Rows of tables cannot be wrapped.
+fn wrap(report: &str) -> String {
+    let mut out = String::new();
+    for mut line in report.lines() {
+        while line.len() > LINE_COLUMNS_MAX && !line.starts_with('|') {
+            let Some(end) = line.as_bytes()[..=LINE_COLUMNS_MAX].iter().rposition(|byte| *byte == b' ') else { break };
+            out.extend([&line[..end], "\n"]);
+            line = &line[end + 1..];
+        }
+        out.extend([line, "\n"]);
     }
     out
 }
@@ -265,5 +281,6 @@ mod tests {
         ] {
             assert!(report.lines().any(|other| other == line), "{line}\n{report}");
         }
+        assert!(report.lines().all(|line| line.len() <= LINE_COLUMNS_MAX), "{report}");
     }
 }
