@@ -198,7 +198,7 @@ fn options_change_the_limit_and_the_initial_value() {
 /// The bug strikes after the second election. Only one of dozens of faults causes that election, so the smallest run is
 /// known.
 #[test]
-fn a_shrunk_run_fails_until_its_bug_is_mended() {
+fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     const SCENARIO: &str = "claim = 'Any.'
         run_ms = 4_500
         recovery_phase_ms = 3_000

@@ -16,7 +16,7 @@ use std::{
 
 use detcd_sim_core::{
     engine::runner::Inside,
-    programs::wiretap::{Calls, Observed},
+    programs::capture::{Calls, Observed},
     world::{
         addresses::{CLIENT_PORT, NodeNumber, node_ip},
         net::{ProcessNet, SimStream},

@@ -16,7 +16,7 @@ use std::{
 use detcd_sim_core::{
     engine::runner::Inside,
     history::{ExitKind, ProgramEvent},
-    programs::{Log, PROGRAMS_MAX, checks, wiretap::Calls},
+    programs::{Log, PROGRAMS_MAX, capture::Calls, checks},
     world::{
         addresses::{NodeNumber, client_ip, node_ip},
         executor::Process,

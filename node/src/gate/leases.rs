@@ -69,8 +69,11 @@ impl Gate {
     }
 
     async fn admit_call(&self, who: &Credentials, action: Action<'_>) -> Result<(), RequestError> {
-        let view =
-            if self.handle.has_caught_up() { self.own_view(who, action).await } else { self.present_for(action).await };
+        let view = if self.handle.has_caught_up() {
+            self.unchecked_local_view(who, action).await
+        } else {
+            self.current_auth_view_for(action).await
+        };
         self.decide_with_leases(view?, who, action).await.map(drop)
     }
 
@@ -82,7 +85,7 @@ impl Gate {
     /// The leases that this member knows of, and its revision.
     pub async fn lease_ids(&self, who: &Credentials) -> Result<(Revision, Vec<LeaseId>), RequestError> {
         self.ready().await?;
-        self.view(who, Action::Inspect).await?;
+        self.serializable_view(who, Action::Inspect).await?;
         let view = self.handle.view_for(Action::ListLeases).await?;
         let caller = self.identify(&view.auth, who)?;
         // Do this on another thread, because there may be a million leases.

@@ -116,7 +116,7 @@ impl Gate {
 
     /// A linearizable read: checks the caller's permissions, and returns a view that includes every write that any
     /// member acknowledged before this call. Only what the action names may be read from the view.
-    pub async fn read(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+    pub async fn linearizable_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         let view = self.handle.read_for(action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
@@ -124,14 +124,14 @@ impl Gate {
 
     /// A serializable read: checks the caller's permissions, and returns a view of this member's own state, which may
     /// lag behind the leader's. Only what the action names may be read from the view.
-    pub async fn view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
-        let view = self.own_view(who, action).await?;
+    pub async fn serializable_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+        let view = self.unchecked_local_view(who, action).await?;
         self.decide(&view.auth, &view.leases, who, action)?;
         Ok(view)
     }
 
     /// Like [`Gate::view`], but without the permission check. The view is new enough to know the client's token.
-    async fn own_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
+    async fn unchecked_local_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         // Inspection does not wait, so that operators can watch a member catch up.
         if !matches!(action, Action::Inspect) {
             self.ready().await?;
@@ -172,19 +172,19 @@ impl Gate {
             self.clock.sleep(REPLAY_CHECK).await;
         }
         if self.handle.auth().is_used() || self.handle.is_new() && self.handle.has_known_leader() {
-            Box::pin(self.present()).await?;
+            Box::pin(self.current_auth_view()).await?;
         }
         Ok(())
     }
 
     /// Reads the users and roles linearizably, but no keys. The read is retried if the leader changes.
-    async fn present(&self) -> Result<View, RequestError> {
-        self.present_for(Action::Inspect).await
+    async fn current_auth_view(&self) -> Result<View, RequestError> {
+        self.current_auth_view_for(Action::Inspect).await
     }
 
-    /// Like [`Gate::present`], but the view can also check permissions on the lease that the action renews or revokes.
+    /// Like [`Gate::current_auth_view`], but the view can also check permissions on the lease that the action renews or revokes.
     /// A preview can do that only if it is asked for that lease.
-    async fn present_for(&self, action: Action<'_>) -> Result<View, RequestError> {
+    async fn current_auth_view_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         let read = match action {
             Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
             _ => Action::Inspect,
@@ -208,8 +208,8 @@ impl Gate {
     }
 
     /// The cluster's current users and roles.
-    pub async fn present_auth(&self) -> Result<Arc<Auth>, RequestError> {
-        Ok(self.present().await?.auth.clone())
+    pub async fn current_auth(&self) -> Result<Arc<Auth>, RequestError> {
+        Ok(self.current_auth_view().await?.auth.clone())
     }
 
     pub async fn admit(&self, who: &Credentials, command: Command) -> Result<Admitted, RequestError> {
@@ -258,7 +258,7 @@ impl Gate {
         }
         let is_large =
             matches!(action, Action::Propose(command @ Command::Txn(_)) if command.operations() > STEP_WORK_MAX);
-        match Box::pin(self.present_for(action)).await {
+        match Box::pin(self.current_auth_view_for(action)).await {
             // A large transaction may name 100,000 leases. Another thread checks the permissions on them when it is
             // applied.
             Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),

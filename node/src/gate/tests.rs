@@ -148,7 +148,7 @@ fn a_put_with_a_new_token_waits_for_a_long_command_only_if_the_preview_denies_it
 #[test]
 fn a_log_in_does_not_wait_for_a_long_command() {
     let member = Member::new();
-    assert_eq!(member.run(member.gate.present_auth()), (None, false));
+    assert_eq!(member.run(member.gate.current_auth()), (None, false));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn a_read_that_is_repeated_for_a_new_leader_does_not_get_the_whole_time_again() 
     let host = Host { clock: Arc::new(testing::TimesOut), ..testing::host() };
     let gate = Gate::new(testing::handle(), &host);
     let mut cx = Context::from_waker(Waker::noop());
-    let mut read = pin!(gate.present_auth());
+    let mut read = pin!(gate.current_auth());
     assert!(read.as_mut().poll(&mut cx).is_pending());
     let mut inputs = VecDeque::new();
     gate.handle.drain(&mut cx, &mut inputs);

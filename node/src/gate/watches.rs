@@ -30,7 +30,7 @@ impl Gate {
         if !self.is_ahead(who, self.handle.status().applied) {
             return Ok(());
         }
-        match self.present().await {
+        match self.current_auth_view().await {
             // The read was refused, so this member may still lag and must not call the token invalid.
             Err(error @ RequestError::TooManyRequests) => Err(error),
             // Without a leader the token stays unknown, and each watch says so.

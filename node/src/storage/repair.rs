@@ -66,32 +66,32 @@ pub async fn last_attempt(config: &Config, disk: &dyn Disk) -> Option<Duration> 
 }
 
 /// Whether a repair could fix this failure, which is the case if it concerns the snapshot in use.
-pub fn could_mend(failure: &Failure) -> bool {
+pub fn is_repairable(failure: &Failure) -> bool {
     matches!(failure, Failure::DamagedFile { path, .. } | Failure::Disk { action: "read", path, .. } if is_snapshot(path))
 }
 
 /// The files of a member whose snapshot is to be replaced.
-pub struct Patient {
+pub struct RepairTarget {
     disk: Arc<dyn Disk>,
     member_dir: PathBuf,
     log: OpenedLog,
     snapshots: Snapshots,
 }
 
-impl Patient {
+impl RepairTarget {
     /// Reads the log, but not the snapshot.
-    pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<Patient, Failure> {
+    pub async fn open(config: &Config, disk: Arc<dyn Disk>) -> Result<RepairTarget, Failure> {
         let (snapshots, found) = Snapshots::open(disk.clone(), &config.snap_dir(), config.snapshots_kept).await?;
         let log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
         snapshots.remove_temporary_files().await?;
-        let mut patient = Patient { disk, member_dir: member_dir(config), log, snapshots };
+        let mut target = RepairTarget { disk, member_dir: member_dir(config), log, snapshots };
         // Install a received snapshot that the log already follows, because a new one with the same index would
         // overwrite it.
-        if patient.snapshots.has_received(patient.log_start()).await? {
-            patient.log.wal.rewrite_tail().await?;
-            patient.replace(patient.log_start()).await?;
+        if target.snapshots.has_received(target.log_start()).await? {
+            target.log.wal.rewrite_tail().await?;
+            target.replace(target.log_start()).await?;
         }
-        Ok(patient)
+        Ok(target)
     }
 
     pub fn metadata(&self) -> Metadata {

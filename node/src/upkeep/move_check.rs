@@ -148,17 +148,17 @@ async fn find_members(config: &Config, host: &Host) -> Result<(ClusterId, Member
     Err(reasons.join("; "))
 }
 
-async fn ask_for_versions(host: &Host, membership: &Membership) -> Vec<Result<version::Told, String>> {
-    join_all(membership.members().map(|member| version::tell(host, &member.peer_urls, ANSWER_TIMEOUT))).await
+async fn ask_for_versions(host: &Host, membership: &Membership) -> Vec<Result<version::PeerVersions, String>> {
+    join_all(membership.members().map(|member| version::ask_versions(host, &member.peer_urls, ANSWER_TIMEOUT))).await
 }
 
 fn name(member: &Member) -> String {
     if member.name.is_empty() { member.id.to_string() } else { member.name.clone() }
 }
 
-fn judge_version(member: &Member, told: Result<version::Told, String>) -> Finding {
+fn judge_version(member: &Member, told: Result<version::PeerVersions, String>) -> Finding {
     let name = name(member);
-    let version::Told { server, cluster, is_detcd } = match told {
+    let version::PeerVersions { server, cluster, is_detcd } = match told {
         Ok(told) => told,
         Err(_) if !member.is_started() => return Finding::Warning(format!("{name} was added, and has not started")),
         Err(reason) => return Finding::Problem(format!("{name} does not answer at its peer URLs: {reason}")),
@@ -230,7 +230,7 @@ mod tests {
     fn only_etcd_36_and_37_can_be_moved_while_they_run() {
         let member = Member::initial("n1", Vec::new(), "");
         let judged = |server: &str, cluster: &str| {
-            let told = version::Told { server: server.into(), cluster: cluster.into(), is_detcd: false };
+            let told = version::PeerVersions { server: server.into(), cluster: cluster.into(), is_detcd: false };
             kind(&judge_version(&member, Ok(told)))
         };
         assert_eq!([judged("3.6.4", "3.6.0"), judged("3.7.1", "3.6.0"), judged("3.7.1", "3.7.0")], ['f'; 3]);

@@ -23,7 +23,7 @@ use crate::{
         CatchUp, Storage,
         directory_id::{Beginning, DirectoryId},
         repair,
-        repair::Patient,
+        repair::RepairTarget,
         snapshots::Download,
     },
 };
@@ -46,17 +46,17 @@ pub async fn open(
 ) -> Result<(Storage, Metadata, Recovered), Failure> {
     if !repair::is_ordered(config, &*host.disk).await? {
         match Storage::open(config, host.disk.clone(), catch_up).await {
-            Err(failure) if config.auto_repair && repair::could_mend(&failure) => {
+            Err(failure) if config.auto_repair && repair::is_repairable(&failure) => {
                 tracing::error!(target: "repair", %failure, "the data cannot be used; --auto-repair tries a repair first");
             }
             opened => return opened,
         }
     }
-    let mut patient = Patient::open(config, host.disk.clone()).await?;
+    let mut target = RepairTarget::open(config, host.disk.clone()).await?;
     if !config.force_new_cluster {
-        replace_data(config, host, &mut patient).await?;
+        replace_data(config, host, &mut target).await?;
     }
-    patient.finish(host.clock.wall()).await?;
+    target.finish(host.clock.wall()).await?;
     Storage::open(config, host.disk.clone(), catch_up).await
 }
 
@@ -71,10 +71,10 @@ pub async fn accept_orders(config: &Config, host: &Host, order: &RepairOrder) {
     }
 }
 
-async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Result<(), Failure> {
+async fn replace_data(config: &Config, host: &Host, target: &mut RepairTarget) -> Result<(), Failure> {
     tracing::warn!(target: "repair", "repairing this member: asking its peers for their data");
     let directory = DirectoryId::open(host.disk.clone(), &config.data_dir, host.seed, Beginning::FromEtcd).await?;
-    let (source, download) = match fetch(config, host, patient, &directory).await {
+    let (source, download) = match fetch(config, host, target, &directory).await {
         Ok(found) => found,
         Err(reasons) => {
             tracing::error!(target: "repair", reasons, "the repair has failed, because it has no data that a quorum confirms; nothing was changed");
@@ -86,7 +86,7 @@ async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Re
     host.probe.note(NodeEvent::Repairing { index, term });
     let copied = directory.take_copy(index).await;
     copied.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
-    let kept = patient.install(&download).await?;
+    let kept = target.install(&download).await?;
     // The start loads the file again, and must find this memory free.
     background::run(move || drop(download)).await;
     tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
@@ -97,24 +97,24 @@ async fn replace_data(config: &Config, host: &Host, patient: &mut Patient) -> Re
 async fn fetch(
     config: &Config,
     host: &Host,
-    patient: &Patient,
+    target: &RepairTarget,
     directory: &DirectoryId,
 ) -> Result<(MemberId, Download), String> {
-    let mut urls = patient.peer_urls();
+    let mut urls = target.peer_urls();
     urls.extend(config.initial_cluster.iter().flat_map(|member| member.peer_urls.clone()));
     urls.retain(|url| !config.advertise_peer_urls.contains(url));
-    let asker = copy::Asker { host, config, ids: patient.metadata(), directory };
+    let asker = copy::Asker { host, config, ids: target.metadata(), directory };
     let deadline = host.clock.now() + Duration::from_millis(config.limits.join_timeout_ms);
     loop {
         let mut reasons = Vec::new();
         for url in &urls {
-            let fetched = asker.fetch(url, patient.log_start().max(Index(1)), patient.snapshots()).await;
+            let fetched = asker.fetch(url, target.log_start().max(Index(1)), target.snapshots()).await;
             match fetched {
                 Ok((source, download)) if is_trusted(&asker, source, &download.snapshot).await => {
                     return Ok((source, download));
                 }
                 Ok((_, download)) => {
-                    download.discard(patient.snapshots()).await;
+                    download.discard(target.snapshots()).await;
                     reasons.push(format!("{url}: no quorum of the other members confirms its data"));
                 }
                 Err(reason) => reasons.push(format!("{url}: {reason}")),

@@ -31,7 +31,7 @@ pub trait Model {
         false
     }
 
-    /// Of the operations of one partition, the first to return with an answer that is known to be wrong in any order.
+    /// Finds the first operation of a partition that returns an answer which is wrong in every order.
     fn impossible(&self, _operations: &[&Operation<Self::Op>]) -> Option<Impossible> {
         None
     }

@@ -48,7 +48,7 @@ pub struct Member {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum Happening {
+pub enum MemberEvent {
     Receive(Message),
     /// The oldest fsync ends.
     Sync,
@@ -68,7 +68,7 @@ pub struct Setting {
 
 /// What a member has done at an event.
 #[derive(Default)]
-pub struct Deeds {
+pub struct Effects {
     pub sent: Vec<Message>,
     pub facts: Vec<Fact>,
 }
@@ -78,7 +78,7 @@ struct Running {
     replica: Replica,
     member: Member,
     setting: Setting,
-    deeds: Deeds,
+    effects: Effects,
 }
 
 fn described(id: u64) -> membership::Member {
@@ -135,26 +135,26 @@ impl Member {
     }
 
     /// The member after the event, or the rule that it has broken.
-    pub fn after(&self, happening: &Happening, setting: Setting) -> Result<(Member, Deeds), String> {
+    pub fn after(&self, happening: &MemberEvent, setting: Setting) -> Result<(Member, Effects), String> {
         let replica = Reader::new(&self.replica).load().expect("it is the image of a replica");
-        let mut running = Running { replica, member: self.clone(), setting, deeds: Deeds::default() };
+        let mut running = Running { replica, member: self.clone(), setting, effects: Effects::default() };
         let id = running.id();
         let result = catch_unwind(AssertUnwindSafe(|| running.handle(happening)));
         result.unwrap_or_else(|_| Err("panics".into())).map_err(|rule| format!("n{id} {rule}"))?;
-        let Running { replica, mut member, deeds, .. } = running;
+        let Running { replica, mut member, effects, .. } = running;
         let [NodeEvent::Recovered { entries, members, .. }, NodeEvent::RoleChanged { role, term, .. }] =
             replica.introduce()
         else {
             unreachable!("a replica introduces itself with these events")
         };
         member.replica = image::to_bytes(&replica);
-        let is_behind = matches!(happening, Happening::Receive(_)) && self.disk.awaited().next().is_some();
+        let is_behind = matches!(happening, MemberEvent::Receive(_)) && self.disk.awaited().next().is_some();
         let is_changed = member.replica != self.replica;
         member.backlog = member.disk.awaited().next().map_or(0, |_| self.backlog + u8::from(is_behind && is_changed));
         member.leads_in = (role == Role::Leader).then_some(term);
         member.is_voter = members.voters.contains(&id);
         member.terms = entries.iter().map(|(term, _)| *term).collect();
-        Ok((member, deeds))
+        Ok((member, effects))
     }
 }
 
@@ -163,16 +163,16 @@ impl Running {
         self.replica.config().id
     }
 
-    fn handle(&mut self, happening: &Happening) -> Result<(), String> {
+    fn handle(&mut self, happening: &MemberEvent) -> Result<(), String> {
         // No lease has a deadline, so the time does not matter.
         let tick = Input::Tick { now: Millis(0) };
         match happening {
-            Happening::Receive(message) => self.receive(message)?,
-            Happening::Sync => self.sync()?,
-            Happening::Timeout => (0..TIMEOUT_TICKS).try_for_each(|_| self.iterate(tick.clone()))?,
-            Happening::Tick => self.iterate(tick)?,
-            Happening::Crash(survivors) => self.crash(*survivors)?,
-            Happening::Call(request, committed) => self.call(*request, *committed)?,
+            MemberEvent::Receive(message) => self.receive(message)?,
+            MemberEvent::Sync => self.sync()?,
+            MemberEvent::Timeout => (0..TIMEOUT_TICKS).try_for_each(|_| self.iterate(tick.clone()))?,
+            MemberEvent::Tick => self.iterate(tick)?,
+            MemberEvent::Crash(survivors) => self.crash(*survivors)?,
+            MemberEvent::Call(request, committed) => self.call(*request, *committed)?,
         }
         let is_slow = self.setting.slow_disks.contains(&(self.id().0 as u8 - 1));
         while !is_slow && self.member.disk.awaited().next().is_some() {
@@ -187,7 +187,7 @@ impl Running {
         self.iterate(Input::Message(message.clone()))?;
         let is_transfer = bytes.windows(TRANSFER.len()).any(|part| part == TRANSFER);
         let grants = |sent: &Message| sent.kind() == "pre_vote_response" && !sent.rejects();
-        let gives_way = self.replica.status().term > before.term || self.deeds.sent.iter().any(grants);
+        let gives_way = self.replica.status().term > before.term || self.effects.sent.iter().any(grants);
         let is_for_later_term = message.kind().ends_with("vote") && message.term() > before.term;
         if is_for_later_term && !is_transfer && before.leader != MemberId(0) && gives_way {
             return Err(format!("supports n{} while the lease of its leader n{} lasts", message.from(), before.leader));
@@ -279,13 +279,13 @@ impl Running {
                 }
             }
             Output::Note(NodeEvent::RoleChanged { role: Role::Leader, term, .. }) => {
-                self.deeds.facts.push(Fact::Led { term, leader: id });
+                self.effects.facts.push(Fact::Led { term, leader: id });
             }
             Output::Note(NodeEvent::Applied { index, term, digest, .. }) => {
-                self.deeds.facts.push(Fact::Applied { index, digest });
+                self.effects.facts.push(Fact::Applied { index, digest });
                 if status.leader == id {
                     let voters = [voters_before.to_vec(), self.voters()];
-                    self.deeds.facts.push(Fact::Committed { index, entry_term: term, term: status.term, voters });
+                    self.effects.facts.push(Fact::Committed { index, entry_term: term, term: status.term, voters });
                 }
             }
             Output::SendSnapshot { .. } | Output::Apply(_) | Output::Preview(_) => {
@@ -312,8 +312,8 @@ impl Running {
         if kind == "append_response" && !message.rejects() && state.term == term && message.index() > durable.last() {
             return Err(format!("accepts entry {} before it is on its disk", message.index()));
         }
-        self.deeds.facts.extend(candidate.map(|candidate| Fact::Voted { term, voter: message.from(), candidate }));
-        self.deeds.sent.push(message);
+        self.effects.facts.extend(candidate.map(|candidate| Fact::Voted { term, voter: message.from(), candidate }));
+        self.effects.sent.push(message);
         Ok(())
     }
 }

@@ -25,7 +25,7 @@ use detcd_sim_core::{engine::batch_disk::Survivors, injected_bugs::InjectedBug};
 use super::{
     Request, Space,
     facts::Fact,
-    member::{Deeds, Happening, Member, Setting},
+    member::{Effects, Member, MemberEvent, Setting},
     rules,
 };
 
@@ -179,12 +179,12 @@ fn run(mut search: Search, states_max: usize, progress: &dyn Fn(usize)) -> Explo
 fn quiet_cluster(count: usize) -> (Vec<Member>, Vec<Fact>) {
     let setting = Setting { bug: None, slow_disks: &[] };
     let (mut members, mut facts): (Vec<_>, _) = ((1..=count as u64).map(Member::new).collect(), Vec::new());
-    let mut waiting = VecDeque::from([(0, Happening::Timeout)]);
+    let mut waiting = VecDeque::from([(0, MemberEvent::Timeout)]);
     while let Some((place, happening)) = waiting.pop_front() {
-        let (member, deeds) = members[place].after(&happening, setting).expect("a first election breaks no rule");
+        let (member, effects) = members[place].after(&happening, setting).expect("a first election breaks no rule");
         members[place] = member;
-        facts.extend(deeds.facts);
-        waiting.extend(deeds.sent.into_iter().map(|sent| (sent.to().0 as usize - 1, Happening::Receive(sent))));
+        facts.extend(effects.facts);
+        waiting.extend(effects.sent.into_iter().map(|sent| (sent.to().0 as usize - 1, MemberEvent::Receive(sent))));
     }
     assert!(members[0].leads_in.is_some(), "n1 wins the first election");
     (members, facts)
@@ -211,7 +211,7 @@ impl<'a> Search<'a> {
         };
         let mut members = [0; MEMBERS_MAX];
         members.iter_mut().zip(quiet).for_each(|(number, member)| *number = search.number_member(member));
-        let items = search.number_items(Deeds { sent: Vec::new(), facts });
+        let items = search.number_items(Effects { sent: Vec::new(), facts });
         let Space { timeouts, ticks, crashes, .. } = *space;
         search.add(
             Key { members, timeouts, ticks, crashes, called: 0, is_symmetric: space.is_symmetric(), same: 0 },
@@ -229,7 +229,7 @@ impl<'a> Search<'a> {
     }
 
     /// Gives a number to each message and fact, and returns the numbers sorted.
-    fn number_items(&mut self, Deeds { sent, facts }: Deeds) -> Vec<ItemNumber> {
+    fn number_items(&mut self, Effects { sent, facts }: Effects) -> Vec<ItemNumber> {
         let mut add = |item| {
             self.items.push(item);
             ItemNumber::try_from(self.items.len() - 1).expect("a small space has few different messages")
@@ -302,15 +302,15 @@ impl<'a> Search<'a> {
             return known.clone();
         }
         let happening = match event {
-            Event::Receive(item) => Happening::Receive(self.message(item).clone()),
-            Event::Sync => Happening::Sync,
-            Event::Timeout => Happening::Timeout,
-            Event::Tick => Happening::Tick,
-            Event::Crash(survivors) => Happening::Crash(survivors),
-            Event::Call(at, index) => Happening::Call(self.space.calls[usize::from(at)].what, Index(index.into())),
+            Event::Receive(item) => MemberEvent::Receive(self.message(item).clone()),
+            Event::Sync => MemberEvent::Sync,
+            Event::Timeout => MemberEvent::Timeout,
+            Event::Tick => MemberEvent::Tick,
+            Event::Crash(survivors) => MemberEvent::Crash(survivors),
+            Event::Call(at, index) => MemberEvent::Call(self.space.calls[usize::from(at)].what, Index(index.into())),
         };
         let outcome = match self.members[member as usize].after(&happening, self.setting) {
-            Ok((member, deeds)) => Ok((self.number_member(member), self.number_items(deeds).into())),
+            Ok((member, effects)) => Ok((self.number_member(member), self.number_items(effects).into())),
             Err(rule) => Err(rule.into()),
         };
         self.outcomes.insert((member, event), outcome.clone());
@@ -481,19 +481,19 @@ mod tests {
         let (quiet, _) = quiet_cluster(3);
         let mut found: BTreeSet<_> = quiet.iter().map(Member::hash).collect();
         let mut visited = BTreeSet::new();
-        let mut open = vec![(quiet, BTreeMap::new(), 0, Happening::Call(Request::Put, Index(0)))];
+        let mut open = vec![(quiet, BTreeMap::new(), 0, MemberEvent::Call(Request::Put, Index(0)))];
         while let Some((mut members, mut sent, place, happening)) = open.pop() {
-            let (member, deeds) = Member::after(&members[place], &happening, setting).unwrap();
+            let (member, effects) = Member::after(&members[place], &happening, setting).unwrap();
             found.insert(member.hash());
             members[place] = member;
-            sent.extend(deeds.sent.into_iter().map(|message| (image::to_bytes(&message), message)));
+            sent.extend(effects.sent.into_iter().map(|message| (image::to_bytes(&message), message)));
             let state = (Vec::from_iter(members.iter().map(Member::hash)), Vec::from_iter(sent.keys().cloned()));
             if !visited.insert(state) {
                 continue;
             }
             for message in sent.values() {
                 let place = message.to().0 as usize - 1;
-                open.push((members.clone(), sent.clone(), place, Happening::Receive(message.clone())));
+                open.push((members.clone(), sent.clone(), place, MemberEvent::Receive(message.clone())));
             }
         }
         found.len()

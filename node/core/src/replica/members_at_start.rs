@@ -143,7 +143,7 @@ impl LogStart {
         if differs {
             state_machine.membership = Arc::new(membership);
         }
-        state_machine.mend_applied_term(term);
+        state_machine.fix_applied_term(term);
         Ok(differs)
     }
 

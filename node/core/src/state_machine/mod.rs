@@ -187,7 +187,7 @@ impl StateMachine {
 
     /// Fixes the applied term, given the term of the last applied entry in the log. etcd 3.4 does not store the term in
     /// the backend, and a later term there means damage.
-    pub fn mend_applied_term(&mut self, term: Term) {
+    pub fn fix_applied_term(&mut self, term: Term) {
         if self.applied_term == Term(0) || self.applied_term > term {
             self.applied_term = term;
         }

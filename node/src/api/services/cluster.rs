@@ -35,9 +35,9 @@ impl Cluster for Api {
         let linearizable = request.into_inner().linearizable;
         let deadline = self.deadline();
         let view = if linearizable {
-            self.gate.read(&who, Action::Inspect).await
+            self.gate.linearizable_view(&who, Action::Inspect).await
         } else {
-            self.gate.view(&who, Action::Inspect).await
+            self.gate.serializable_view(&who, Action::Inspect).await
         };
         let view = view.map_err(status)?;
         self.wait_for_durable_conf_changes(&deadline).await?;
@@ -77,7 +77,7 @@ impl Cluster for Api {
         let urls = match check_urls(urls) {
             Ok(urls) => urls,
             Err(error) => {
-                let view = self.gate.view(&who, Action::Inspect).await;
+                let view = self.gate.serializable_view(&who, Action::Inspect).await;
                 let is_unknown = view.is_ok_and(|view| view.membership.get(MemberId(id)).is_none());
                 return Err(if is_unknown { status(RequestError::MemberNotFound) } else { error });
             }

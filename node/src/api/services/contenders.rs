@@ -174,7 +174,7 @@ impl Api {
     ) -> Result<Option<Revision>, RequestError> {
         let created = contender.created;
         loop {
-            let (view, range) = (self.gate.read(who, Action::Read(&keys)).await?, keys.clone());
+            let (view, range) = (self.gate.linearizable_view(who, Action::Read(&keys)).await?, keys.clone());
             // Another call with the same lease may have created the key anew, behind other contenders.
             let has_key = view.store.get(&contender.key).is_some_and(|record| record.created() == created);
             // Search on another thread, because there may be very many keys below a short name.

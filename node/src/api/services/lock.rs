@@ -57,7 +57,7 @@ impl Api {
         // As in etcd, check permissions first, so that a client that may not see the other contenders does not get in
         // their way.
         if self.overview.auth().is_enabled() {
-            self.gate.read(who, Action::Read(&keys_below(name))).await.map_err(status)?;
+            self.gate.linearizable_view(who, Action::Read(&keys_below(name))).await.map_err(status)?;
         }
         let Entry { contender, .. } = self.enter(who, name, lease, Bytes::new()).await?;
         let turn = self.wait_for_turn(who, name, &contender, interruption).await?;

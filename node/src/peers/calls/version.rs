@@ -33,14 +33,14 @@ struct Version {
 }
 
 /// What a member says of its versions.
-pub struct Told {
+pub struct PeerVersions {
     pub server: String,
     pub cluster: String,
     pub is_detcd: bool,
 }
 
 /// Asks the member at these peer URLs for its versions. The error says why there is no answer.
-pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told, String> {
+pub async fn ask_versions(host: &Host, urls: &[String], within: Duration) -> Result<PeerVersions, String> {
     let asked = async {
         let (url, _) = client::in_time(host, within, async { Ok(client::dial(host, urls).await?) }).await?;
         let (address, _) = parse_url(url).unwrap_or_default();
@@ -51,7 +51,7 @@ pub async fn tell(host: &Host, urls: &[String], within: Duration) -> Result<Told
     let version = serde_json::from_slice(answer.body());
     let Version { etcdserver, etcdcluster } =
         version.map_err(|_| AskError::rejected(answer.status(), answer.body()).to_string())?;
-    Ok(Told { server: etcdserver, cluster: etcdcluster, is_detcd: answer.headers().contains_key(RUN_HEADER) })
+    Ok(PeerVersions { server: etcdserver, cluster: etcdcluster, is_detcd: answer.headers().contains_key(RUN_HEADER) })
 }
 
 /// Parses an answer to [`VERSION_PATH`] into the version of etcd that the member can behave as.

@@ -90,7 +90,7 @@ pub struct OpenedLog {
     pub recovered: Recovered,
     /// The snapshot that the log follows.
     pub start: LogStart,
-    /// Of the entries between `start` and that end, see `replay.rs`.
+    /// The outline of the entries between `start` and `recovered`. `replay.rs` explains it.
     outline: Vec<Entry>,
     /// To read the same segments again.
     pub again: LogReader,

@@ -1,8 +1,8 @@
 //! Turns the records of the log's segments back into a log. etcd's counterpart is `ReadAll` in
 //! `server/storage/wal/wal.go`.
 //!
-//! Of a long log only the end stays in memory. Of the entries before it the *outline* remains: the first one of each
-//! term, and those that say who the members are.
+//! Only the end of a long log stays in memory. The entries before it are reduced to their *outline*: the first entry
+//! of each term, and the entries that say who the members are.
 use std::{collections::VecDeque, ops::Range};
 
 use bytes::Bytes;

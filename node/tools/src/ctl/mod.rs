@@ -17,7 +17,9 @@ pub mod runtime;
 mod status;
 mod watcher;
 
-use self::commands::{access, check, contest, endpoint, kv, lease, maintenance, member, mirror, snapshot, txn, watch};
+use self::commands::{
+    access, check, endpoint, kv, lease, lock_elect, maintenance, member, mirror, snapshot, txn, watch,
+};
 use crate::{
     command::{Command, group},
     completion, help,
@@ -33,8 +35,8 @@ pub static ETCDCTL: Command = group(
         txn::TXN,
         watch::WATCH,
         lease::LEASE,
-        contest::LOCK,
-        contest::ELECT,
+        lock_elect::LOCK,
+        lock_elect::ELECT,
         member::MEMBER,
         member::MOVE_LEADER,
         endpoint::ENDPOINT,

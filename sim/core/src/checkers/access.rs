@@ -376,7 +376,7 @@ impl Access {
 fn index_min(call: &Call) -> usize {
     match &call.request {
         Request::Range(_) | Request::Txn(_) if call.request.is_serializable() => 0,
-        Request::Range(_) | Request::Txn(_) | Request::Contest(_) | Request::Auth(_) => call.index,
+        Request::Range(_) | Request::Txn(_) | Request::Concurrency(_) | Request::Auth(_) => call.index,
         Request::TimeToLive(asked) if asked.keys => call.index,
         _ => 0,
     }

@@ -38,10 +38,10 @@ use super::{
 use crate::{
     describe,
     history::{
-        AlarmKind, Auth, Contest, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped, WAITED_ENOUGH,
-        is_broken_connection,
+        AlarmKind, Auth, Concurrency, Event, NO_ANSWER, Nanos, NodeNumber, OpId, Outcome, Request, Stamped,
+        WAITED_ENOUGH, is_broken_connection,
     },
-    model::{self, Model, contest},
+    model::{self, Model, concurrency},
 };
 
 pub struct BoundedLatency {
@@ -292,7 +292,7 @@ fn has_entry(request: &Request, signs_tokens: bool) -> bool {
 }
 
 fn observes(request: &Request) -> bool {
-    matches!(request, Request::Contest(Contest::Observe { .. }))
+    matches!(request, Request::Concurrency(Concurrency::Observe { .. }))
 }
 
 /// Whether the member first asks all other members for their versions, including members that do not respond.
@@ -303,9 +303,9 @@ fn asks_all_members(model: &Model, request: &Request) -> bool {
 /// Whether no correct member could answer in the model's present state.
 fn must_wait(model: &Model, request: &Request) -> bool {
     let state = model.state();
-    let first = |name: &str| contest::first(&model.store, name, state.revision);
+    let first = |name: &str| concurrency::first(&model.store, name, state.revision);
     match request {
-        Request::Contest(Contest::Observe { name, .. }) => first(name).is_none(),
+        Request::Concurrency(Concurrency::Observe { name, .. }) => first(name).is_none(),
         _ if let Some(own) = request.entrant() => first(&own.name).is_some_and(|first| first.key != own.key()),
         _ => request.is_about_lease_time() && state.has_alarm(AlarmKind::Corrupt),
     }

@@ -20,9 +20,10 @@ use super::shared::{
 use crate::{
     describe,
     history::{
-        AlarmKind, Answer, Body, Contender, Contest, Event, KeyValue, NodeNumber, OpId, Outcome, Request, Stamped, Text,
+        AlarmKind, Answer, Body, Concurrency, Contender, Event, KeyValue, NodeNumber, OpId, Outcome, Request, Stamped,
+        Text,
     },
-    model::{Refusal, State, contest},
+    model::{Refusal, State, concurrency},
 };
 
 pub struct Contests {
@@ -90,8 +91,10 @@ impl Contests {
             return Err(format!("a revision of the time of the call, which is from {since} to {now}"));
         }
         match (&call.request, &answer.body) {
-            (Request::Contest(Contest::Lock { contender, .. }), Body::Lock { key }) if *key == contender.key() => {
-                match contest::first(&self.replay.model.store, &contender.name, answer.revision) {
+            (Request::Concurrency(Concurrency::Lock { contender, .. }), Body::Lock { key })
+                if *key == contender.key() =>
+            {
+                match concurrency::first(&self.replay.model.store, &contender.name, answer.revision) {
                     Some(holder) if holder.key == *key => Ok(()),
                     Some(holder) => {
                         let KeyValue { key, created, .. } = &holder;
@@ -105,10 +108,10 @@ impl Contests {
                     None => Err("its key to be the oldest at the answer's revision, but there is no key".into()),
                 }
             }
-            (Request::Contest(Contest::Campaign { contender, value, .. }), _) => {
+            (Request::Concurrency(Concurrency::Campaign { contender, value, .. }), _) => {
                 self.check_campaign(contender, value, answer)
             }
-            (Request::Contest(Contest::Observe { name, .. }), Body::Observed(leaders)) => {
+            (Request::Concurrency(Concurrency::Observe { name, .. }), Body::Observed(leaders)) => {
                 self.check_observed(name, since, leaders)
             }
             _ => Err("an answer about this contender".into()),
@@ -127,7 +130,7 @@ impl Contests {
         if !(answer.revision..=store.revision()).any(has_value) {
             return Err("its key to have its value".into());
         }
-        match contest::first(store, &contender.name, store.revision()) {
+        match concurrency::first(store, &contender.name, store.revision()) {
             Some(older) if older.created < created => Err(format!("it to wait, as the older key {} exists", older.key)),
             _ => Ok(()),
         }
@@ -136,7 +139,7 @@ impl Contests {
     fn check_observed(&self, name: &str, mut since: i64, leaders: &[(i64, KeyValue)]) -> Result<(), String> {
         let store = &self.replay.model.store;
         for (header, leader) in leaders {
-            let leads = |revision: &i64| contest::first(store, name, *revision).as_ref() == Some(leader);
+            let leads = |revision: &i64| concurrency::first(store, name, *revision).as_ref() == Some(leader);
             since = (since..=store.revision().min(*header)).find(leads).ok_or_else(|| {
                 let KeyValue { key, modified, .. } = leader;
                 format!("only leaders, but {key} as of revision {modified} led at no revision from {since} to {header}")

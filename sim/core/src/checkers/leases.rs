@@ -25,8 +25,8 @@ use super::{
     },
 };
 use crate::history::{
-    AlarmKind, Answer, Body, Event, Grant, Lease, LeaseTold, Nanos, NodeNumber, OpId, Outcome, Phase, Request, Stamped,
-    TimeToLive,
+    AlarmKind, Answer, Body, Event, Grant, Lease, LeaseAnswer, Nanos, NodeNumber, OpId, Outcome, Phase, Request,
+    Stamped, TimeToLive,
 };
 
 const MS: u64 = 1_000_000;
@@ -205,17 +205,17 @@ impl Leases {
 
     /// Checks a leader's answer about a lease. A leader that has applied the grant knows the lease until it has applied
     /// the revocation. A request from before the grant may get either answer.
-    fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseTold, asked_at: Nanos, now: Stamp) -> Finding {
-        if let LeaseTold::TimeLeft { seconds } = told {
+    fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseAnswer, asked_at: Nanos, now: Stamp) -> Finding {
+        if let LeaseAnswer::TimeLeft { seconds } = told {
             let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);
             questions.for_each(|(_, most)| *most = Some(seconds).max(*most));
         }
         let Some(state) = self.leases.get_mut(&lease) else { return Ok(NOTHING) };
-        if told == LeaseTold::Renewed {
+        if told == LeaseAnswer::Renewed {
             state.touched = now.at;
         }
         let must_know = state.ended.is_none() && state.granted_at < asked_at && self.applied[node] >= state.index;
-        if told != LeaseTold::Missing || !must_know {
+        if told != LeaseAnswer::Missing || !must_know {
             return Ok(NOTHING);
         }
         let expected = "the lease to exist, as no member has applied its revocation";
@@ -300,7 +300,9 @@ impl Checker for Leases {
                 }
                 return self.revoked(request.0, now);
             }
-            Event::LeaseTold { node, lease, told, asked_at } => return self.told(*node, *lease, *told, *asked_at, now),
+            Event::LeaseAnswer { node, lease, told, asked_at } => {
+                return self.told(*node, *lease, *told, *asked_at, now);
+            }
             _ => {}
         }
         Ok(NOTHING)

@@ -85,7 +85,7 @@ pub struct CheckerConfig {
     /// Whether the members are whole nodes, and not only their cores.
     pub has_services: bool,
     /// Whether clients take locks or campaign in elections.
-    pub has_contests: bool,
+    pub has_locks: bool,
     /// Whether the scenario starts copies of members' disks.
     pub has_copies: bool,
     /// Whether clients turn access control on.
@@ -130,7 +130,7 @@ pub const CHECKERS: [(&str, Make); 26] = [
     ("leases", |config| make(leases::Leases::new(config))),
     ("watch", |config| make(watch::Watch::new(config))),
     ("watch_progress", |config| make(watch_progress::WatchProgress::new(config))),
-    ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_contests)),
+    ("contests", |config| make(contests::Contests::new(config.has_quota)).filter(|_| config.has_locks)),
     ("answers", |config| make(answers::Answers::new(config))),
     ("access", |config| make(access::Access::new(config)).filter(|_| config.has_users)),
     ("own_writes", |config| make(own_writes::OwnWrites::new(config))),

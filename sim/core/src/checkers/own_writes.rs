@@ -23,10 +23,10 @@ use super::{
 use crate::{
     describe,
     history::{
-        AlarmKind, Compare, Contest, Event, Field, Maintenance, Nanos, NodeNumber, OpId, Outcome, Phase, Request,
+        AlarmKind, Compare, Concurrency, Event, Field, Maintenance, Nanos, NodeNumber, OpId, Outcome, Phase, Request,
         Stamped, Txn, outcome::ExpectedOutcome,
     },
-    model::contest,
+    model::concurrency,
 };
 
 /// A leader compacts what is older than the retention within this many retention periods.
@@ -41,7 +41,7 @@ pub struct OwnWrites {
     /// Each revision, and when the first member applied it.
     revisions: Vec<(Nanos, i64)>,
     /// `Lock` and `Campaign` calls that have not succeeded. A member may work on one after its client has given up.
-    entrants: BTreeMap<OpId, (NodeNumber, Contest)>,
+    entrants: BTreeMap<OpId, (NodeNumber, Concurrency)>,
     /// The time since which no fault and no alarm has kept the leader from compacting.
     may_compact_since: Option<Nanos>,
 }
@@ -61,10 +61,10 @@ impl Checker for OwnWrites {
             return Ok(CHECKED);
         }
         match &event.event {
-            Event::Call { op, node, request: request @ Request::Contest(contest), .. }
+            Event::Call { op, node, request: request @ Request::Concurrency(call), .. }
                 if request.entrant().is_some() =>
             {
-                self.entrants.insert(*op, (*node, contest.clone()));
+                self.entrants.insert(*op, (*node, call.clone()));
             }
             Event::Return { op, outcome: Outcome::Ok(_) } => drop(self.entrants.remove(op)),
             Event::OwnWrite { node, write, .. } => {
@@ -145,17 +145,17 @@ impl OwnWrites {
     }
 }
 
-fn is_step(call: &Contest, write: &Request) -> bool {
+fn is_step(call: &Concurrency, write: &Request) -> bool {
     let Request::Txn(Txn { compares, .. }) = write else { return false };
     let [Compare { field: Field::Created(created), .. }] = compares[..] else { return false };
     match call {
-        Contest::Lock { contender, .. } => {
-            [contest::enter(contender, &"".into()), contest::leave(contender, created)].contains(write)
+        Concurrency::Lock { contender, .. } => {
+            [concurrency::enter(contender, &"".into()), concurrency::leave(contender, created)].contains(write)
         }
-        Contest::Campaign { contender, value, .. } => [
-            contest::enter(contender, value),
-            contest::proclaim(contender, created, value),
-            contest::leave(contender, created),
+        Concurrency::Campaign { contender, value, .. } => [
+            concurrency::enter(contender, value),
+            concurrency::proclaim(contender, created, value),
+            concurrency::leave(contender, created),
         ]
         .contains(write),
         _ => false,

@@ -117,7 +117,7 @@ impl Checker for Quorums {
                     return self.check_read(*op, &read, answer.revision);
                 }
             }
-            Event::LeaseTold { node, lease, asked_at, .. } => return self.check_lease(now, *node, *lease, *asked_at),
+            Event::LeaseAnswer { node, lease, asked_at, .. } => return self.check_lease(now, *node, *lease, *asked_at),
             Event::Node { node, event } => return self.node_event(now, *node, event),
             _ => {}
         }

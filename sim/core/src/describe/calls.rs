@@ -1,9 +1,9 @@
 //! Requests and answers in words, for reports: `get k0..k9 limit=2`, `k0="a" (created 2, modified 5, version 3)`.
 use crate::{
     history::{
-        Alarm, Answer, Auth, Body, Compact, Compare, Contest, Delete, Field, Grant, Identity, KeyValue, Keys, Lease,
-        Maintenance, NO_END, OpId, Permission, Put, RaftStatus, Range, Relation, Request, Sort, Text, TimeToLive,
-        Token, Txn, WatchedEvent,
+        Alarm, Answer, Auth, Body, Compact, Compare, Concurrency, Delete, Field, Grant, Identity, KeyValue, Keys,
+        Lease, Maintenance, NO_END, OpId, Permission, Put, RaftStatus, Range, Relation, Request, Sort, Text,
+        TimeToLive, Token, Txn, WatchedEvent,
     },
     model::Refusal,
 };
@@ -46,25 +46,25 @@ pub fn request(request: &Request) -> String {
             format!("time to live of lease {lease:x}{}", flag(*keys, "keys"))
         }
         Request::Leases => "list leases".into(),
-        Request::Contest(request) => contest(request),
+        Request::Concurrency(request) => concurrency(request),
         Request::Maintenance(request) => maintenance(*request),
         Request::Auth(request) => auth(request),
     }
 }
 
-fn contest(request: &Contest) -> String {
+fn concurrency(request: &Concurrency) -> String {
     match request {
-        Contest::Lock { contender, wait_ms } => format!("lock as {} within {wait_ms} ms", contender.key()),
-        Contest::Unlock { contender } => format!("unlock {}", contender.key()),
-        Contest::Campaign { contender, value: text, wait_ms } => {
+        Concurrency::Lock { contender, wait_ms } => format!("lock as {} within {wait_ms} ms", contender.key()),
+        Concurrency::Unlock { contender } => format!("unlock {}", contender.key()),
+        Concurrency::Campaign { contender, value: text, wait_ms } => {
             format!("campaign as {} with {} within {wait_ms} ms", contender.key(), value(text))
         }
-        Contest::Proclaim { contender, created, value: text } => {
+        Concurrency::Proclaim { contender, created, value: text } => {
             format!("proclaim {} as {} (created {created})", value(text), contender.key())
         }
-        Contest::Resign { contender, created } => format!("resign as {} (created {created})", contender.key()),
-        Contest::Leader { name } => format!("leader of {name}"),
-        Contest::Observe { name, wait_ms } => format!("observe {name} for {wait_ms} ms"),
+        Concurrency::Resign { contender, created } => format!("resign as {} (created {created})", contender.key()),
+        Concurrency::Leader { name } => format!("leader of {name}"),
+        Concurrency::Observe { name, wait_ms } => format!("observe {name} for {wait_ms} ms"),
     }
 }
 

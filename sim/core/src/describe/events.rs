@@ -11,7 +11,7 @@ use detcd_core::{
 
 use super::calls;
 use crate::history::{
-    CHANGE_TRACE, Damage, Event, Host, LeaseTold, Nanos, NodeNumber, OpId, OperatorRequest, Outcome, Phase,
+    CHANGE_TRACE, Damage, Event, Host, LeaseAnswer, Nanos, NodeNumber, OpId, OperatorRequest, Outcome, Phase,
     ProgramEvent, Queue, Text, Watched, WatcherId,
 };
 
@@ -65,7 +65,7 @@ pub fn event(event: &Event) -> (Subject, String) {
         Event::ProgressAsked { client, .. } => {
             (Subject::Client(*client), "asks for the progress of its watches".into())
         }
-        Event::LeaseTold { node, lease, told, .. } => (Subject::Node(*node), lease_told(*lease, *told)),
+        Event::LeaseAnswer { node, lease, told, .. } => (Subject::Node(*node), lease_told(*lease, *told)),
         Event::Accepted { node, change, .. } => {
             (Subject::Node(*node), format!("agrees to {}", operator_request(change)))
         }
@@ -139,11 +139,11 @@ pub fn queue(queue: Queue) -> &'static str {
     }
 }
 
-fn lease_told(lease: i64, told: LeaseTold) -> String {
+fn lease_told(lease: i64, told: LeaseAnswer) -> String {
     match told {
-        LeaseTold::Renewed => format!("renews lease {lease:x}"),
-        LeaseTold::TimeLeft { seconds } => format!("tells that lease {lease:x} has {seconds} s left"),
-        LeaseTold::Missing => format!("tells that there is no lease {lease:x}"),
+        LeaseAnswer::Renewed => format!("renews lease {lease:x}"),
+        LeaseAnswer::TimeLeft { seconds } => format!("tells that lease {lease:x} has {seconds} s left"),
+        LeaseAnswer::Missing => format!("tells that there is no lease {lease:x}"),
     }
 }
 

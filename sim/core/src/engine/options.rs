@@ -31,7 +31,7 @@ pub fn checker_config(scenario: &Scenario) -> CheckerConfig {
         has_quota: scenario.cluster.upkeep.quota_bytes.is_some(),
         has_short_queues: has_short_queues(&scenario.cluster.limits),
         has_services: scenario.world == World::Full,
-        has_contests: match &scenario.calls {
+        has_locks: match &scenario.calls {
             Some(calls) => calls.iter().any(|call| call.request.waits()),
             None => scenario.workload.mix.contest > 0,
         },

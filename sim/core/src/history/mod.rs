@@ -7,7 +7,7 @@
 //!
 //! This module may use `world`.
 mod auth;
-mod contest;
+mod concurrency;
 pub mod failure;
 pub mod from_command;
 mod keys;
@@ -24,7 +24,7 @@ use detcd_core::event::NodeEvent;
 
 pub use self::{
     auth::{Auth, Identity, Permission, ROOT, Token},
-    contest::{Contender, Contest},
+    concurrency::{Concurrency, Contender},
     keys::{Keys, NO_END},
     maintenance::{Alarm, AlarmKind, Maintenance, Page, REVISION_METRIC, RaftStatus},
     program::ProgramEvent,
@@ -273,7 +273,7 @@ impl Outcome {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LeaseTold {
+pub enum LeaseAnswer {
     Renewed,
     TimeLeft { seconds: i64 },
     Missing,
@@ -366,11 +366,11 @@ pub enum Event {
         identity: Identity,
     },
     /// A leader has answered the request about a lease that it got at `asked_at`.
-    LeaseTold {
+    LeaseAnswer {
         node: NodeNumber,
         lease: i64,
         asked_at: Nanos,
-        told: LeaseTold,
+        told: LeaseAnswer,
     },
     /// A member has checked a conf change, and accepts it. It believes the members in `connected` to be connected.
     Accepted {
@@ -520,7 +520,7 @@ impl Event {
             Event::OwnWrite { .. } => "own_write",
             Event::OnBehalf { .. } => "on_behalf",
             Event::ProgressAsked { .. } => "progress_asked",
-            Event::LeaseTold { .. } => "lease_told",
+            Event::LeaseAnswer { .. } => "lease_told",
             Event::Queued { .. } => "queued",
             Event::Accepted { .. } => "accepted",
             Event::WrongDirectory { .. } => "wrong_directory",

@@ -1,7 +1,7 @@
 //! Requests to the store, as clients make them and repro files store them.
 use serde::{Deserialize, Serialize};
 
-use super::{Auth, Contender, Contest, Keys, Maintenance, Text};
+use super::{Auth, Concurrency, Contender, Keys, Maintenance, Text};
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
@@ -25,7 +25,8 @@ pub enum Request {
     TimeToLive(TimeToLive),
     /// Lists the leases.
     Leases,
-    Contest(Contest),
+    #[serde(rename = "contest")]
+    Concurrency(Concurrency),
     Maintenance(Maintenance),
     Auth(Auth),
 }
@@ -259,8 +260,8 @@ impl Request {
             Request::Grant(_) | Request::Revoke(_) => true,
             Request::Range(_) | Request::Renew(_) | Request::TimeToLive(_) | Request::Leases => false,
             Request::Txn(txn) => !txn.only_reads(),
-            Request::Contest(it) => {
-                matches!(it, Contest::Unlock { .. } | Contest::Proclaim { .. } | Contest::Resign { .. })
+            Request::Concurrency(it) => {
+                matches!(it, Concurrency::Unlock { .. } | Concurrency::Proclaim { .. } | Concurrency::Resign { .. })
             }
             Request::Maintenance(it) => matches!(it, Maintenance::Raise(_) | Maintenance::Disarm(_)),
             Request::Auth(it) => it.changes(),
@@ -270,7 +271,7 @@ impl Request {
     /// Whether the request may need more space, in either branch of a transaction.
     pub fn adds_data(&self) -> bool {
         match self {
-            Request::Put(_) | Request::Grant(_) | Request::Contest(Contest::Proclaim { .. }) => true,
+            Request::Put(_) | Request::Grant(_) | Request::Concurrency(Concurrency::Proclaim { .. }) => true,
             Request::Txn(txn) => txn.operations().any(Request::adds_data),
             _ => self.entrant().is_some(),
         }
@@ -280,14 +281,16 @@ impl Request {
     /// behalf.
     pub fn entrant(&self) -> Option<&Contender> {
         match self {
-            Request::Contest(Contest::Lock { contender, .. } | Contest::Campaign { contender, .. }) => Some(contender),
+            Request::Concurrency(Concurrency::Lock { contender, .. } | Concurrency::Campaign { contender, .. }) => {
+                Some(contender)
+            }
             _ => None,
         }
     }
 
     /// Whether the answer waits for what other clients do.
     pub fn waits(&self) -> bool {
-        self.entrant().is_some() || matches!(self, Request::Contest(Contest::Observe { .. }))
+        self.entrant().is_some() || matches!(self, Request::Concurrency(Concurrency::Observe { .. }))
     }
 
     /// Whether the answer includes the revision of its member's store.
@@ -300,7 +303,8 @@ impl Request {
         use Maintenance::{Defragment, Page, Serving, Snapshot};
         !matches!(
             self,
-            Request::Maintenance(Defragment | Snapshot | Serving | Page(_)) | Request::Contest(Contest::Observe { .. })
+            Request::Maintenance(Defragment | Snapshot | Serving | Page(_))
+                | Request::Concurrency(Concurrency::Observe { .. })
         )
     }
 

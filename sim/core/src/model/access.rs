@@ -5,8 +5,10 @@
 //! 2. [`Model::admits`] makes the checks that happen only when the request arrives.
 //! 3. [`Model::permits`] makes the checks that happen when the request takes effect. For a write, that is when its log
 //!    entry is applied.
-use super::{Model, Refusal, State, Users, contest, users::require};
-use crate::history::{Auth, Contest, Identity, Keys, Lease, Maintenance, Permission, ROOT, Request, Text, TimeToLive};
+use super::{Model, Refusal, State, Users, concurrency, users::require};
+use crate::history::{
+    Auth, Concurrency, Identity, Keys, Lease, Maintenance, Permission, ROOT, Request, Text, TimeToLive,
+};
 
 /// What a call says about its caller. A token has the user and the auth revision of its login.
 #[derive(Debug, Clone)]
@@ -139,14 +141,14 @@ impl Model {
             Request::Revoke(Lease { lease }) | Request::Renew(Lease { lease }) => may_all(Right::Write, *lease),
             Request::TimeToLive(TimeToLive { lease, keys: true }) => may_all(Right::Read, *lease),
             Request::Leases => state.leases.keys().try_for_each(|lease| may_all(Right::Read, *lease)),
-            Request::Contest(Contest::Lock { contender, .. } | Contest::Campaign { contender, .. }) => {
-                self.permits(&contest::enter(contender, &Text::default()), caller, state)?;
-                may(Right::Read, &contest::keys(&contender.name))
+            Request::Concurrency(Concurrency::Lock { contender, .. } | Concurrency::Campaign { contender, .. }) => {
+                self.permits(&concurrency::enter(contender, &Text::default()), caller, state)?;
+                may(Right::Read, &concurrency::keys(&contender.name))
             }
-            Request::Contest(Contest::Leader { name } | Contest::Observe { name, .. }) => {
-                may(Right::Read, &contest::keys(name))
+            Request::Concurrency(Concurrency::Leader { name } | Concurrency::Observe { name, .. }) => {
+                may(Right::Read, &concurrency::keys(name))
             }
-            Request::Contest(request) => self.permits(&contest::write(request), caller, state),
+            Request::Concurrency(request) => self.permits(&concurrency::write(request), caller, state),
             Request::Auth(request) => users.permits(request, caller),
             Request::Grant(_) | Request::TimeToLive(_) | Request::Compact(_) | Request::Maintenance(_) => Ok(()),
         }

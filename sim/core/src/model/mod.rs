@@ -12,11 +12,11 @@
 //! | `kv.rs` | puts, ranges, deletes and transactions |
 //! | `validity.rs`, `refusal.rs` | which requests are refused in every state; all errors |
 //! | `watch.rs` | the events of a watch |
-//! | `contest.rs` | locks and elections |
+//! | `concurrency.rs` | locks and elections |
 //! | `maintenance.rs`, `hash.rs` | status, health, members, backups, hashes |
 //! | `users.rs`, `access.rs` | users and roles; who may make which request |
 mod access;
-pub mod contest;
+pub mod concurrency;
 mod hash;
 mod kv;
 mod maintenance;
@@ -40,7 +40,7 @@ pub use self::{
     users::Users,
 };
 use crate::history::{
-    Alarm, AlarmKind, Auth, Body, Contest, Grant, Identity, Keys, Lease, Maintenance, Request, Text, TimeToLive,
+    Alarm, AlarmKind, Auth, Body, Concurrency, Grant, Identity, Keys, Lease, Maintenance, Request, Text, TimeToLive,
 };
 
 /// The longest TTL of a lease, in seconds.
@@ -124,7 +124,7 @@ impl Model {
             Request::Compact(compact) => self.compact(compact.revision)?,
             Request::Grant(grant) => self.grant(*grant)?,
             Request::Revoke(Lease { lease }) => self.revoke(*lease)?,
-            Request::Contest(request) => contest::apply(self, request)?,
+            Request::Concurrency(request) => concurrency::apply(self, request)?,
             Request::Maintenance(Maintenance::Raise(alarm)) => {
                 self.state.alarms.insert(*alarm);
                 Body::Alarms(vec![*alarm])
@@ -146,8 +146,8 @@ impl Model {
             Request::Renew(Lease { lease }) => Ok(Body::Renew { ttl: state.leases.get(lease).copied().unwrap_or(0) }),
             Request::TimeToLive(request) => Ok(self.time_to_live(*request, state)),
             Request::Leases => Ok(Body::Leases(state.leases.keys().copied().collect())),
-            Request::Contest(Contest::Leader { name }) => {
-                contest::first(&self.store, name, state.revision).map(Body::Leader).ok_or(Refusal::NoElectedLeader)
+            Request::Concurrency(Concurrency::Leader { name }) => {
+                concurrency::first(&self.store, name, state.revision).map(Body::Leader).ok_or(Refusal::NoElectedLeader)
             }
             Request::Maintenance(request) => maintenance::read(&self.store, *request, state, member),
             Request::Auth(request) => state.users.read(request),

@@ -106,7 +106,7 @@ impl Refusal {
     /// The full error text, as it appears in a history. The Lock and Election services lose the gRPC code.
     pub fn error(self, request: &Request) -> String {
         let (_, code, message) = self.row();
-        format!("{}: {message}", if matches!(request, Request::Contest(_)) { "Unknown" } else { code })
+        format!("{}: {message}", if matches!(request, Request::Concurrency(_)) { "Unknown" } else { code })
     }
 
     fn row(self) -> (Refusal, &'static str, &'static str) {

@@ -25,7 +25,7 @@ use prost::Message;
 
 use super::{queues::Queues, recorder::Recorder, watchdog};
 use crate::{
-    history::{Event, Identity, LeaseTold, Nanos, NodeNumber, OperatorRequest, from_command, store_digest},
+    history::{Event, Identity, LeaseAnswer, Nanos, NodeNumber, OperatorRequest, from_command, store_digest},
     world::cluster::Wrap,
 };
 
@@ -74,12 +74,12 @@ impl Witness {
     /// that step's own events come first.
     fn lease(&self, request: LeaseRequest, asked_at: Nanos, answer: &Answer) {
         let told = match answer.result {
-            Ok(_) if request.renews => LeaseTold::Renewed,
-            Ok(Response::LeaseTime { left_ms, .. }) => LeaseTold::TimeLeft { seconds: (left_ms / 1_000) as i64 },
-            Err(RequestError::LeaseNotFound) => LeaseTold::Missing,
+            Ok(_) if request.renews => LeaseAnswer::Renewed,
+            Ok(Response::LeaseTime { left_ms, .. }) => LeaseAnswer::TimeLeft { seconds: (left_ms / 1_000) as i64 },
+            Err(RequestError::LeaseNotFound) => LeaseAnswer::Missing,
             _ => return,
         };
-        self.recorder.record_last(Event::LeaseTold { node: self.node, lease: request.id.0, asked_at, told });
+        self.recorder.record_last(Event::LeaseAnswer { node: self.node, lease: request.id.0, asked_at, told });
     }
 
     /// The event for this input, if it is a conf change that has a precondition.

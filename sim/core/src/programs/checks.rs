@@ -53,15 +53,15 @@ struct State {
     runs: usize,
     is_claimed: bool,
     /// The programs that are inside the exclusive section, by the number of their entry.
-    inside: BTreeMap<usize, Deed>,
+    inside: BTreeMap<usize, Occurrence>,
     /// The newest fencing token, and which program wrote with it.
-    newest: Option<(i64, Deed)>,
-    applied: BTreeMap<String, Deed>,
+    newest: Option<(i64, Occurrence)>,
+    applied: BTreeMap<String, Occurrence>,
 }
 
 /// Which program did something, and when.
 #[derive(Clone)]
-struct Deed {
+struct Occurrence {
     program: Text,
     at: Duration,
 }
@@ -129,32 +129,37 @@ impl Check {
         self.state.lock().runs
     }
 
-    fn deed(&self, program: &str) -> Deed {
-        Deed { program: program.into(), at: self.time.now() }
+    fn occurrence(&self, program: &str) -> Occurrence {
+        Occurrence { program: program.into(), at: self.time.now() }
     }
 
     /// Enters the exclusive section. Fails the run if another program is inside.
     pub fn enter(&self, program: &str) -> Entry {
         self.log.record(program, ProgramEvent::Entered { check: self.name.clone() });
         let mut state = self.state.lock();
-        if let Some(Deed { program: other, at }) = state.inside.values().next() {
+        if let Some(Occurrence { program: other, at }) = state.inside.values().next() {
             let why = format!("{}: {program} enters while {other} is inside, which entered at {at:.3?}", self.name);
             self.log.fail(program, why);
         }
         state.runs += 1;
         let entry = state.runs;
-        state.inside.insert(entry, self.deed(program));
+        state.inside.insert(entry, self.occurrence(program));
         Entry(entry)
     }
 
     pub fn leave(&self, Entry(entry): Entry) {
-        if let Some(Deed { program, .. }) = self.state.lock().inside.remove(&entry) {
+        if let Some(Occurrence { program, .. }) = self.state.lock().inside.remove(&entry) {
             self.log.record(&program, ProgramEvent::Left { check: self.name.clone() });
         }
     }
 
     fn entry_of(&self, program: &str) -> Option<Entry> {
-        self.state.lock().inside.iter().find(|(_, deed)| *deed.program == *program).map(|(entry, _)| Entry(*entry))
+        self.state
+            .lock()
+            .inside
+            .iter()
+            .find(|(_, occurrence)| *occurrence.program == *program)
+            .map(|(entry, _)| Entry(*entry))
     }
 
     /// Enters the section unless the program is already inside, because a log may say repeatedly that its program
@@ -203,7 +208,7 @@ impl Check {
         match &state.newest {
             Some((newest, other)) if *newest > token => return Err((*newest, other.program.clone())),
             Some((newest, _)) if *newest == token => return Ok(()),
-            _ => state.newest = Some((token, self.deed(program))),
+            _ => state.newest = Some((token, self.occurrence(program))),
         }
         self.log.record(program, ProgramEvent::Wrote { check: self.name.clone(), token });
         Ok(())
@@ -214,7 +219,8 @@ impl Check {
         self.log.record(program, ProgramEvent::Applied { check: self.name.clone(), what: what.into() });
         let mut state = self.state.lock();
         state.runs += 1;
-        if let Some(Deed { program: other, at }) = state.applied.insert(what.to_owned(), self.deed(program)) {
+        if let Some(Occurrence { program: other, at }) = state.applied.insert(what.to_owned(), self.occurrence(program))
+        {
             let why = format!("{}: {program} applies {what} again, which {other} applied at {at:.3?}", self.name);
             self.log.fail(program, why);
         }

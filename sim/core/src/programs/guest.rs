@@ -14,11 +14,11 @@ use detcd_guest::{Command, Control, Error, Exit, Mounts, Output};
 use parking_lot::Mutex;
 
 use super::{
+    capture::Calls,
     host::{Host, loopback_address},
     log::Log,
     options::{OnExit, ProgramOptions},
     output::{Reader, is_panic},
-    wiretap::Calls,
 };
 use crate::{
     history::{ProgramEvent, Text},

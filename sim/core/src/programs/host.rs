@@ -12,7 +12,7 @@ use detcd_node::runtime::host::Clock;
 use futures::{FutureExt, future::LocalBoxFuture};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::wiretap::{Calls, Observed};
+use super::capture::{Calls, Observed};
 use crate::{
     history::Text,
     monitor::recorder::Recorder,

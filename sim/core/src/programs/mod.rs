@@ -1,7 +1,7 @@
 //! A user's programs, which run beside the members: their machines, their requests to the cluster, and their checks.
 //!
 //! A *guest* is an unchanged binary that `detcd-guest` runs. The services of `detcd-test` are closures, which share the
-//! [`wiretap`] and the [`checks`] with guests.
+//! [`capture`] and the [`checks`] with guests.
 //!
 //! - `options.rs` reads a scenario's programs, and `patterns.rs` reads its checks.
 //! - `guest.rs` is a machine with a guest: it starts, ends and restarts the process. `host.rs` gives it clocks and
@@ -10,6 +10,7 @@
 //! - `log.rs` records what programs do, and why they end the run.
 //!
 //! This module may use `checkers`, `describe`, `fields`, `history`, `monitor`, `workload` and `world`.
+pub mod capture;
 pub mod checks;
 mod guest;
 mod host;
@@ -17,7 +18,6 @@ mod log;
 mod options;
 mod output;
 mod patterns;
-pub mod wiretap;
 mod words;
 
 use std::{

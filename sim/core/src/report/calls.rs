@@ -159,7 +159,7 @@ fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -
         Request::Grant(_) | Request::Revoke(_) | Request::Renew(_) | Request::Compact(_) | Request::Auth(_) => {
             Vec::new()
         }
-        Request::TimeToLive(_) | Request::Leases | Request::Contest(_) | Request::Maintenance(_) => Vec::new(),
+        Request::TimeToLive(_) | Request::Leases | Request::Concurrency(_) | Request::Maintenance(_) => Vec::new(),
         Request::Txn(txn) if txn.as_compare_and_set().is_some() => one(request.clone()),
         Request::Txn(txn) => {
             let operations: Vec<(&Request, Option<&Body>)> = match body {

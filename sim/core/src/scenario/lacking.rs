@@ -18,7 +18,7 @@ pub(super) fn check(scenario: &Scenario, fields: &mut Fields) {
 fn lacking_in_fast_world(scenario: &Scenario) -> Vec<String> {
     let Scenario { cluster, network, workload, .. } = scenario;
     let is_of_node =
-        |request: &Request| matches!(request, Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_));
+        |request: &Request| matches!(request, Request::Concurrency(_) | Request::Maintenance(_) | Request::Auth(_));
     let mix = workload.mix;
     let has = |kind| scenario.faults.iter().any(|entry| entry.fault.kind() == kind);
     let has_operator = has("replace_member") || has("transfer_leadership");

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use super::accounts::Accounts;
 use crate::{
-    history::{Alarm, Body, Contender, Contest, KeyValue, Maintenance, Outcome, Put, Request, Text},
+    history::{Alarm, Body, Concurrency, Contender, KeyValue, Maintenance, Outcome, Put, Request, Text},
     model::Refusal,
 };
 
@@ -72,13 +72,13 @@ impl Known {
             }
             (Request::Compact(compact), _) => self.compacted = self.compacted.max(compact.revision),
             (_, Body::HashKv { compacted, .. }) => self.compacted = self.compacted.max(*compacted),
-            (Request::Contest(Contest::Lock { contender, .. }), _) => {
+            (Request::Concurrency(Concurrency::Lock { contender, .. }), _) => {
                 self.turns.insert(contender.name.clone(), (contender.clone(), 0));
             }
             (_, Body::Campaign { contender, created, .. }) => {
                 self.turns.insert(contender.name.clone(), (contender.clone(), *created));
             }
-            (Request::Contest(Contest::Unlock { contender } | Contest::Resign { contender, .. }), _) => {
+            (Request::Concurrency(Concurrency::Unlock { contender } | Concurrency::Resign { contender, .. }), _) => {
                 self.turns.retain(|_, (other, _)| other != contender);
             }
             (Request::Maintenance(request), Body::Alarms(alarms)) => {

@@ -2,7 +2,7 @@
 //! random calls do.
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Contest, Event, NodeNumber, OpId, Request, Stamped, Token};
+use crate::history::{Concurrency, Event, NodeNumber, OpId, Request, Stamped, Token};
 
 /// The longest that a client waits for any answer.
 const WAIT_MS_MAX: u64 = 60_000;
@@ -48,13 +48,15 @@ impl PlannedCall {
                 Some("expected only put, range, delete and txn in a transaction".into())
             }
             Request::Grant(grant) if grant.lease == 0 => Some(NO_LEASE.into()),
-            Request::Contest(
-                Contest::Lock { contender, .. }
-                | Contest::Campaign { contender, .. }
-                | Contest::Proclaim { contender, .. },
+            Request::Concurrency(
+                Concurrency::Lock { contender, .. }
+                | Concurrency::Campaign { contender, .. }
+                | Concurrency::Proclaim { contender, .. },
             ) if contender.lease == 0 => Some(NO_LEASE.into()),
-            Request::Contest(
-                Contest::Lock { wait_ms, .. } | Contest::Campaign { wait_ms, .. } | Contest::Observe { wait_ms, .. },
+            Request::Concurrency(
+                Concurrency::Lock { wait_ms, .. }
+                | Concurrency::Campaign { wait_ms, .. }
+                | Concurrency::Observe { wait_ms, .. },
             ) if *wait_ms > WAIT_MS_MAX => Some(format!("expected a wait_ms of at most {WAIT_MS_MAX}")),
             _ => None,
         }

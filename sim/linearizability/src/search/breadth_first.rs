@@ -104,7 +104,7 @@ struct Frontier<S> {
     all: Vec<Option<Configuration<S>>>,
     /// The hasher has no random seed, and the map is never iterated.
     alike: HashMap<(Slots, S), Vec<usize>, BuildHasherDefault<DefaultHasher>>,
-    /// Those that the search has not gone on from, the cheapest first.
+    /// The states that the search has not expanded yet, the cheapest first.
     waiting: BinaryHeap<Reverse<(Price, usize)>>,
 }
 

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use detcd_sim_core::{
     history::{
-        Auth, Contest, Identity, Keys, Maintenance, NO_END, OpId, Outcome, Permission, ROOT, Request, Text, Token,
+        Auth, Concurrency, Identity, Keys, Maintenance, NO_END, OpId, Outcome, Permission, ROOT, Request, Text, Token,
     },
-    model::contest,
+    model::concurrency,
     workload::{accounts, accounts::PASSWORDS},
     world::seed::{Draw, Seed},
 };
@@ -143,9 +143,9 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
         // denial, and detcd reports the denial first.
         Request::Maintenance(Maintenance::Raise(_)) => is_denied,
         // If the caller may write its own key but not read the others, etcd leaves that key behind.
-        Request::Contest(Contest::Campaign { contender, .. }) if is_denied => {
+        Request::Concurrency(Concurrency::Campaign { contender, .. }) if is_denied => {
             let enters = |caller: Option<Identity>| {
-                model.permits(&contest::enter(contender, &"".into()), caller.as_ref(), model.state())
+                model.permits(&concurrency::enter(contender, &"".into()), caller.as_ref(), model.state())
             };
             comparison.identify(token).and_then(enters).is_err()
         }

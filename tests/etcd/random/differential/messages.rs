@@ -144,7 +144,7 @@ impl Messages {
             Request::Maintenance(Maintenance::HashKv { revision }) => Message::HashKv(HashKvRequest {
                 revision: if self.forgotten.contains(revision) { 0 } else { *revision },
             }),
-            Request::Maintenance(_) | Request::Contest(_) | Request::Auth(_) => return None,
+            Request::Maintenance(_) | Request::Concurrency(_) | Request::Auth(_) => return None,
         })
     }
 

@@ -2,8 +2,8 @@
 use std::{net::SocketAddr, time::Duration};
 
 use detcd_sim_core::{
-    history::{Answer, Body, Contender, Contest, OpId, Outcome, RaftStatus, Request, Text},
-    model::{Member, Model, Refusal, contest},
+    history::{Answer, Body, Concurrency, Contender, OpId, Outcome, RaftStatus, Request, Text},
+    model::{Member, Model, Refusal, concurrency},
     workload::{Channel, Wire},
     world::seed::Seed,
 };
@@ -90,10 +90,12 @@ pub async fn connect(address: SocketAddr) -> Wire {
 /// Returns the revision that the model expects in the response header, and the response that it expects.
 pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Outcome) -> (i64, Result<Body, Refusal>) {
     let result = match request {
-        Request::Contest(Contest::Lock { contender, .. }) => {
-            model.apply(&contest::enter(contender, &"".into())).map(|_| Body::Lock { key: contender.key() })
+        Request::Concurrency(Concurrency::Lock { contender, .. }) => {
+            model.apply(&concurrency::enter(contender, &"".into())).map(|_| Body::Lock { key: contender.key() })
         }
-        Request::Contest(Contest::Campaign { contender, value, .. }) => return campaign(model, contender, value),
+        Request::Concurrency(Concurrency::Campaign { contender, value, .. }) => {
+            return campaign(model, contender, value);
+        }
         _ if request.writes() => model.apply(request),
         _ => {
             // The model has no Raft log, so these fields are copied from etcd's response.
@@ -112,12 +114,12 @@ pub fn ask_model(model: &mut Model, member: u64, request: &Request, outcome: &Ou
 
 /// Applies a campaign to the model. The revision in the response header is that of the campaign's first step.
 fn campaign(model: &mut Model, contender: &Contender, value: &Text) -> (i64, Result<Body, Refusal>) {
-    let entered = model.apply(&contest::enter(contender, value));
+    let entered = model.apply(&concurrency::enter(contender, value));
     let revision = model.state().revision;
     let result = entered.and_then(|_| {
-        let own = contest::first(&model.store, &contender.name, revision).expect("it has entered");
+        let own = concurrency::first(&model.store, &contender.name, revision).expect("it has entered");
         if own.value != *value {
-            model.apply(&contest::proclaim(contender, own.created, value))?;
+            model.apply(&concurrency::proclaim(contender, own.created, value))?;
         }
         Ok(Body::Campaign { contender: contender.clone(), key: own.key, created: own.created })
     });

@@ -4,8 +4,8 @@ mod edges;
 use std::collections::BTreeSet;
 
 use detcd_sim_core::{
-    history::{Contest, Keys, Lease, Maintenance, NO_END, Outcome, Put, Request, Watch},
-    model::{Model, contest},
+    history::{Concurrency, Keys, Lease, Maintenance, NO_END, Outcome, Put, Request, Watch},
+    model::{Model, concurrency},
     scenario::Scenario,
     workload::{Known, WorkloadOptions, draw_request},
     world::seed::Seed,
@@ -52,7 +52,7 @@ impl Requests {
                 Request::Grant(grant) if grant.ttl < EXTRA_TTL_SECONDS => grant.ttl += EXTRA_TTL_SECONDS,
                 // Wait for the compaction, because etcd's hashes depend on its progress.
                 Request::Compact(compact) => compact.physical = true,
-                Request::Contest(Contest::Lock { wait_ms, .. } | Contest::Campaign { wait_ms, .. }) => {
+                Request::Concurrency(Concurrency::Lock { wait_ms, .. } | Concurrency::Campaign { wait_ms, .. }) => {
                     *wait_ms = self.options.timeout_ms
                 }
                 _ => {}
@@ -109,10 +109,9 @@ impl Requests {
 fn can_be_compared(request: &Request, model: &Model) -> bool {
     match request {
         // A lock or a campaign would block if another contender's key is first in the queue.
-        _ if let Some(own) = request.entrant() => {
-            contest::first(&model.store, &own.name, model.state().revision).is_none_or(|first| first.key == own.key())
-        }
-        Request::Contest(Contest::Observe { .. }) => false,
+        _ if let Some(own) = request.entrant() => concurrency::first(&model.store, &own.name, model.state().revision)
+            .is_none_or(|first| first.key == own.key()),
+        Request::Concurrency(Concurrency::Observe { .. }) => false,
         // Without TLS, etcd serves these pages only over HTTP/1.
         Request::Maintenance(Maintenance::Page(_)) => false,
         // If the lease id is 0, the server chooses one.

@@ -73,7 +73,7 @@ impl Api {
 
     async fn describe(&self, who: &Credentials, method: &str, message: Bytes) -> Result<Answer, Status> {
         let read = async |action: Action<'_>| {
-            let view = self.gate.read(who, action).await.map_err(status)?;
+            let view = self.gate.linearizable_view(who, action).await.map_err(status)?;
             Ok::<_, Status>((Some(self.header_at(view.store.revision())), view.auth.clone()))
         };
         Ok(Answer::encoded(match method {
@@ -144,7 +144,7 @@ impl Api {
         };
         loop {
             let mut deadline = self.deadline();
-            let checked = self.gate.present_auth().await.map_err(status)?;
+            let checked = self.gate.current_auth().await.map_err(status)?;
             let hash = checked.password_of(&name).map_err(refuse)?;
             let checked_revision = checked.revision();
             drop(checked);

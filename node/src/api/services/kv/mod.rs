@@ -178,9 +178,9 @@ impl Api {
     /// keys would seem to be gone.
     async fn current(&self, who: &Credentials, query: &Query) -> Result<View, RequestError> {
         if query.is_serializable() && !self.overview.is_new() {
-            self.gate.view(who, query.action()).await
+            self.gate.serializable_view(who, query.action()).await
         } else {
-            self.gate.read(who, query.action()).await
+            self.gate.linearizable_view(who, query.action()).await
         }
     }
 
@@ -197,7 +197,7 @@ impl Api {
         Box::pin(async move {
             let (room, permit) = self.begin_long_read(returned).await?;
             // A later view is just as valid for this read.
-            let view = self.gate.view(who, query.action()).await.map_err(status)?;
+            let view = self.gate.serializable_view(who, query.action()).await.map_err(status)?;
             let header = self.header_at(view.store.revision());
             self.compute(permit, room, move || query.answer(&view, &header)).await
         })

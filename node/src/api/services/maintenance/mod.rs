@@ -38,7 +38,11 @@ use crate::{
 #[async_trait]
 impl Maintenance for Api {
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let view = self.gate.view(&self.credentials(request.metadata()), Action::Inspect).await.map_err(status)?;
+        let view = self
+            .gate
+            .serializable_view(&self.credentials(request.metadata()), Action::Inspect)
+            .await
+            .map_err(status)?;
         let now = self.overview.status();
         let downgrade = view.downgrade.unwrap_or_default().target;
         let size = self.database_size() as i64;
@@ -73,7 +77,7 @@ impl Maintenance for Api {
         let command = Command::from(request);
         if command == Command::Nothing {
             let action = if lists { Action::Inspect } else { Action::Administer };
-            let view = self.gate.read(&who, action).await.map_err(status)?;
+            let view = self.gate.linearizable_view(&who, action).await.map_err(status)?;
             let header = Some(self.header_at(view.store.revision()));
             let wanted = view.alarms.iter().filter(|raised| [AlarmKind::NONE, raised.kind].contains(&kind));
             return Ok(Response::new(AlarmResponse { header, alarms: wanted.map(alarm_to_proto).collect() }));
@@ -165,7 +169,7 @@ impl Api {
                 Some(version.parse().map_err(|_| RequestError::BadVersion)?)
             }
         };
-        let view = self.gate.read(who, Action::Administer).await?;
+        let view = self.gate.linearizable_view(who, Action::Administer).await?;
         let present = view.cluster_version.as_deref().and_then(|version| version.parse::<MinorVersion>().ok());
         let present = present.ok_or(RequestError::NoClusterVersion)?;
         let target = view.downgrade.unwrap_or_default().target;
@@ -187,7 +191,7 @@ impl Api {
     }
 
     async fn view_for_root(&self, who: &Credentials) -> Result<View, Status> {
-        self.gate.view(who, Action::Administer).await.map_err(status)
+        self.gate.serializable_view(who, Action::Administer).await.map_err(status)
     }
 
     /// Runs `read` over the whole store on another thread. No view is held while waiting for that thread.

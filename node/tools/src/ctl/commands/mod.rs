@@ -3,10 +3,10 @@
 //! This module may use all other parts of `ctl`.
 pub mod access;
 pub mod check;
-pub mod contest;
 pub mod endpoint;
 pub mod kv;
 pub mod lease;
+pub mod lock_elect;
 pub mod maintenance;
 pub mod member;
 pub mod mirror;

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::checkers::shared::latest_config::LatestConfig;
 use crate::history::{
-    Answer, Auth, Body, Contest, Event, Identity, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped,
+    Answer, Auth, Body, Concurrency, Event, Identity, Nanos, NodeNumber, OpId, Outcome, ROOT, Request, Stamped,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -69,7 +69,7 @@ fn the_return_of_an_observer_does_not_show_that_its_connection_works() {
         ])
     };
     assert!(after(Request::Leases));
-    assert!(!after(Request::Contest(Contest::Observe { name: "boss".into(), wait_ms: 500 })));
+    assert!(!after(Request::Concurrency(Concurrency::Observe { name: "boss".into(), wait_ms: 500 })));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use detcd_core::{
 
 use super::{CORRECT, Done, History, breaks, breaks_both, check};
 use crate::checkers::Verdict;
-use crate::history::{Answer, Body, Event, Grant, Lease, LeaseTold, NodeNumber, OpId, Outcome, Phase, Request};
+use crate::history::{Answer, Body, Event, Grant, Lease, LeaseAnswer, NodeNumber, OpId, Outcome, Phase, Request};
 
 /// Leases whose grant has succeeded, with their calls.
 fn granted(history: &History) -> Vec<(i64, Done)> {
@@ -85,7 +85,7 @@ fn a_leader_knows_a_lease_unless_it_was_asked_before_the_grant() {
         };
         let Event::Call { node, .. } = history.events[done.call].event else { unreachable!() };
         let asked_at = history.events[if is_asked_before { done.call } else { done.at + 1 }].at;
-        history.insert(done.at + 1, Event::LeaseTold { node, lease, asked_at, told: LeaseTold::Missing });
+        history.insert(done.at + 1, Event::LeaseAnswer { node, lease, asked_at, told: LeaseAnswer::Missing });
         true
     };
     breaks_both("leases", &["quorums"], |history| is_missed(history, false));

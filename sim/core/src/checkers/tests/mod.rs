@@ -44,7 +44,7 @@ const CONFIG: CheckerConfig = CheckerConfig {
     has_quota: false,
     has_short_queues: false,
     has_services: true,
-    has_contests: false,
+    has_locks: false,
     has_copies: false,
     has_users: false,
     signs_tokens: false,

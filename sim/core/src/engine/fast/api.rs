@@ -45,7 +45,7 @@ fn command(request: &Request) -> Result<Command, RequestError> {
         Request::Grant(Grant { lease, ttl }) => Command::LeaseGrant { id: LeaseId(*lease), ttl: *ttl, ttl_min: None },
         Request::Revoke(Lease { lease }) => Command::LeaseRevoke { id: LeaseId(*lease) },
         Request::Renew(_) | Request::TimeToLive(_) | Request::Leases => Command::Nothing,
-        Request::Contest(_) | Request::Maintenance(_) | Request::Auth(_) => {
+        Request::Concurrency(_) | Request::Maintenance(_) | Request::Auth(_) => {
             unreachable!("the scenario has no such call")
         }
     })

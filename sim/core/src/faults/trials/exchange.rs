@@ -48,7 +48,7 @@ pub struct Exchange {
 }
 
 /// The response to an exchange. Its text has the status, then the headers that matter, then the body.
-pub struct Told {
+pub struct Response {
     pub text: String,
     pub headers: HeaderMap,
 }
@@ -69,7 +69,7 @@ impl Exchange {
     }
 
     /// Sends the request. Returns `None` if no complete answer came in time.
-    pub async fn make(&self, net: &dyn Net, url: &str, timeout: Duration) -> Option<Told> {
+    pub async fn make(&self, net: &dyn Net, url: &str, timeout: Duration) -> Option<Response> {
         let (method, path) = self.send.split_once(' ').expect("a method and a path");
         let answer = async {
             match method {
@@ -82,7 +82,7 @@ impl Exchange {
         executor::timeout(timeout, Box::pin(answer)).await?
     }
 
-    async fn request(&self, net: &dyn Net, url: &str, method: &str, path: &str) -> Option<Told> {
+    async fn request(&self, net: &dyn Net, url: &str, method: &str, path: &str) -> Option<Response> {
         let io = net.connect(ConnectionKind::Client, url).await.ok()?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(io)).await.ok()?;
         executor::spawn(connection);
@@ -105,12 +105,12 @@ impl Exchange {
         {
             text += &String::from_utf8_lossy(&frame.ok()?.into_data().unwrap_or_default());
         }
-        Some(Told { text, headers: head.headers })
+        Some(Response { text, headers: head.headers })
     }
 
     /// Makes a gRPC call. The resulting text has the status and the bytes of all messages, or only of the first message
     /// if the stream is endless.
-    async fn call(&self, net: &dyn Net, url: &str, path: &str) -> Option<Told> {
+    async fn call(&self, net: &dyn Net, url: &str, path: &str) -> Option<Response> {
         let channel = Channel::connect_to(net, url).await.ok()?;
         let request = self.head("POST", &format!("{url}{path}")).header("content-type", "application/grpc");
         let request = request.header(TRACE_KEY, TRACE).body(Body::new(Full::new(self.bytes())));
@@ -128,11 +128,11 @@ impl Exchange {
         }
         let status = status?;
         let text = format!("{:?}: {}{}", status.code(), status.message(), hex(&messages));
-        Some(Told { text, headers: head.headers })
+        Some(Response { text, headers: head.headers })
     }
 
     /// Sends raw bytes. The resulting text is `closed` or `open`, followed by what has arrived until then.
-    async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8], quiet: Duration) -> Option<Told> {
+    async fn send_bytes(&self, net: &dyn Net, url: &str, first: &[u8], quiet: Duration) -> Option<Response> {
         let mut io = net.connect(ConnectionKind::Client, url).await.ok()?;
         // The member may close the connection before it has read everything.
         let _ = io.write_all(&[first, &self.bytes()].concat()).await;
@@ -145,7 +145,7 @@ impl Exchange {
             }
         };
         received.retain(|byte| (b' '..=b'~').contains(byte));
-        Some(Told { text: format!("{end} {}", String::from_utf8_lossy(&received)), headers: HeaderMap::new() })
+        Some(Response { text: format!("{end} {}", String::from_utf8_lossy(&received)), headers: HeaderMap::new() })
     }
 
     fn head(&self, method: &str, uri: &str) -> http::request::Builder {

@@ -7,7 +7,7 @@ use tonic::async_trait;
 
 use super::{
     HARMLESS,
-    exchange::{Exchange, Told, is_excuse},
+    exchange::{Exchange, Response, is_excuse},
 };
 use crate::{
     faults::{Fault, FaultFields, Injection, Properties},
@@ -99,7 +99,7 @@ type Names = Vec<(&'static str, String)>;
 
 /// Looks up the values of the names. Returns `None` if the target does not report its cluster id.
 async fn names(injection: &Injection<'_>) -> Option<Names> {
-    let Told { headers, .. } = make(injection, &Exchange::get("/version"), Port::Peers).await?;
+    let Response { headers, .. } = make(injection, &Exchange::get("/version"), Port::Peers).await?;
     let cluster = headers.get("x-etcd-cluster-id")?.to_str().ok()?.to_owned();
     let member = injection.context.cluster.member(injection.target());
     let machines = &injection.context.cluster;
@@ -165,7 +165,7 @@ impl Surroundings {
     }
 }
 
-async fn make(injection: &Injection<'_>, exchange: &Exchange, port: Port) -> Option<Told> {
+async fn make(injection: &Injection<'_>, exchange: &Exchange, port: Port) -> Option<Response> {
     let url = match port {
         Port::Clients | Port::Browsers => client_url(injection.target()),
         Port::Peers => peer_url(injection.target()),

@@ -263,7 +263,7 @@ impl Record {
             | Event::Drift { .. }
             | Event::WrongDirectory { .. }
             | Event::ProgressAsked { .. }
-            | Event::LeaseTold { .. }
+            | Event::LeaseAnswer { .. }
             | Event::Queued { .. }
             | Event::Accepted { .. } => {}
             Event::Delayed { until, .. } => self.add("delayed", until.0, &()),

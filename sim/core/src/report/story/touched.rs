@@ -80,7 +80,7 @@ impl<'a> About<'a> {
                 self.leases.insert(*lease);
             }
             Request::TimeToLive(request) => drop(self.leases.insert(request.lease)),
-            Request::Contest(_) => self.leases.extend(request.entrant().map(|contender| contender.lease)),
+            Request::Concurrency(_) => self.leases.extend(request.entrant().map(|contender| contender.lease)),
             Request::Compact(_) | Request::Leases | Request::Maintenance(_) | Request::Auth(_) => {}
         }
     }

@@ -2,7 +2,7 @@
 use super::Drawing;
 use crate::{
     history::{Auth, Keys, Permission, ROOT},
-    model::contest,
+    model::concurrency,
     workload::accounts::{PASSWORDS, role, user},
 };
 
@@ -48,8 +48,8 @@ impl Drawing<'_> {
     fn permitted_keys(&mut self) -> Keys {
         match self.draw.below(10) {
             0..3 => Keys::one(self.draw_key()),
-            3 => contest::keys(super::contest::LOCK),
-            4 => contest::keys(super::contest::ELECTION),
+            3 => concurrency::keys(super::concurrency::LOCK),
+            4 => concurrency::keys(super::concurrency::ELECTION),
             5 if self.draw.chance(30) => Keys::all(),
             _ => self.span(),
         }

@@ -3,7 +3,7 @@
 //! Each request comes from a seed of its own. Everything else that it depends on is what clients have learned: the last
 //! revision and the last values that they have seen.
 mod auth;
-mod contest;
+mod concurrency;
 mod maintenance;
 mod rare;
 
@@ -44,7 +44,7 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
         (Kind::Txn, txn),
         (Kind::Lease, lease),
         (Kind::Compact, compact),
-        (Kind::Contest, contest),
+        (Kind::Concurrency, contest),
         (Kind::Maintenance, maintenance),
         (Kind::Alarm, alarm),
         (Kind::Rare, rare),
@@ -85,7 +85,7 @@ pub fn draw_request(seed: Seed, name: String, options: &WorkloadOptions, known: 
             let kept = drawing.draw.below(KEPT_REVISIONS) as i64 - 2;
             Request::Compact(Compact { revision: (known.revision - kept).max(0), physical: false })
         }
-        Kind::Contest => drawing.contest(),
+        Kind::Concurrency => drawing.concurrency(),
         Kind::Maintenance => Request::Maintenance(drawing.maintenance()),
         Kind::Alarm => Request::Maintenance(drawing.alarm()),
         Kind::Rare => drawing.rare(),
@@ -103,7 +103,7 @@ enum Kind {
     Txn,
     Lease,
     Compact,
-    Contest,
+    Concurrency,
     Maintenance,
     Alarm,
     Rare,

@@ -1,7 +1,7 @@
 //! Sends a request to a member and reads its answer.
 mod auth;
 mod backup;
-mod contest;
+mod concurrency;
 mod maintenance;
 
 use detcd_node::{api::TRACE_KEY, proto::etcdserverpb as pb};
@@ -59,7 +59,7 @@ impl Wire {
                 answer(kv().compact(self.marked(request)).await?.into_inner().header, Body::Compact)
             }
             // These futures are boxed, because the future of each call has room for the largest one.
-            Request::Contest(request) => Box::pin(contest::send(self, request)).await,
+            Request::Concurrency(request) => Box::pin(concurrency::send(self, request)).await,
             Request::Maintenance(request) => Box::pin(maintenance::send(self, *request)).await,
             Request::Auth(request) => Box::pin(auth::send(self, request)).await,
             _ => self.send_about_leases(request).await,

@@ -25,7 +25,7 @@ pub use self::{
     socket::Socket,
     timer::Timer,
 };
-use self::{lines::Lines, socket::Bell};
+use self::{lines::Lines, socket::Notifier};
 use super::answer::{Answer, errno};
 use crate::{Machine, Output};
 
@@ -37,7 +37,7 @@ pub struct Files {
     machine: Rc<dyn Machine>,
     changes: u64,
     /// Signals that the network has activity for any socket.
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     /// All sockets, including those whose descriptors were closed while a call waits for them.
     sockets: Vec<Weak<File>>,
     timers: Vec<Weak<File>>,
@@ -70,7 +70,7 @@ impl Files {
             table: BTreeMap::new(),
             machine,
             changes: 0,
-            bell: Arc::default(),
+            notifier: Arc::default(),
             sockets: Vec::new(),
             timers: Vec::new(),
         };
@@ -84,7 +84,7 @@ impl Files {
     }
 
     pub fn socket(&self) -> Socket {
-        Socket::new(self.machine.clone(), self.bell.clone())
+        Socket::new(self.machine.clone(), self.notifier.clone())
     }
 
     pub fn get(&self, fd: i32) -> Option<Rc<File>> {
@@ -130,7 +130,7 @@ impl Files {
 
     /// Takes in what has arrived from the network, and lets timers expire. The next network activity wakes this task.
     pub fn refresh(&mut self, now_ns: u64, task: &Waker) {
-        if self.bell.has_rung(task) {
+        if self.notifier.has_rung(task) {
             for file in self.sockets.iter().filter_map(Weak::upgrade) {
                 if let Kind::Socket(socket) = &mut *file.kind.borrow_mut() {
                     self.changes += u64::from(socket.refresh());

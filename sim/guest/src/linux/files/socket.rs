@@ -35,12 +35,12 @@ const PROBES: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPCNT);
 
 /// Wakes the task of a guest when one of its sockets has activity.
 #[derive(Default)]
-pub struct Bell {
+pub struct Notifier {
     has_rung: AtomicBool,
     task: AtomicWaker,
 }
 
-impl Bell {
+impl Notifier {
     /// Whether any socket has had activity since the last call.
     pub fn has_rung(&self, task: &Waker) -> bool {
         self.task.register(task);
@@ -48,22 +48,22 @@ impl Bell {
     }
 }
 
-struct News {
+struct SocketWaker {
     has_any: AtomicBool,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
 }
 
-impl Wake for News {
+impl Wake for SocketWaker {
     fn wake(self: Arc<Self>) {
         self.has_any.store(true, Relaxed);
-        self.bell.has_rung.store(true, Relaxed);
-        self.bell.task.wake();
+        self.notifier.has_rung.store(true, Relaxed);
+        self.notifier.task.wake();
     }
 }
 
 pub struct Socket {
     machine: Rc<dyn Machine>,
-    news: Arc<News>,
+    news: Arc<SocketWaker>,
     state: State,
     pub local: SocketAddrV4,
     peer: SocketAddrV4,
@@ -96,11 +96,11 @@ struct Connection {
 }
 
 impl Socket {
-    pub fn new(machine: Rc<dyn Machine>, bell: Arc<Bell>) -> Socket {
+    pub fn new(machine: Rc<dyn Machine>, notifier: Arc<Notifier>) -> Socket {
         let nowhere = SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0);
         Socket {
             machine,
-            news: Arc::new(News { has_any: AtomicBool::new(false), bell }),
+            news: Arc::new(SocketWaker { has_any: AtomicBool::new(false), notifier }),
             state: State::Fresh,
             local: nowhere,
             peer: nowhere,
@@ -197,7 +197,7 @@ impl Socket {
             local: SocketAddrV4::new(own, self.local.port()),
             peer: SocketAddrV4::new(stream.peer(), stream.ephemeral_port()),
             options: self.options.clone(),
-            ..Socket::new(self.machine.clone(), self.news.bell.clone())
+            ..Socket::new(self.machine.clone(), self.news.notifier.clone())
         };
         socket.establish(stream);
         self.look_ahead();

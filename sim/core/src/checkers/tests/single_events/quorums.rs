@@ -7,7 +7,7 @@ use detcd_core::{
 use super::story::{Story, TERM, node};
 use crate::{
     checkers::tests::CONFIG,
-    history::{Answer, Body, Event, Keys, LeaseTold, OpId, Outcome, Range, Request},
+    history::{Answer, Body, Event, Keys, LeaseAnswer, OpId, Outcome, Range, Request},
 };
 
 const QUORUMS: &str = "quorums";
@@ -63,7 +63,7 @@ fn a_renewal_needs_a_quorum_within_an_election_timeout_on_the_leaders_clock() {
         let story = Story::of_voters(3).after_ms(1_000).then(Event::Drift { node: node(1), ppm });
         let story = confirmed_by(story, &[2]).after_ms(after_ms);
         let asked_at = story.now();
-        story.then(Event::LeaseTold { node: node(1), lease: 7, asked_at, told: LeaseTold::Renewed })
+        story.then(Event::LeaseAnswer { node: node(1), lease: 7, asked_at, told: LeaseAnswer::Renewed })
     };
     renews(0, CONFIG.election_ms).holds(QUORUMS);
     renews(0, CONFIG.election_ms + 2).breaks(QUORUMS, "at most an election timeout");

@@ -46,7 +46,8 @@ impl Calls {
     /// Observes a new connection to this member.
     pub fn observe<S>(&self, io: S, node: NodeNumber) -> Observed<S> {
         let received = Direction { parser: Parser::without_preface(), ..Direction::default() };
-        let talk = Talk { calls: self.clone(), node, sent: Direction::default(), received, open: BTreeMap::new() };
+        let talk =
+            Connection { calls: self.clone(), node, sent: Direction::default(), received, open: BTreeMap::new() };
         Observed { talk: Some(Box::new(talk)), ..self.observe_end(io, node.to_string()) }
     }
 
@@ -77,11 +78,11 @@ pub struct Observed<S> {
     calls: Calls,
     /// The name of the peer. `None` once the end of the connection has been recorded.
     peer: Option<String>,
-    talk: Option<Box<Talk>>,
+    talk: Option<Box<Connection>>,
 }
 
 /// The traffic on a connection to a member.
-struct Talk {
+struct Connection {
     calls: Calls,
     node: NodeNumber,
     sent: Direction,
@@ -166,7 +167,7 @@ fn first_line(bytes: &[u8]) -> Option<&str> {
     line.strip_suffix(" HTTP/1.1").or(line.strip_prefix("HTTP/1.1 "))
 }
 
-impl Talk {
+impl Connection {
     fn open_call(&mut self, stream: u32, path: String) -> u64 {
         let number = self.calls.last.fetch_add(1, Relaxed) + 1;
         self.open.insert(stream, Call { number, path, ..Call::default() });

@@ -7,7 +7,7 @@ use super::Text;
 /// A request to the Lock or Election service. `wait_ms` is how long the client waits for its turn, or observes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Contest {
+pub enum Concurrency {
     Lock {
         contender: Contender,
         wait_ms: u64,

@@ -1,7 +1,7 @@
 //! Generates random requests about one lock and one election. Their keys sort before the keys that other requests
 //! write.
 use super::Drawing;
-use crate::history::{Contender, Contest, Request};
+use crate::history::{Concurrency, Contender, Request};
 
 pub(super) const LOCK: &str = "job";
 pub(super) const ELECTION: &str = "boss";
@@ -9,7 +9,7 @@ pub(super) const ELECTION: &str = "boss";
 impl Drawing<'_> {
     /// Generates a lock or election request. Any client may release a lock or a leadership that another one holds. Some
     /// are released only when their lease ends.
-    pub(super) fn contest(&mut self) -> Request {
+    pub(super) fn concurrency(&mut self) -> Request {
         let Some(lease) = self.lease() else { return self.lease_request() };
         let is_lock = self.draw.chance(40);
         let name = if is_lock { LOCK } else { ELECTION };
@@ -19,14 +19,14 @@ impl Drawing<'_> {
         let turn = self.known.turns.get(name).filter(|_| self.draw.chance(60));
         let ends = turn.is_some() || self.draw.chance(10);
         let (contender, created) = turn.cloned().unwrap_or_else(|| (entrant.clone(), self.known.revision.max(1)));
-        Request::Contest(match self.draw.below(6) {
-            _ if is_lock && ends => Contest::Unlock { contender },
-            _ if is_lock => Contest::Lock { contender: entrant, wait_ms },
-            0 => Contest::Leader { name: entrant.name },
-            1 => Contest::Observe { name: entrant.name, wait_ms },
-            2 if ends => Contest::Proclaim { contender, created, value: self.value() },
-            _ if ends => Contest::Resign { contender, created },
-            _ => Contest::Campaign { contender: entrant, value: self.value(), wait_ms },
+        Request::Concurrency(match self.draw.below(6) {
+            _ if is_lock && ends => Concurrency::Unlock { contender },
+            _ if is_lock => Concurrency::Lock { contender: entrant, wait_ms },
+            0 => Concurrency::Leader { name: entrant.name },
+            1 => Concurrency::Observe { name: entrant.name, wait_ms },
+            2 if ends => Concurrency::Proclaim { contender, created, value: self.value() },
+            _ if ends => Concurrency::Resign { contender, created },
+            _ => Concurrency::Campaign { contender: entrant, value: self.value(), wait_ms },
         })
     }
 }

@@ -12,25 +12,25 @@ use super::{
     Wire, answer, without_header,
 };
 use crate::{
-    history::{Answer, Body, Contender, Contest, Text},
+    history::{Answer, Body, Concurrency, Contender, Text},
     world::executor,
 };
 
-pub async fn send(wire: &Wire, request: &Contest) -> Result<Answer, Status> {
+pub async fn send(wire: &Wire, request: &Concurrency) -> Result<Answer, Status> {
     let locks = || wire.client(LockClient::with_origin);
     let elections = || wire.client(ElectionClient::with_origin);
     match request {
-        Contest::Lock { contender, wait_ms } => {
+        Concurrency::Lock { contender, wait_ms } => {
             let mut request = wire.marked(lock::LockRequest { name: bytes(&contender.name), lease: contender.lease });
             request.set_timeout(Duration::from_millis(*wait_ms));
             let response = locks().lock(request).await?.into_inner();
             answer(response.header, Body::Lock { key: text(&response.key) })
         }
-        Contest::Unlock { contender } => {
+        Concurrency::Unlock { contender } => {
             let request = lock::UnlockRequest { key: bytes(&contender.key()) };
             answer(locks().unlock(wire.marked(request)).await?.into_inner().header, Body::Done)
         }
-        Contest::Campaign { contender: Contender { name, lease }, value, wait_ms } => {
+        Concurrency::Campaign { contender: Contender { name, lease }, value, wait_ms } => {
             let mut request =
                 wire.marked(election::CampaignRequest { name: bytes(name), lease: *lease, value: bytes(value) });
             request.set_timeout(Duration::from_millis(*wait_ms));
@@ -39,21 +39,21 @@ pub async fn send(wire: &Wire, request: &Contest) -> Result<Answer, Status> {
             let contender = Contender { name: text(&leader.name), lease: leader.lease };
             answer(response.header, Body::Campaign { contender, key: text(&leader.key), created: leader.rev })
         }
-        Contest::Proclaim { contender, created, value } => {
+        Concurrency::Proclaim { contender, created, value } => {
             let request =
                 election::ProclaimRequest { leader: Some(leader_key(contender, *created)), value: bytes(value) };
             answer(elections().proclaim(wire.marked(request)).await?.into_inner().header, Body::Done)
         }
-        Contest::Resign { contender, created } => {
+        Concurrency::Resign { contender, created } => {
             let request = election::ResignRequest { leader: Some(leader_key(contender, *created)) };
             answer(elections().resign(wire.marked(request)).await?.into_inner().header, Body::Done)
         }
-        Contest::Leader { name } => {
+        Concurrency::Leader { name } => {
             let request = election::LeaderRequest { name: bytes(name) };
             let response = elections().leader(wire.marked(request)).await?.into_inner();
             answer(response.header, Body::Leader(key_value(response.kv.unwrap_or_default())))
         }
-        Contest::Observe { name, wait_ms } => observe(wire, name, Duration::from_millis(*wait_ms)).await,
+        Concurrency::Observe { name, wait_ms } => observe(wire, name, Duration::from_millis(*wait_ms)).await,
     }
 }
 

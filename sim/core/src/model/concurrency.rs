@@ -5,7 +5,7 @@
 //! [leaves](leave) if its client gives up. Each other request is one step.
 use super::{Model, Refusal, Store};
 use crate::history::{
-    Body, Compare, Contender, Contest, Delete, Field, KeyValue, Keys, Put, Range, Relation, Request, Text, Txn,
+    Body, Compare, Concurrency, Contender, Delete, Field, KeyValue, Keys, Put, Range, Relation, Request, Text, Txn,
 };
 
 /// The keys of all contenders.
@@ -35,18 +35,18 @@ pub fn leave(contender: &Contender, created: i64) -> Request {
 }
 
 /// The write that a single-step request makes.
-pub(super) fn write(request: &Contest) -> Request {
+pub(super) fn write(request: &Concurrency) -> Request {
     match request {
-        Contest::Unlock { contender } => delete(contender),
-        Contest::Resign { contender, created } => leave(contender, *created),
-        Contest::Proclaim { contender, created, value } => proclaim(contender, *created, value),
+        Concurrency::Unlock { contender } => delete(contender),
+        Concurrency::Resign { contender, created } => leave(contender, *created),
+        Concurrency::Proclaim { contender, created, value } => proclaim(contender, *created, value),
         _ => unreachable!("{request:?} is not one write"),
     }
 }
 
-pub(super) fn apply(model: &mut Model, request: &Contest) -> Result<Body, Refusal> {
+pub(super) fn apply(model: &mut Model, request: &Concurrency) -> Result<Body, Refusal> {
     match (request, model.apply(&write(request))?) {
-        (Contest::Proclaim { .. }, Body::Txn { succeeded: false, .. }) => Err(Refusal::NotElected),
+        (Concurrency::Proclaim { .. }, Body::Txn { succeeded: false, .. }) => Err(Refusal::NotElected),
         _ => Ok(Body::Done),
     }
 }
