@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// increment adds one to the counter. After an error nobody knows whether it did.
+// increment adds one to the counter. After an error the caller does not know whether it did.
 func increment(client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
