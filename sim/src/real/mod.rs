@@ -56,6 +56,7 @@ pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
         (scenario.swarm, "a swarm"),
         (!scenario.programs.is_empty(), "programs beside them"),
         (scenario.calls.is_some(), "fixed `calls`"),
+        (scenario.cluster.varies_flags, "cluster.vary_flags"),
         (scenario.workload.users > 0, "workload.users"),
         (scenario.recovers == Recovers::Quorum, "recovers = 'quorum'"),
     ];

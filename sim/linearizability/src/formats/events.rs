@@ -22,6 +22,7 @@
 use super::{edn, edn::Forms};
 use crate::excerpt::{Excerpt, ParseError};
 
+pub const LOCK_FUNCTIONS: [&str; 2] = ["acquire", "release"];
 const FUNCTIONS: [&str; 9] = ["read", "write", "cas", "get", "put", "append", "delete", "acquire", "release"];
 
 const NO_TRANSACTIONS: &str = "an operation on one register, key or lock; transactions are not read, Elle checks them";
@@ -238,7 +239,7 @@ fn of_line<'a>(line: Excerpt<'a>, event: Excerpt<'a>) -> Result<Option<Event<'a>
     // The value of a failed operation, and an error after the value, may be any text.
     let has_value = matches!(phase, Phase::Invoke | Phase::Ok);
     let value = if has_value { Forms::new(event).nth(3).transpose()? } else { None };
-    if phase == Phase::Ok && value.is_none() && !super::locks::FUNCTIONS.contains(&function) {
+    if phase == Phase::Ok && value.is_none() && !LOCK_FUNCTIONS.contains(&function) {
         return Err(line.expected("a value after the function, or nil"));
     }
     let has_more = has_value && Forms::new(event).nth(4).is_some();

@@ -7,17 +7,15 @@ use std::collections::BTreeMap;
 use super::{
     builder::history_of,
     edn,
-    events::{Event, Phase},
+    events::{Event, LOCK_FUNCTIONS, Phase},
 };
 use crate::{excerpt::ParseError, history::History, models::LockOp};
-
-pub const FUNCTIONS: [&str; 2] = ["acquire", "release"];
 
 pub fn history(events: &[Event]) -> Result<History<LockOp>, ParseError> {
     let mut first = None;
     let mut called_keys = BTreeMap::new();
     let operation = |event: &Event| {
-        if !FUNCTIONS.contains(&event.function) {
+        if !LOCK_FUNCTIONS.contains(&event.function) {
             return Err(event.excerpt.expected("the function :acquire or :release of a lock, as the first call has"));
         }
         if event.phase == Phase::Invoke {

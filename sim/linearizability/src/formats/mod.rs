@@ -66,7 +66,7 @@ pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, J
 /// The first call tells the model.
 fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Format, Judgement), ParseError> {
     match events.iter().find(|event| event.phase == Phase::Invoke) {
-        Some(first) if locks::FUNCTIONS.contains(&first.function) => {
+        Some(first) if events::LOCK_FUNCTIONS.contains(&first.function) => {
             if options.initial.is_some() {
                 return Err(first.excerpt.expected("no `--initial` for a lock, which is free at first"));
             }

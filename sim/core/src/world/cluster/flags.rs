@@ -84,7 +84,8 @@ pub fn vary(config: &mut Config, is_first_process: bool, draw: &mut Draw) {
     config.checkpoint_entries = draw.one_of(&[config.checkpoint_entries, None, Some(50), Some(1_000)]);
     config.segments_kept = draw.one_of(&[config.segments_kept, 1, 5]);
     config.snapshots_kept = draw.one_of(&[config.snapshots_kept, 1, 5]);
-    config.request_bytes_max += draw.below(config.request_bytes_max as u64 / 8) as usize;
+    // Some trials send a request that is a few kilobytes too large, and expect that it is refused.
+    config.request_bytes_max += draw.below((config.request_bytes_max as u64 / 8).min(2_000)) as usize;
     config.quota_bytes = config.quota_bytes.map(|quota| quota + draw.below(quota));
     config.lease_checkpoint_ms = config.lease_checkpoint_ms.filter(|_| draw.chance(70));
     config.auth.bcrypt_cost += u32::from(draw.chance(20));

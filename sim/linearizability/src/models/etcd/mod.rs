@@ -55,6 +55,10 @@ impl Etcd {
                 Request::Compact(revision) if operation.op.reply.as_ref() == Some(&reply) => {
                     Some((revision, operation))
                 }
+                // A read is refused only after a compaction at a later revision.
+                Request::Range { revision, .. } if operation.op.reply.as_ref() == Some(&reply) => {
+                    Some((revision.saturating_add(1), operation))
+                }
                 _ => None,
             })
         };

@@ -23,6 +23,8 @@ impl Writers {
             *counts.entry(put).or_default() += 1;
         }
         let mut writers = Writers::default();
+        // An answer with a value that no operation has written is wrong, and must not make a right one look wrong.
+        let said = said.filter(|(change, _)| change.1.is_none() || counts.contains_key(change));
         for (change, revision) in said.collect::<BTreeSet<_>>() {
             if counts.get(&change) == Some(&1) {
                 writers.revisions.entry(change.clone()).or_default().insert(revision);
