@@ -234,6 +234,45 @@ fn a_long_report_with_many_timeouts_is_decided() {
     }
 }
 
+/// The verdict on calls that follow each other, after a read of the empty store.
+fn verdict_in_turn(calls: &[(Json, Json)]) -> Verdict {
+    let empty = (range(0), EMPTY.execute(&range(0)).unwrap().1);
+    let call = |(op, number): ((Json, Json), u64)| {
+        let returned_at = Some(10 * number + 5).filter(|_| !op.1.is_null());
+        Operation { client: number, op, called_at: 10 * number, returned_at, guess: 0 }
+    };
+    let calls = [empty].into_iter().chain(calls.iter().cloned()).zip(0..).map(call).collect();
+    judgement(&Run { calls, events: Vec::new() }).verdict
+}
+
+fn put(key: &str, value: &str) -> Json {
+    let put = json!({ "Type": "put-operation", "Put": { "Key": key, "Value": { "Value": value }, "LeaseID": 0 } });
+    json!({ "Type": "txn", "Txn": { "Conditions": null, "OperationsOnSuccess": [put], "OperationsOnFailure": null } })
+}
+
+#[test]
+fn a_read_of_a_value_that_was_never_written_makes_no_earlier_answer_look_wrong() {
+    let (state, _) = EMPTY.execute(&put("k0", "timed out")).unwrap();
+    let (state, second) = state.execute(&put("k1", "acknowledged")).unwrap();
+    let (_, mut read) = state.execute(&range(0)).unwrap();
+    read["Range"]["KVs"][0]["Value"]["Value"] = "never written".into();
+    let calls = [(put("k0", "timed out"), Json::Null), (put("k1", "acknowledged"), second), (range(0), read)];
+    let Verdict::Violation(violation) = verdict_in_turn(&calls) else { panic!("the read is wrong") };
+    assert!(violation.stuck[0].op.contains("never written"), "{violation}");
+}
+
+#[test]
+fn a_compaction_that_timed_out_explains_a_refused_read() {
+    let (state, first) = EMPTY.execute(&put("k0", "a")).unwrap();
+    let (_, second) = state.execute(&put("k0", "b")).unwrap();
+    let compaction = json!({ "Type": "compact", "Txn": null, "Compact": { "Revision": 3 } });
+    let mut read = range(0);
+    read["Range"]["Revision"] = 2.into();
+    let refusal = json!({ "Error": "", "ClientError": "mvcc: required revision has been compacted" });
+    let calls = [(put("k0", "a"), first), (put("k0", "b"), second), (compaction, Json::Null), (read, refusal)];
+    assert_eq!(verdict_in_turn(&calls), Verdict::Linearizable);
+}
+
 /// A put of a long value, and a get, with all the fields that etcd 3.7 writes.
 const WRITTEN: &str = r#"{"ClientId":1,"Input":{"Type":"txn","LeaseGrant":null,"LeaseRevoke":null,"Range":null,"Txn":{
 "Conditions":[],"OperationsOnSuccess":[{"Type":"put-operation","Range":{"Start":"","End":"","Limit":0,"KeysOnly":false},
