@@ -42,8 +42,9 @@ impl Kind {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Identity {
     Name(Arc<str>),
-    /// Checks that are created anew for each call or claim are identified by their place in the source code. Their
-    /// names would not do, because the end of the run may cut the last one short.
+    /// `holds` and `in_time` create a new check at each call, so their checks are identified by the place of the call
+    /// in the source code. Their names would not do, because the run may end before the check with the last name has
+    /// run.
     Place(&'static Location<'static>),
 }
 
@@ -53,7 +54,8 @@ pub struct Coverage(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Programs keep running for a moment after the test has ended. No check can fail the test then, so none counts.
+    /// Whether a run is in progress, so that checks are recorded. Programs keep running for a moment after the test has
+    /// ended, but their checks can no longer fail the test and so do not count.
     is_counting: bool,
     /// Each check is stored with the name and the place of its first use.
     made: BTreeMap<(Kind, Identity), (Arc<str>, &'static Location<'static>)>,
@@ -132,8 +134,8 @@ impl Coverage {
 }
 
 impl Check {
-    /// Records that the test has read the check's counter. The test may be asserting that nothing happened, so this
-    /// counts as a run unless `must_run` names the check.
+    /// Records that the test has read the check's counter. The check then counts as having run, because the test may be
+    /// asserting that nothing happened. This does not satisfy `must_run`.
     pub fn mark_read(&self) {
         self.coverage.0.lock().ran.insert(self.key.clone());
     }

@@ -53,10 +53,10 @@ pub fn failure(call: Call, Shrunk { smallest, left_out }: Shrunk) -> Failure {
     };
     let mut text = report::print(&summary, &smallest.plan, &smallest.run);
     if call.is_repetition() {
-        // The files belong to the process that has started this one.
+        // This process only repeats a run for its parent process. It saves no files, because the parent saves them.
         return Failure { seed, why, repeats: true, report: format!("{head}\n\n{text}") };
     }
-    // The run is saved before it is repeated, because the command may need the repro file.
+    // Save the run before repeating it, because the command that repeats it may need the saved repro file.
     let mut page = save(&summary, &text, &smallest);
     let rerun = call.run_again(&smallest, &replay);
     if let Some(warning) = rerun.warning {

@@ -21,17 +21,19 @@ use detcd_sim_core::{
 
 use crate::{environment::Replay, shrink::Attempt};
 
-/// This variable is set in the new process. Its value is the number of the call that must print its trace.
+/// This environment variable is set in the new process. Its value is the number of the call of `Test::run` or
+/// `Test::failure` that must print its trace.
 const RERUN: &str = "DETCD_RERUN";
 /// These two lines enclose a trace, because the test may print to standard output, too.
 const BEGIN: &str = "\ndetcd-test: a trace begins\n";
 const END: &str = "\ndetcd-test: the trace ends\n";
-/// A run that depends on a single random choice often repeats by luck, so a short run is repeated several times.
+/// The most times that a failed run is repeated. Once is not enough, because a run that depends on a single random
+/// choice often comes out the same by luck.
 const ROUNDS_MAX: usize = 5;
-/// No further round begins after this time.
+/// No further repetition of the run begins after this time.
 const ROUNDS_TIME: Duration = Duration::from_secs(2);
-/// The new process gets this much time on top of what the test has taken so far. The limit is needed because that
-/// process may wait for something that this one holds, such as a file lock.
+/// The time limit of the process that repeats the run is the time that the test has taken so far, plus this. The limit
+/// is needed because that process may wait for something that this process holds, such as a file lock.
 const EXTRA_TIME: Duration = Duration::from_secs(60);
 
 const CAUSES: &str = "\
@@ -81,8 +83,8 @@ impl Call {
         env::var_os(RERUN).is_some()
     }
 
-    /// Prints the trace and ends the test, if another process is waiting for the run of this call. The test ends by
-    /// unwinding, so that it can clean up.
+    /// Prints the trace of `run` and ends the test, if a parent process has started this one to repeat this call. The
+    /// test ends by unwinding, so that it can clean up.
     pub fn hand_over(self, run: &Run) {
         if env::var(RERUN).is_ok_and(|number| number == self.number.to_string()) {
             // `print!` would be captured. An error means that the other process has stopped waiting.
@@ -122,7 +124,7 @@ impl Call {
         let (sender, receiver) = mpsc::channel();
         thread::spawn(move || {
             let mut bytes = Vec::new();
-            let _ = pipe.read_to_end(&mut bytes); // After an error the trace lacks its last line.
+            let _ = pipe.read_to_end(&mut bytes); // A read error shows later, as a trace without its last line.
             let _ = sender.send(bytes); // The receiver may have stopped waiting.
         });
         let output = receiver.recv_timeout(limit);
@@ -154,11 +156,12 @@ impl Rerun {
 /// a prefix of another.
 fn trace(run: &Run) -> String {
     let result = match symptoms(run).first() {
-        // The further lines are a backtrace.
+        // Only the first line of the message is used, because the rest is a backtrace.
         Some(symptom) => format!("it fails: {}", symptom.to_string().lines().next().unwrap_or_default()),
         None => "it passes".to_owned(),
     };
-    // A guest that behaves differently shows that first in its system calls.
+    // The system calls of guests (unchanged binaries) come first, because a difference between two runs shows there
+    // before it shows in the events.
     let calls = run.guest_calls.iter().map(ToString::to_string);
     let events = event_lines(&run.history).map(|line| line.replace('\n', " "));
     calls.chain(events).chain([result, format!("hash {:016x}", run.hash)]).collect::<Vec<_>>().join("\n")

@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 thread_local! {
     /// This is the bridge of the runtime that is currently running.
     static BRIDGE: RefCell<Option<Arc<Bridge>>> = const { RefCell::new(None) };
-    /// The actions of destructors wait here while a program is being dropped, each with the text that it is sorted by.
+    /// While a program is being dropped, the actions of its destructors are collected here, each with its sort key.
     static DEFERRED: RefCell<Option<Vec<(String, Act)>>> = const { RefCell::new(None) };
 }
 
@@ -94,8 +94,8 @@ impl<T> Drop for Running<'_, T> {
     }
 }
 
-/// Runs `act` at once, unless a program is being dropped. In that case all such actions are collected and then run in
-/// the order of their texts, because the order of the destructors does not repeat.
+/// Runs `act` at once, unless a program is being dropped. During a drop, the actions are collected and later run in the
+/// order of their `text`, because the order of destructors differs from run to run.
 pub fn in_order(text: String, act: impl FnOnce() + 'static) {
     let act: Act = Box::new(act);
     let now = DEFERRED.with_borrow_mut(|acts| match acts {
@@ -120,7 +120,7 @@ pub async fn on_tokio<T>(program: impl Future<Output = T>) -> T {
         let bridge = bridge.clone();
         let idle = idle.clone();
         move || {
-            // Every task that was woken has run.
+            // The runtime is idle, so every task that was woken has run.
             bridge.has_woken.store(false, Relaxed);
             idle.is_idle.store(true, Relaxed);
             idle.main.wake();
@@ -134,7 +134,8 @@ pub async fn on_tokio<T>(program: impl Future<Output = T>) -> T {
     let started = time.now();
     let mut ticks = 0_u32;
     loop {
-        // The runtime's clock jumps ahead after the process was paused.
+        // The number of ticks that have passed in simulated time. If the process was paused, the runtime's clock jumps
+        // ahead to catch up.
         let due = ((time.now() - started).as_nanos() / TICK.as_nanos()) as u32;
         let before = BRIDGE.replace(Some(bridge.clone()));
         let result = running.run_until_idle(&idle, (due - ticks) * TICK);

@@ -42,7 +42,8 @@ impl Store {
             let mut client = KvClient::new(self.0.clone());
             async move { client.compact(CompactionRequest { revision, physical: true }).await }
         };
-        // The store refuses the call if it is already compacted, perhaps by an earlier attempt that got no answer.
+        // The error is ignored. The store refuses the call if it is already compacted at this revision, perhaps by an
+        // earlier attempt that got no answer.
         let _ = answered(call).await.0;
     }
 

@@ -255,7 +255,7 @@ fn idle_checks(idle: &[String], seeds: &RangeInclusive<u64>) -> Option<String> {
     ))
 }
 
-/// This describes the faults that a scenario plans, for as long as no run has injected any of them.
+/// The faults that a scenario plans, kept for the error message in case no run injects any of them.
 #[derive(Default)]
 struct UnseenFaults {
     /// The earliest fault is due at this time, and has this description.
@@ -267,7 +267,7 @@ struct UnseenFaults {
 }
 
 impl UnseenFaults {
-    /// Returns `None` if this run has injected a fault.
+    /// Adds what a finished run says about the planned faults. Returns `None` if that run has injected a fault.
     fn after(mut self, Attempt { plan, run, .. }: &Attempt) -> Option<UnseenFaults> {
         let planned = Schedule::new(&plan.scenario, Seed(plan.seed)).faults;
         if idle_faults(plan, run).len() < planned.len() {
@@ -295,7 +295,7 @@ impl UnseenFaults {
     }
 }
 
-/// Returns when the program does, or panics as soon as a check has failed in any task.
+/// Runs `program` to its end, but panics as soon as a check has failed in any task.
 async fn until_failure(world: World, coverage: &Coverage, program: impl Future<Output = ()>) {
     world.runs_on(Handle::current());
     let mut program = pin!(program);

@@ -24,8 +24,8 @@ fn is_refused() -> bool {
     ARE_REFUSED.get() && !thread::panicking()
 }
 
-/// Tokio asks for this name inside `spawn_blocking`, before it starts a thread, so the panic's backtrace shows the
-/// call.
+/// Returns the name for a blocking thread of tokio, or panics if threads are refused. Tokio calls this inside
+/// `spawn_blocking`, before it starts the thread, so the panic's backtrace shows the offending call.
 pub fn name_for_blocking_work() -> String {
     assert!(
         !is_refused(),

@@ -62,8 +62,8 @@ async fn machine(world: &World, id: u64) -> Machine {
     world.member(name[1..].parse().unwrap())
 }
 
-/// Returns whether a service that reopens its watch after an error sees a change within `time` after this fault of its
-/// member.
+/// Injects `fault` into the member that serves a watch, and makes a change. Returns whether a service that reopens its
+/// watch after an error sees the change within `time`.
 async fn sees_change(world: &World, channel: BalancedChannel, fault: fn(&Machine), time: Duration) -> bool {
     let (mut changes, member) = watch(&channel).await;
     fault(&machine(world, member).await);

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Expects that the run holds, or that it fails with this text.
+/// Expects that the run fails with a message that contains `expected`, or that it passes if `expected` is `None`.
 #[track_caller]
 fn check<F>(expected: Option<&str>, program: impl Fn(World) -> F + Send + Sync + 'static)
 where
@@ -48,7 +48,7 @@ fn only_one_may_be_inside() {
     });
     check(Some("job: b enters while a is inside"), |world| async move {
         let job = world.exclusive("job");
-        // The service is in a task of its own.
+        // A check also fails the run from a spawned task, where a service usually runs.
         tokio::spawn(async move {
             let _inside = (job.enter("a"), job.enter("b"));
             pending::<()>().await;
@@ -129,7 +129,7 @@ fn a_cache_equals_the_store() {
         put(&world, "d", "of no interest", 0).await;
         world.equals_store("cache", "c/", || BTreeMap::from([("c/1", "x")])).await;
         world.equals_store("cache of all keys", "", || [("c/1", "x"), ("d", "of no interest")]).await;
-        // The cache may catch up later.
+        // A cache that is empty at first and catches up after five seconds passes, too.
         let (begin, own) = (world.now(), world.clone());
         let late = move || (own.now() > begin + 5 * SECOND).then_some(("c/1", "x"));
         world.equals_store("late cache", "c/", late).await;

@@ -238,7 +238,7 @@ fn a_test_makes_things_happen_to_the_cluster() {
         let revision = world.compact().await;
         let old = RangeRequest { key: "a".into(), revision: revision - 1, ..Default::default() };
         assert!(client.range(old).await.unwrap_err().message().contains("compacted"));
-        // The test injects a fault by its name, at the time of an event.
+        // Inject a fault that waits for an event: the leader is killed right before an fsync.
         let begin = world.now();
         let fault = world.inject("kind = 'kill', on = 'leader', when = 'before fsync', duration_ms = 2_000");
         let (killed, ()) = futures::join!(world.event("persist_started"), async {
@@ -313,7 +313,7 @@ fn members_come_and_go() {
         let added = world.inject("kind = 'add_member', duration_ms = 20_000");
         let (new, ()) = futures::join!(world.event("recovered"), added);
         assert_eq!(new.name(), "n4");
-        // The test removes one itself, as an operator does.
+        // The test can also remove a member through the API, as an operator does.
         let mut operator = ClusterClient::new(world.network().channel());
         let members = operator.member_list(MemberListRequest::default()).await.unwrap().into_inner().members;
         let id = members.iter().find(|member| member.name == "n3").unwrap().id;
@@ -331,7 +331,8 @@ fn a_lease_is_ended_although_the_answer_is_lost() {
         while world.leader().unwrap().name() == "n1" {
             world.change_leader().await;
         }
-        // The first connection of the test goes to n1, which passes the call on and dies.
+        // The test's first connection goes to n1, a follower. It forwards the revoke to the leader, and is killed
+        // before it can answer.
         let fault = world.inject("kind = 'kill', on = 'n1', when = 'persist_started', duration_ms = 5_000");
         futures::join!(fault, world.end_lease(lease));
     });

@@ -55,7 +55,8 @@ fn a_select_without_biased_takes_other_branches_when_its_seed_runs_alone() {
     check(failure, false, &expected);
 }
 
-/// A second run in the same process would fail in the same way.
+/// The failure depends on state that earlier seeds have left in the process. Only a repetition in a new process reveals
+/// this, because one in the same process would fail again.
 #[test]
 fn state_from_earlier_seeds_is_noticed() {
     static RUNS: AtomicU32 = AtomicU32::new(0);

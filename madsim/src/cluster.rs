@@ -60,7 +60,8 @@ async fn run_process(config: Config, disk: MemoryDisk) {
     }
 }
 
-/// madsim frees a node's ports at a kill, but not when the process ends by itself or is restarted while it runs.
+/// Frees the ports of the caller's node. madsim does that itself when a node is killed, but not when the process ends
+/// by itself or is restarted while it runs.
 fn free_ports() {
     NetSim::current().reset_node(madsim::plugin::node());
 }

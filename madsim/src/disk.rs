@@ -79,7 +79,7 @@ struct MemoryFile(Mutex<Vec<u8>>);
 impl MemoryFile {
     fn grow(&self, len: usize) {
         let mut bytes = self.0.lock();
-        // Without optimisation, `resize` would take a call for each byte.
+        // `resize` is avoided, because in an unoptimised build it makes a function call for each byte.
         let zeros = vec![0; len.saturating_sub(bytes.len())];
         bytes.extend_from_slice(&zeros);
     }

@@ -40,7 +40,8 @@ async fn story(cluster: Cluster) -> Result<Outcome, Error> {
     let madsim = Handle::current();
     let leader = find_leader(&cluster).await?;
     let mut client = connect(&cluster.endpoints).await?;
-    // A watch and a waiting lock end with their member, so they use one that stays.
+    // A watch and a call that waits for a lock both fail if their member dies. So they go to a follower, which stays up
+    // when the leader is killed.
     let mut follower = connect(&[&cluster.endpoints[(leader + 1) % 3]]).await?;
 
     let mut watch = follower.watch("job", None).await?;
@@ -73,7 +74,7 @@ async fn story(cluster: Cluster) -> Result<Outcome, Error> {
     assert!(late.message().await?.unwrap().created());
     assert_eq!(late.message().await?.unwrap().compact_revision(), second_revision);
 
-    // Now only the disks have the data.
+    // Kill all members, so that the data survives only on their disks.
     cluster.nodes.iter().for_each(|node| madsim.kill(node));
     assert!(client.get("job", None).await.is_err());
     cluster.nodes.iter().for_each(|node| madsim.restart(node));
@@ -116,7 +117,7 @@ async fn next_value(watch: &mut WatchStream) -> Result<String, Error> {
     Ok(event.kv().unwrap().value_str()?.to_owned())
 }
 
-/// Waits for the lock, and returns the key that holds it.
+/// Acquires the lock, waiting if necessary, and returns the holder's key.
 async fn lock(mut client: Client) -> Result<Vec<u8>, Error> {
     let lease = client.lease_grant(60, None).await?.id();
     Ok(client.lock("lock", Some(LockOptions::new().with_lease(lease))).await?.key().to_vec())

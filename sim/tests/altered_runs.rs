@@ -113,7 +113,8 @@ fn a_leader_that_does_not_keep_to_its_retention_is_found() {
     for retention in [None, Some(longer), Some(Retention::Revisions(1_000))] {
         assert_violated("own_writes", &CheckerConfig { retention, ..*config }, history);
     }
-    // Nothing happens from the first compaction on.
+    // Cut the history off at the first compaction, and keep only the changes of phase after it. The checker must notice
+    // that the compaction is missing.
     let compacts = |event: &Event| {
         matches!(
             event,

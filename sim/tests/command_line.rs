@@ -195,8 +195,8 @@ fn options_change_the_limit_and_the_initial_value() {
     assert!(check_history(&["--initial", "0", "--limit", "0"], read, 2).contains("with `--limit 1000000`"));
 }
 
-/// The bug strikes after the second election. Only one of dozens of faults causes that election, so the smallest run is
-/// known.
+/// The injected bug shows only after the second election. Only one of dozens of faults causes that election, so the
+/// test knows what the smallest failing run must be.
 #[test]
 fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     const SCENARIO: &str = "claim = 'Any.'
@@ -228,7 +228,7 @@ fn a_shrunk_run_fails_until_its_bug_is_fixed() {
     assert_eq!(exit_code(&["run", file], &["--inject-bug", "none"]), Some(0));
 }
 
-/// Because of this, a run stays the same up to a moment if the faults after that moment are left out.
+/// This property is why a run stays the same up to some moment if the faults after that moment are left out.
 #[test]
 fn a_fault_changes_nothing_before_it_begins() {
     let folder = folder("prefix");
@@ -270,7 +270,7 @@ fn a_sweep_stops_at_the_first_violation() {
     assert!(text.starts_with("runs       1: 0 hold, 1 violated"), "{text}");
 }
 
-/// This happens when a developer keeps working during a sweep.
+/// The program's file is replaced if a developer rebuilds it during a sweep.
 #[test]
 fn a_sweep_goes_on_when_its_program_is_built_anew() {
     let program = folder("replaced").join("detcd-sim");

@@ -29,8 +29,8 @@ fn scenario(bug: InjectedBug) -> Option<&'static str> {
         UncheckedNestedTxn | UncheckedSerializableRead | UncheckedWatch | UncheckedLeaseKeys | EternalToken => None,
         // The watchers of the fast world take their events at once.
         UnboundedWatch => None,
-        // The same watchdog finds the first two bugs in both worlds, and takes long to do so. The other two need two
-        // runs.
+        // `Hang` and `MemoryLeak` are found by the same watchdog as in the full simulation, which takes long.
+        // `GlobalCounter` and `AddressOrder` show only when two runs are compared.
         Hang | MemoryLeak | GlobalCounter | AddressOrder => None,
         // `storms_find_bugs_by_the_rules_that_they_break` tests these bugs.
         _ if bug.storm().is_some() => None,
@@ -57,7 +57,8 @@ fn the_fast_world_finds_every_injected_bug_of_the_core() {
 const STORMS: [&str; 3] = ["elections", "snapshots", "changes"];
 const STORM_SEEDS: u64 = 20;
 
-/// Each bug with its storm, and with parts of the reasons that its runs must give.
+/// Each row has a bug, the storm (a scenario of the fast world) that finds it, and texts that must occur in the
+/// reported violations.
 const FINDINGS: [(InjectedBug, &str, &[&str]); 15] = [
     (EarlyDurable, "elections", &["raft_rules: ", "durability: "]),
     (ForgottenVote, "elections", &["another batch than it reports", "durability: "]),
@@ -172,7 +173,7 @@ struct Cases {
     leader: u64,
     /// The index of the latest conf change, and the voters and learners after it.
     config: (u64, Vec<u64>, Vec<u64>),
-    /// The cases that each operator request counts as if it succeeds.
+    /// For each request of the operator, the cases that count as seen if the request succeeds.
     requests: BTreeMap<u64, &'static [&'static str]>,
 }
 

@@ -18,7 +18,8 @@ fn first_detection(bug: &str, checker: &str, message: &str, scenarios: &[&str]) 
             let violated: Vec<_> = violated.filter_map(|checker| checker["name"].as_str()).map(str::to_owned).collect();
             let why = row["why"].as_array().expect("a list of reasons");
             let mut why = why.iter().filter_map(|why| why.as_str()?.strip_prefix(checker)?.strip_prefix(": "));
-            // A client may ask for the TTL of a lease before the ignored renewal lets it expire.
+            // The bug can also show earlier, as a wrong TTL, if a client asks for it before the lease expires. Such a
+            // report has a different message, so it is skipped.
             let is_early_sign = |why: &&str| bug == "ignored-renewal" && why.contains("time to live of lease");
             if let Some(why) = why.next().filter(|why| !is_early_sign(why)) {
                 assert!(why.contains(message), "{checker} reports something else than {bug}: {why}");
@@ -48,7 +49,8 @@ fn checkers_find_injected_bugs() {
     }
 }
 
-/// The report of such a run has a verdict, the seed and the command that repeats it.
+/// The report of a run that panics, hangs or runs out of memory still has a verdict, the seed and the command that
+/// repeats it.
 #[test]
 fn panics_hangs_and_exhausted_memory_are_violations() {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");

@@ -83,7 +83,7 @@ fn a_printed_command_can_be_pasted() {
     assert_eq!(sim(&folder, &["diff", FILE, FILE]).0, Some(0), "the # is no seed");
 }
 
-/// The bug strikes after the second election, so only with the fault.
+/// The injected bug shows only after the second election, which only the fault causes.
 #[test]
 fn a_failure_is_traced_to_a_fault_of_any_name() {
     let folder = folder_with_fault("traced", "the leader's end");

@@ -170,7 +170,7 @@ fn wrong_requests_are_told_what_is_expected() {
     check(&server, ["POST", "/faults", r#"{"kind":"add_member","on":"spare"}"#], 400, "cluster.spares");
     check(&server, ["DELETE", "/faults/kill/1", ""], 404, "no fault is active");
     check(&server, ["GET", "/", ""], 404, "POST /faults");
-    // The first fault leaves just a quorum.
+    // After the first kill only a bare quorum is left, so the second kill is refused.
     assert_eq!(server.control("POST", "/faults", r#"{"kind":"kill","on":"n1"}"#).0, 201);
     check(&server, ["POST", "/faults", r#"{"kind":"kill","on":"n2","duration_ms":100}"#], 409, "keep_quorum");
 }

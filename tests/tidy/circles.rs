@@ -30,9 +30,11 @@ type ModulePath = Vec<String>;
 pub struct Dependency<'a> {
     pub from: String,
     pub to: String,
-    /// The file and line of the first Rust path that causes the dependency, followed by that path.
+    /// The file with the first Rust path that causes the dependency.
     pub file: &'a str,
+    /// The line of the first Rust path that causes the dependency.
     pub line: usize,
+    /// The text of the first Rust path that causes the dependency.
     pub path: String,
     /// The number of paths that cause the dependency.
     pub count: usize,

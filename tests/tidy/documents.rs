@@ -14,7 +14,8 @@ use std::{
 const GUARANTEES: &str = "docs/reference/guarantees.md";
 /// The table of contents of the book, and the index for readers on a git host.
 const LISTS: [&str; 2] = ["docs/SUMMARY.md", "docs/README.md"];
-/// Released files name these paths, so each must stay as a pointer to the page's new place.
+/// Old paths of pages that have moved. Files of earlier releases name these paths, so each must remain as a pointer to
+/// the page's new place.
 const MOVED: [&str; 1] = ["docs/operations.md"];
 const CHECKERS: &str = "sim/core/src/checkers/";
 

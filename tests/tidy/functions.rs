@@ -10,8 +10,9 @@ pub struct Function {
     pub line: usize,
     /// The number of lines from `fn` to the closing brace.
     pub lines: usize,
-    /// The offsets of `fn` and of the closing brace.
+    /// The offset of `fn`.
     pub start: usize,
+    /// The offset of the closing brace.
     pub end: usize,
 }
 

@@ -147,7 +147,8 @@ fn fields(table: &Value) -> impl Iterator<Item = (&String, &Value)> {
     table["properties"].as_object().expect("a table").iter()
 }
 
-/// The kinds of tables that a list may have. Other fields have none.
+/// If the field is a list that may contain several kinds of tables, returns the schema of each kind. For any other
+/// field, the result is empty.
 fn variants(field: &Value) -> &[Value] {
     field["items"]["oneOf"].as_array().map_or(&[], Vec::as_slice)
 }

@@ -58,7 +58,8 @@ impl World {
             let stored: Content = answer.kvs.into_iter().map(|kv| (kv.key.to_vec(), kv.value.to_vec())).collect();
             let cached = cache();
             if cached == stored {
-                // Even the cache of a service that never started equals a store that was never written to.
+                // The check counts as having run only if the store was ever written to. Otherwise even the empty cache
+                // of a service that never started would pass.
                 if revision > UNWRITTEN {
                     check.mark_run();
                 }

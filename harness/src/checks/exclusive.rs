@@ -22,7 +22,8 @@ pub struct Exclusive {
 pub struct Inside {
     state: checks::Check,
     entry: checks::Entry,
-    /// When a process ends, its guards are released in the order of this text, so that the order repeats.
+    /// The sort key of this guard. When a process ends, its guards are released in the order of their keys, so that the
+    /// order is the same in every run of a seed.
     text: String,
 }
 

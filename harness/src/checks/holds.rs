@@ -51,7 +51,8 @@ async fn verify(world: World, check: Check, key: Vec<u8>, lease: i64, has_ended:
     let name = key.escape_ascii();
     while !has_ended.load(Relaxed) {
         let answer = store.range(&key, b"").await;
-        // The answer counts only if the claim has lasted from before the read until after it.
+        // The guard may have been dropped during the read. The key may then be gone for good reason, so the answer is
+        // not checked.
         if has_ended.load(Relaxed) {
             return world.note(who, format_args!("gives {name} up"));
         }

@@ -12,7 +12,7 @@ use tonic::transport::Endpoint;
 pub struct ClientSettings {
     /// `None` stands for all members that the cluster starts with.
     pub(super) members: Option<Vec<usize>>,
-    /// The first duration is the interval of pings, and the second their timeout.
+    /// The interval and the timeout of pings, in that order.
     keep_alive: Option<(Duration, Duration)>,
     keep_alive_while_idle: bool,
     timeout: Option<Duration>,
@@ -64,7 +64,8 @@ impl ClientSettings {
         ClientSettings { connect_timeout: Some(timeout), ..self }
     }
 
-    /// The address is a placeholder, because the connector chooses the member.
+    /// Builds a tonic endpoint with these settings. Its address is a placeholder, because the connector chooses the
+    /// member.
     pub(super) fn endpoint(&self) -> Endpoint {
         let mut endpoint = Endpoint::from_static("http://detcd");
         if let Some((interval, timeout)) = self.keep_alive {

@@ -172,8 +172,8 @@ impl Machine {
         others.flat_map(|other| [(self.ip, other), (other, self.ip)]).collect()
     }
 
-    /// Records that this fault is about to stop the process, and keeps other faults from starting it again before
-    /// [`Machine::restart`].
+    /// Records that `fault` is about to stop the process. Until [`Machine::restart`] is called, the end of another
+    /// fault does not start the process again.
     fn stops(&self, fault: &'static str) {
         self.end(&[PAUSE]);
         let is_stopped = [POWER_OFF, KILL].iter().any(|fault| self.faults.lock().contains(fault));

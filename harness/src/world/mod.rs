@@ -196,7 +196,8 @@ impl World {
         self.log().fail("check", why.to_string());
     }
 
-    /// Ends the programs when the test is over, and records the coverage of the checks that printed lines feed.
+    /// Ends the programs when the test is over. Also records, for the checks that binaries feed by printing lines,
+    /// which of them have run.
     pub(crate) fn finish(&self) {
         let programs = &self.inside().programs;
         programs.finish();

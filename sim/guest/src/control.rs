@@ -17,7 +17,7 @@ struct Shared {
 #[derive(Default)]
 struct State {
     signals: Vec<i32>,
-    /// The id of the real process, for as long as no other process can have that id.
+    /// The id of the real process. It is cleared before the kernel can reuse the id for another process.
     pid: Option<i32>,
 }
 
@@ -49,7 +49,7 @@ impl Control {
         self.0.state.lock().pid = pid;
     }
 
-    /// Takes the signals that were sent since the last call. The next signal wakes this task.
+    /// Takes the signals that were sent since the last call, and registers `task` to be woken by the next signal.
     pub(crate) fn take_signals(&self, task: &std::task::Waker) -> Vec<i32> {
         self.0.task.register(task);
         std::mem::take(&mut self.0.state.lock().signals)

@@ -19,7 +19,7 @@ pub trait Machine {
     /// Wakes the task when the monotonic clock has advanced by this much.
     fn wake_after(&self, time: Duration, task: &Waker);
 
-    /// Listens on a port. The address is the machine's own, a loopback address, or unspecified for both.
+    /// Listens on a port. The IP address is the machine's own, a loopback address, or 0.0.0.0 to listen on both.
     ///
     /// # Errors
     /// Fails if the port is in use.
@@ -30,7 +30,8 @@ pub trait Machine {
     /// Called when the guest has printed a line.
     fn print(&self, output: Output, line: &str);
 
-    /// Called when a system call has returned. Two runs are the same as long as their calls are.
+    /// Called when a system call has returned. Two runs can be compared by these calls: they are the same up to the
+    /// first call that differs.
     fn returned(&self, call: SystemCall);
 }
 

@@ -1,7 +1,8 @@
 //! The names and addresses of members, and free ports on loopback.
 //!
-//! The ports are below the kernel's ephemeral range, so no outgoing connection takes one between two runs on the same
-//! addresses. A process never reserves a port twice. Processes begin at different ports, and skip those in use.
+//! The ports are below the kernel's ephemeral range, so no outgoing connection can take a port between two clusters
+//! that use the same addresses. A process never reserves a port twice. Different processes begin their search at
+//! different ports, and skip ports that are in use.
 use std::{
     io,
     net::{Ipv4Addr, SocketAddr, TcpListener},

@@ -19,7 +19,8 @@ const POLL: Duration = Duration::from_millis(5);
 pub struct Process {
     child: Child,
     leads_group: bool,
-    /// The exit status. Until it has been read, the kernel gives the id to no other process or group.
+    /// The exit status, once the child has been waited for. Until then, the kernel does not reuse the child's id for
+    /// another process or group.
     status: Option<ExitStatus>,
 }
 

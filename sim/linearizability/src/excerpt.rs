@@ -3,7 +3,8 @@
 /// How much of a wrong part an error shows, in characters.
 const FOUND_MAX: usize = 200;
 
-/// A byte that is no UTF-8 is kept as the character with this number plus its own. These are for private use.
+/// A byte that is not valid UTF-8 is kept as the character whose code point is this number plus the byte. These code
+/// points are in a private use area of Unicode.
 const FOREIGN_BYTES: u32 = 0x10_fe00;
 
 pub fn char_of_foreign(byte: u8) -> char {
@@ -52,7 +53,8 @@ impl<'a> Excerpt<'a> {
         ParseError { file: self.file.to_owned(), line: self.line, expected: expected.into(), found }
     }
 
-    /// For a part that the verdict depends on. In an unknown encoding, it is not known which values are equal.
+    /// Fails if the excerpt has bytes that are not valid UTF-8. Call this for parts that the verdict depends on,
+    /// because in an unknown encoding there is no telling which values are equal.
     pub fn refuse_foreign_bytes(&self) -> Result<(), ParseError> {
         self.refuse_foreign_bytes_in(self.text)
     }
@@ -66,7 +68,7 @@ impl<'a> Excerpt<'a> {
         })
     }
 
-    /// The rest after so many bytes.
+    /// The rest of the excerpt after its first `len` bytes.
     pub fn after(self, len: usize) -> Excerpt<'a> {
         let (skipped, text) = self.text.split_at(len);
         let lines = skipped.bytes().filter(|byte| *byte == b'\n').count() as u64;
@@ -77,8 +79,8 @@ impl<'a> Excerpt<'a> {
         self.lines().find(|line| line.line == number).unwrap_or(Excerpt { line: number, text: "", ..self })
     }
 
-    /// The lines that are not blank, without the blanks around them. Where files were joined, a line may have a byte
-    /// order mark.
+    /// The lines that are not blank, trimmed. A byte order mark is removed from every line, because the text may
+    /// consist of several concatenated files.
     pub fn lines(self) -> impl Iterator<Item = Excerpt<'a>> {
         let numbered = (self.line..).zip(self.text.lines().map(|line| line.trim_start_matches('\u{feff}').trim()));
         let filled = numbered.filter(|(_, text)| !text.is_empty());

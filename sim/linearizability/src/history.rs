@@ -51,7 +51,8 @@ impl<O> Call<O> {
         self.end.as_ref().map(|(outcome, _)| *outcome)
     }
 
-    /// The call's end, if that has an answer. No other kind of end limits when the call took effect.
+    /// The end of the call, if the client got an answer. A call that has ended in any other way may still take effect
+    /// later, or had no effect.
     pub fn returned(&self) -> Option<&Stamp> {
         self.end.as_ref().filter(|(outcome, _)| *outcome == Outcome::Ok).map(|(_, stamp)| stamp)
     }
@@ -75,10 +76,10 @@ pub struct History<O> {
 
 /// The operations of a history in one [`Order`].
 pub struct Timeline<O> {
-    /// The operations that did not fail. `client` is an index into [`History::calls`], with which a report finds the
-    /// name and the lines.
+    /// The operations that did not fail. In each one, the field `client` holds an index into [`History::calls`] instead
+    /// of a client, so that a report can look up the client's name and the lines.
     pub operations: Vec<Operation<O>>,
-    /// How many calls have the time of another operation's return.
+    /// The number of calls whose time equals the time of another operation's return.
     pub ties: usize,
 }
 

@@ -21,12 +21,14 @@ pub trait Model {
         None
     }
 
-    /// What `op` does in every state in which its answer is right. The search leaves out orders that cannot matter.
+    /// The kind of effect that `op` has, in every state in which its answer is right. The search uses this to skip
+    /// orders that cannot matter.
     fn effect(&self, _op: &Self::Op) -> Effect {
         Effect::Other
     }
 
-    /// Whether the answer in `op` is wrong in `state` and in every state after it, such as one with an old version.
+    /// Whether the answer in `op` is wrong in `state` and in every state that can follow it. An example is an answer
+    /// with a version that is already outdated.
     fn is_too_late(&self, _state: &Self::State, _op: &Self::Op) -> bool {
         false
     }

@@ -26,7 +26,7 @@ impl Verdict {
 pub struct Violation {
     /// The partition with the violation, such as a key, if partitions were searched by themselves.
     pub partition: Option<String>,
-    /// A return that no linearization explains.
+    /// The position of a return that no linearization explains.
     pub at: u64,
     /// Whether the history before `at` is known to have a linearization. If not, `order` is empty.
     pub is_first: bool,

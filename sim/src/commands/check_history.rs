@@ -83,7 +83,8 @@ fn read(path: &Path) -> Result<String, String> {
 fn check_file(path: &Path, options: Options) -> Result<(Format, Judgement), String> {
     let text = read(path)?;
     let checked = detcd_linearizability::check_file(&name(path), &text, options).map_err(|error| error.to_string())?;
-    // Without the writes of the other clients, right answers would seem wrong.
+    // Refuse a file that is only one client's part of etcd's report, because without the other clients' writes, correct
+    // answers would seem wrong.
     let folder = path.canonicalize().ok().and_then(|path| Some(path.parent()?.to_owned()));
     if checked.0 == Format::EtcdReport
         && let Some(report) = folder.as_deref().filter(|folder| client_of(folder).is_some()).and_then(Path::parent)
@@ -112,7 +113,7 @@ fn check_report(folder: &Path, options: Options) -> Result<(Format, Judgement), 
     }
     let mut report = EtcdReport::default();
     for client in &clients {
-        // A client has only the files for which it has something to tell.
+        // Either file may be missing, because a client writes a file only if it has something to put in it.
         let file = |name: &str| [name, &format!("{name}.gz")].iter().map(|it| client.join(it)).find(|it| it.exists());
         if let Some(path) = file("operations.json") {
             report.add_operations(&name(&path), &read(&path)?, client_of(client)).map_err(|error| error.to_string())?;

@@ -204,7 +204,7 @@ fn count(day: u64, removed: u64, cluster: &Cluster, recorder: &Recorder) -> Samp
     }
 }
 
-/// Writes to the first member that accepts it, a number of times a day.
+/// Makes [`WRITES_PER_DAY`] writes a day, each to the first member that accepts it.
 async fn write(cluster: Cluster) {
     let net = cluster.net.host(client_ip(1));
     for count in 0u64.. {

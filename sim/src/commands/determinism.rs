@@ -74,7 +74,7 @@ fn compare(args: &Args) -> u8 {
     }
     let code = compare_in(&dir, args, &plan);
     if code == 0 {
-        let _ = fs::remove_dir_all(&dir); // Equal traces are of no use.
+        let _ = fs::remove_dir_all(&dir); // Traces are kept only if they differ.
     } else {
         println!("traces    {}", dir.display());
     }

@@ -37,7 +37,8 @@ pub struct Args {
     inject_bug: Option<BugChoice>,
 }
 
-/// The levels that are compared, from the most important to the least. Each has the names of its events.
+/// The groups of events that are compared, from the most important to the least. Each row has the name of a group and
+/// the names of its events.
 const LEVELS: [(&str, &[&str]); 4] = [
     ("faults", &["fault_begins", "fault_ends"]),
     (
@@ -130,8 +131,8 @@ fn load(args: &Args, run_name: &str) -> Result<Vec<String>, u8> {
     }
 }
 
-/// The earliest event in which a subject does something else, together with its preceding events, which both runs
-/// share.
+/// Describes the earliest event in which a subject (a member, a client or a fault) behaves differently in the two runs,
+/// together with the events of that subject just before it.
 fn first_difference(one: &[&Line], other: &[&Line]) -> Option<String> {
     let mut subjects: BTreeMap<&str, [Vec<&Line>; 2]> = BTreeMap::new();
     for (side, lines) in [one, other].into_iter().enumerate() {

@@ -24,7 +24,8 @@ use super::{
 
 /// How many runs each variant gets at least, with different latencies.
 const RUNS_EACH: u64 = 5;
-/// How many runs measure how often the failure occurs at all, unless all of the first runs fail.
+/// The number of runs that measure how often the failure occurs when only the latencies change. If the first
+/// [`RUNS_EACH`] runs all fail, the rest are skipped.
 const RUNS_FOR_RATE: u64 = 20;
 
 /// One way to continue the run.
@@ -129,7 +130,7 @@ impl Fork<'_> {
         Ok(())
     }
 
-    /// Executes runs with these latencies.
+    /// Runs `variant` once for each number in `latencies`, which selects the random latencies, and counts the failures.
     fn count(&self, variant: &Variant, latencies: RangeInclusive<u64>) -> Result<Counts, String> {
         let (mut counts, mut error) = (Counts::default(), None);
         let in_time = latencies.take_while(|_| Instant::now() < self.ends);
@@ -152,7 +153,7 @@ impl Fork<'_> {
         error.map_or(Ok(counts), Err)
     }
 
-    /// Whether the run fails in the same way, and whether it fails at all.
+    /// Runs `variant` once. Returns whether it fails in the same way as the original run, and whether it fails at all.
     fn try_one(&self, variant: &Variant, latencies: u64) -> Result<(bool, bool), String> {
         let time = format!("{:.9}s", self.from.0 as f64 / 1e9);
         let mut more = vec!["--from".to_owned(), time, "--interleaving".into(), latencies.to_string()];
@@ -181,8 +182,8 @@ fn droppable_faults(plan: &Plan, run: &Run, from: Nanos, end: Nanos) -> BTreeMap
     faults
 }
 
-/// The ids of the faults that begin after this time. The failure has nothing to do with them, but they could cause it
-/// again.
+/// The ids of the faults that begin after `end`. They cannot have caused the original failure, but could cause a
+/// similar one in a continued run.
 fn faults_after(plan: &Plan, run: &Run, end: Nanos) -> Vec<String> {
     let begun: BTreeSet<_> =
         run.history.iter().take_while(|event| event.at <= end).filter_map(injected_fault).collect();

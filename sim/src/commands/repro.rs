@@ -18,7 +18,8 @@ const TRIES: u64 = 20;
 /// `git bisect run` skips a commit for which the program returns this.
 const EXIT_SKIPPED: u8 = 125;
 
-/// If this run has not failed as the file says, returns the options of a similar run that does.
+/// If this run has not failed in the way that the repro file records, looks for a similar run that does, and returns
+/// its command-line options.
 ///
 /// # Errors
 /// Fails if a run ended without a report.
@@ -62,8 +63,8 @@ pub fn run_again(options: &[String]) -> u8 {
     }
 }
 
-/// The exit code for a file with mistakes. A repro file is skipped, because one from another version may have fields
-/// that this version does not know.
+/// Returns the exit code for a file that cannot be loaded. For a repro file it is the code that makes `git bisect` skip
+/// the commit, because a file from another version may have fields that this version does not know.
 pub fn exit_code_of_wrong_file(file: &Path, code: u8) -> u8 {
     let is_repro = fs::read_to_string(file).is_ok_and(|text| text.lines().any(|line| line.starts_with("found = ")));
     if is_repro { EXIT_SKIPPED } else { code }

@@ -123,12 +123,14 @@ pub fn main(args: &Args) -> u8 {
     };
     let started = Instant::now();
     let progress = RunProgress::new(&plan, args.results.json);
-    // A run that is not saved is one of many attempts, as in `shrink`.
+    // A run with `--no-save` is one of many attempts, as in `shrink`, so it is never repeated to check that it is
+    // deterministic.
     let execute = if args.results.no_save { runner::run } else { repetition::run };
     let run = execute(&plan, &|now| progress.show(now));
     progress.finish();
     let mut summary = Summary::new(&args.run.scenario.display().to_string(), &plan, &run, started.elapsed());
-    // With options of its own, a repro file is a scenario like any other.
+    // If options such as `--seed` change the run, a repro file is treated as an ordinary scenario, and need not fail in
+    // the recorded way.
     let has_options =
         args.run.seed.is_some() || args.run.interleaving.is_some() || args.fork.from.is_some() || plan.fork.is_some();
     let is_repeated = !has_options && !args.results.json;
@@ -139,7 +141,7 @@ pub fn main(args: &Args) -> u8 {
         }
         Some(found) => match repro::find_similar(&args.run.scenario, &plan, &summary, found, args.jobs) {
             Ok(Some(options)) => {
-                exports.clear(); // The other run writes to these files.
+                exports.clear(); // The run in the child process writes these files instead.
                 repro::run_again(&options)
             }
             Ok(None) => {

@@ -72,7 +72,8 @@ impl FromStr for Place {
 }
 
 impl Place {
-    /// The number of events up to and including this place. `shown` is that number for the place that was shown last.
+    /// The number of events up to and including this place. `shown` is the result for the place that was shown last,
+    /// from which a step counts.
     fn count(self, history: &[Stamped], shown: usize) -> usize {
         match self {
             Place::Event(number) => history.partition_point(|event| event.sequence <= number),

@@ -31,7 +31,7 @@ use super::{
     significance::{RUNS_MAX, Rate},
 };
 
-/// Numbers that are reduced, each with its least value.
+/// The numeric settings that shrinking tries to reduce. Each row has the table, the name and the lowest value.
 const NUMBERS: [(&str, &str, i64); 6] = [
     ("cluster", "spares", 0),
     ("workload", "watchers", 0),
@@ -44,10 +44,11 @@ const NUMBERS: [(&str, &str, i64); 6] = [
 const KEPT: [&str; 5] = ["run_ms", "recovery_phase_ms", "programs", "checks", "folder"];
 /// The shortest `run_ms` that a scenario can have.
 const RUN_MS_MIN: u64 = 1_000;
-/// How many other interleavings the result is tried with. `LAST_RUNS` is how long that may take.
+/// How many other interleavings (orders of tasks) the shrunk run is tried with.
 const INTERLEAVINGS: u64 = 20;
+/// The time limit for trying the shrunk run with other interleavings.
 const LAST_RUNS: Duration = Duration::from_secs(20);
-/// The greatest length of a repro file with calls.
+/// The largest size of a repro file that lists the clients' calls, in bytes.
 const CALLS_BYTES_MAX: usize = 1 << 20;
 /// How often each candidate is tried, each time with different luck, if the failure depends on luck.
 const TRIES: u64 = 4;
@@ -207,11 +208,13 @@ impl Shrinking<'_> {
         self.drop_calls();
     }
 
-    /// Writes down the calls of the run and leaves out those that the failure does not need. The random calls of the
-    /// seed stay if the run fails only with them, or if the calls need too much space.
+    /// Lists the clients' calls in the repro file, and then removes those that the failure does not need. The file
+    /// keeps the random calls of its seed instead if the run no longer fails with the list, or if the list is too
+    /// large.
     fn drop_calls(&mut self) {
         let Found { seed, ref failure, .. } = self.best.found;
-        // After a hang or a memory limit, the run would keep going in this process.
+        // The calls are collected from a run in this process, where a run that hangs or exceeds its memory limit could
+        // not be stopped.
         if matches!(&*failure.checker, "hang" | "memory") || self.best.has_programs() {
             return;
         }
@@ -236,7 +239,8 @@ impl Shrinking<'_> {
         let without_later = self.best.without_faults_from(Duration::from_millis(ms));
         let mut shorter = without_later.clone();
         shorter.end_at(ms.max(RUN_MS_MIN));
-        // The version that is not shortened is tried too, because a fault that ends earlier may behave differently.
+        // Also try dropping only the later faults and keeping `run_ms`, because a fault that is cut short may behave
+        // differently.
         self.try_all(&[shorter, without_later]);
     }
 
@@ -257,7 +261,8 @@ impl Shrinking<'_> {
         self.reduce(0, number, with);
     }
 
-    /// Leaves out each fault without which the run still fails, if only with different luck.
+    /// Removes each fault without which the run can still fail, even if that takes another order of tasks or another
+    /// seed.
     fn drop_faults_with_luck(&mut self) -> Needs {
         while !self.best.faults.is_empty() {
             let others = (1..=INTERLEAVINGS).map(|luck| self.best.with_luck(luck)).collect();
@@ -324,7 +329,7 @@ impl Shrinking<'_> {
             let candidates: Vec<_> = numbers.into_iter().map(|number| with(&self.best, number)).collect();
             match self.try_all(&candidates) {
                 Some(0) => return,
-                Some(_) => least += 1, // The smallest number did not fail.
+                Some(_) => least += 1, // The run failed with `middle`, but not with `least`.
                 None => least = middle + 1,
             }
         }
@@ -365,7 +370,7 @@ impl Shrinking<'_> {
     /// further candidate is started after the first such failure.
     fn failing(&mut self, candidates: &[Repro], one_is_enough: bool) -> Vec<(usize, Summary)> {
         let (dir, ends) = (&self.dir, self.ends);
-        // A run that fails before its faults end need not go on for long.
+        // If the failure occurs before the faults end, the candidates need only a short recovery phase.
         let is_early = self.failed_at_ms.is_some_and(|ms| ms <= self.best.run_ms());
         let (mut failing, runs, holding) = (Vec::new(), AtomicU64::new(0), &self.holding);
         let work = |(at, repro): &(usize, &Repro)| {

@@ -21,7 +21,8 @@ impl Rate {
     /// How many runs without a fault must hold to conclude that the failure needs the fault. `None` if the run fails so
     /// seldom that this would take more than [`RUNS_MAX`].
     pub fn runs_needed(self) -> Option<u64> {
-        // One run with each outcome is added, so that a few runs that all fail do not count as certainty.
+        // Count one extra failing run and one extra passing run, so that a few runs that all fail do not look like
+        // certainty.
         let holds = 1.0 - (self.failing as f64 + 1.0) / (self.runs as f64 + 2.0);
         let runs = (ERROR.ln() / holds.ln()).ceil() as u64;
         Some(runs).filter(|runs| self.failing > 0 && *runs <= RUNS_MAX)

@@ -239,7 +239,7 @@ impl Sweep<'_> {
         if !args.json {
             print!("{}", terminal(&totals, &saved_runs));
         }
-        // The results of all shards are published when they are put together.
+        // A shard publishes nothing. `cargo sim merge` publishes the results of all shards together.
         let is_shard = args.shard.is_some();
         let published = if is_shard { Ok(()) } else { publish(&totals, args.results.as_deref(), !args.json) };
         if let Some(error) = write_error {

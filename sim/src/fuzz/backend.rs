@@ -75,7 +75,8 @@ fn load(file: Bytes) -> Option<StateMachine> {
 }
 
 fn use_state(mut state: StateMachine) {
-    // A member refuses a snapshot that is ahead of its log.
+    // Apply commands only if the applied index is plausible, because a member refuses a snapshot that is ahead of its
+    // log.
     if state.applied().0 < u64::from(u32::MAX) {
         COMMANDS[1..7].iter().for_each(|command| apply(&mut state, command.clone()));
     }

@@ -35,7 +35,7 @@ pub trait Members: Send {
     /// Records the exit of the process, if it has ended by itself.
     fn notice_exit(&mut self, node: NodeNumber);
 
-    /// Ends all processes. Returns the members that had ended by themselves without a reason.
+    /// Ends all processes. Returns the members that had already exited although no fault explains it.
     fn end(&mut self) -> Vec<(NodeNumber, String)>;
 }
 

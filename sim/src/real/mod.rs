@@ -46,11 +46,13 @@ use parking_lot::Mutex;
 
 use self::{faults::Injector, guests::Guests, members::Members, processes::Processes, sockets::Sockets};
 
-/// How often a member is asked for its role. `ASK_TIMEOUT` is how long it has to answer.
+/// How often a member is asked for its role.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a member has to answer the request for its role.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the scenario needs and these members lack.
+/// Lists the features of the scenario that cannot be used with real members. `are_guests` says whether they run inside
+/// the simulation.
 pub fn lacking(scenario: &Scenario, are_guests: bool) -> Vec<String> {
     let settings = [
         (scenario.swarm, "a swarm"),
@@ -117,7 +119,7 @@ async fn drive_guests(plan: &Plan, shared: &Mutex<Shared>, binary: &Path) {
     let run =
         async { drive(plan, shared, &recorder, members, clients).await.expect("nothing fails that is done to guests") };
     runner::judge_programs(&programs, run, shared).await;
-    // Members print nothing for checks.
+    // Keep only the result for the programs themselves, because members print no lines that feed other checks.
     shared.lock().checks.retain(|(name, _)| *name == PROGRAMS);
 }
 
@@ -172,8 +174,8 @@ async fn drive(
     Ok(())
 }
 
-/// The workload without the calls that make members write by themselves, because no checker would see those writes, and
-/// without the calls that etcd lacks.
+/// Removes two kinds of calls from the workload: calls that etcd lacks, and calls that make members write by
+/// themselves, as when a lease expires. No checker would see those writes.
 fn visible_calls(options: &WorkloadOptions) -> WorkloadOptions {
     let mix = Mix { lease: 0, contest: 0, maintenance: 0, alarm: 0, rare: 0, ..options.mix };
     WorkloadOptions { mix: Mix { put: mix.put.max(1), ..mix }, range_stream_percent: 0, ..options.clone() }

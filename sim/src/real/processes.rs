@@ -37,7 +37,7 @@ struct Machine {
     excuse: Excuse,
 }
 
-/// Why a process may end.
+/// The fault, if any, that allows a process to exit by itself.
 #[derive(Clone, Copy)]
 enum Excuse {
     None,

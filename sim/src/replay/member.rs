@@ -14,9 +14,9 @@ use detcd_core::{
 };
 use detcd_sim_core::history::NodeNumber;
 
-/// The most events in a chapter. Events are kept in chapters, each of which begins with the member's state. All
-/// chapters together are as much as a page can show.
+/// The most events in a chapter. A chapter is a stretch of events that begins with the member's state.
 const CHAPTER_EVENTS: usize = 60_000;
+/// The most chapters that are kept. Together they have as many events as the HTML page can show.
 const CHAPTERS_MAX: usize = 4;
 
 /// A recording that was replayed. Times are since the Unix epoch, by the member's own clock.
@@ -188,7 +188,7 @@ fn known(mut event: NodeEvent, is_masked: bool, has_digest: bool) -> NodeEvent {
     event
 }
 
-/// Compares the end of the replay, at this input, with the way in which the member ended.
+/// Compares how the replay has ended, at input number `input`, with how the real member ended.
 fn judge(Header { cause, is_masked, .. }: &Header, stop: Option<Stop>, is_last: bool, input: u64) -> End {
     match (cause, stop) {
         (Cause::Panic { message, is_in_step: true }, Some(Stop::Panic(own)))

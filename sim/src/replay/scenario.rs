@@ -20,10 +20,11 @@ use detcd_sim_core::{
 
 use super::member::{Member, Seen};
 
-/// The time for the first election, in election timeouts. In the same unit, `SPAN` is the part of the recordings that
-/// is used, and `RECOVERY` the time to recover.
+/// The time that the scenario allows for the first election, in election timeouts.
 const LEAD_IN: u64 = 4;
+/// How much of the end of the recordings is used, in election timeouts.
 const SPAN: u64 = 20;
+/// The length of the scenario's recovery phase, in election timeouts.
 const RECOVERY: u64 = 15;
 const CALLS_MAX: usize = 1_000;
 const CLIENTS: u64 = 8;
@@ -124,8 +125,8 @@ fn troubles(member: &Member) -> Vec<Trouble> {
     let election = Duration::from_millis(member.config.election_ms);
     let pause = Duration::from_millis(2 * member.config.heartbeat_ms).max(election / 2);
     let (mut troubles, mut is_of_leader) = (Vec::new(), false);
-    // These hold the time of the last tick, the time of the last message with whether the member led then, and the
-    // times of batches that are not durable.
+    // `ticked` is the time of the last tick, `heard` the time of the last message, and `writing` has the start time of
+    // each batch that is not durable yet. Each time is paired with whether the member was the leader then.
     let (mut ticked, mut heard, mut writing) = (None, None, BTreeMap::new());
     for (at, seen) in &member.events {
         let mut note = |kind, since: Option<(Duration, bool)>, longest| {
@@ -154,7 +155,8 @@ fn troubles(member: &Member) -> Vec<Trouble> {
             _ => {}
         }
     }
-    // A disturbance that has not ended is the likely cause of a fault.
+    // Also report an isolation or a disk stall that lasts until the end of the recording, because it is the likely
+    // cause of the member's failure.
     let last = member.events.last().map_or(member.ends, |(at, _)| *at);
     let heard = heard.filter(|_| member.cluster.len() > 1);
     for (kind, since, longest) in [(ISOLATION, heard, 2 * election), (STALL, writing.into_values().min(), pause)] {

@@ -93,7 +93,7 @@ impl Control {
         Answer::error(409, error)
     }
 
-    /// Numbers the entry as the next fault with its name, and returns its id.
+    /// Gives the entry a unique id, such as `kill/2` for the second fault named `kill`, and returns that id.
     fn name(&self, entry: &mut FaultEntry) -> String {
         let all = fault_stats(&self.injector.fault_stats);
         let before = all.iter().find(|stats| stats.name == entry.name).map_or(0, |stats| stats.planned);

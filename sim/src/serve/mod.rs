@@ -47,8 +47,9 @@ use tokio::{
 use self::control::{Answer, Command, Control};
 pub use self::ports::Ports;
 
-/// The client numbers of the operator and of the machine on which all real clients run.
+/// The client number of the operator's machine.
 const OPERATOR_NUMBER: u64 = 200;
+/// The client number of the simulated machine from which all real clients connect.
 const OUTSIDE_NUMBER: u64 = 201;
 /// A time that is longer than any run.
 const NEVER_ENDS: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -114,8 +115,8 @@ pub fn run(plan: &mut Plan, outside: Outside) -> (Run, Duration) {
     (run, lost)
 }
 
-/// The scenario with a light load, which runs once the real clients have gone. Nothing is expected of the calls before
-/// that.
+/// Returns the scenario for the last phase, after the real clients have gone: a light load from two simulated clients.
+/// The scenario's expectations about calls during the faults are dropped.
 fn without_clients(scenario: &Scenario) -> Scenario {
     let expect = Expect {
         outcome: scenario.expect.outcome,
@@ -129,7 +130,7 @@ fn without_clients(scenario: &Scenario) -> Scenario {
     Scenario { expect, workload, calls: None, recovers: Recovers::All, ..scenario.clone() }
 }
 
-/// The scenario with these faults, too, so that its repro file has them.
+/// Adds the faults that were requested through the control port to the scenario, so that its repro file has them.
 fn with_faults(scenario: &Scenario, faults: Vec<FaultEntry>, lasted: Duration) -> Scenario {
     let mut settings: toml::Table = scenario.text.parse().expect("a scenario is valid TOML");
     let run_ms = scenario.run_ms.max(lasted.as_millis() as u64);
@@ -213,7 +214,7 @@ fn host(cluster: &Cluster, scenario: &Scenario, number: u64) -> Arc<dyn Net> {
     cluster.net.host(ip)
 }
 
-/// Waits until each member answers with what a quorum knows.
+/// Waits until each member answers a linearizable request for the member list.
 async fn wait_until_it_serves(cluster: &Cluster, operator: &Operator) {
     for number in cluster.numbers().filter(|number| cluster.member(*number) != 0) {
         while operator.list(number, true).await.is_none() {
@@ -222,8 +223,8 @@ async fn wait_until_it_serves(cluster: &Cluster, operator: &Operator) {
     }
 }
 
-/// Does what happens on a real machine when a process dies there: its kernel resets the connections. The simulated
-/// members must do without that, but clients may rely on it.
+/// Resets the real clients' connections to a member whose process has died, as the kernel of a real machine does.
+/// Simulated members must cope without such resets, but real clients may rely on them.
 async fn reset_connections_of_dead(cluster: Cluster, recorder: Recorder) {
     loop {
         for number in cluster.numbers().filter(|number| !cluster.is_running(*number)) {
@@ -232,7 +233,8 @@ async fn reset_connections_of_dead(cluster: Cluster, recorder: Recorder) {
                 cluster.net.reset_connections(ip, client_ip(OUTSIDE_NUMBER));
             }
         }
-        // The watchdog must see time pass, because nothing else may happen while all members are dead.
+        // Tell the watchdog that time is passing. While all members are dead there may be no events, which would look
+        // like a hang.
         recorder.show_time();
         executor::sleep(Duration::from_millis(10)).await;
     }

@@ -24,8 +24,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Request, facts::Fact};
 
-/// The shortest election timeout that the core allows, in ticks. After `TIMEOUT_TICKS`, any random timeout has expired.
+/// The shortest election timeout that the core allows, in ticks.
 const ELECTION_TICKS: u64 = 2;
+/// After this many ticks, any randomised election timeout has expired.
 const TIMEOUT_TICKS: u64 = 2 * ELECTION_TICKS - 1;
 /// The context of the vote request that the target of a leader transfer sends.
 const TRANSFER: &[u8] = b"CampaignTransfer";
@@ -36,9 +37,10 @@ pub struct Member {
     replica: Vec<u8>,
     pub disk: BatchDisk,
     starts: u64,
-    /// The entry that a waiting read must see, if there is such a read.
+    /// The index of the entry that the member's waiting read must see, if a read is waiting.
     read_needs: Option<Index>,
-    /// The number of messages that have changed the replica since the last moment at which no fsync was pending.
+    /// The number of messages that have changed the replica while it was waiting for an fsync. It counts from the last
+    /// moment at which no fsync was pending.
     pub backlog: u8,
     /// The term in which the member leads. This field and the following ones are derived from the image.
     pub leads_in: Option<Term>,
@@ -55,7 +57,7 @@ pub enum MemberEvent {
     Timeout,
     Tick,
     Crash(Survivors),
-    /// A call, with the last entry that was committed before it.
+    /// A client's call, with the index of the last entry that was committed before the call.
     Call(Request, Index),
 }
 

@@ -38,8 +38,9 @@ const PROGRESS_STATES: usize = 1 << 16;
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Explored {
-    /// The number of states that were visited. `transitions` counts the events that led from one to another.
+    /// The number of states that were visited.
     pub states: usize,
+    /// The number of events that led from one state to another.
     pub transitions: u64,
     /// The number of different states of single members.
     pub members: usize,
@@ -64,7 +65,7 @@ enum Item {
 }
 
 impl Item {
-    /// Whether states that differ in this item must not be joined.
+    /// Whether two states must agree on this item before they may be joined into one.
     fn must_be_same(&self) -> bool {
         matches!(self, Item::Fact(_)) || self.arrives_once()
     }
@@ -98,7 +99,8 @@ struct Key {
     /// A bit for each call that was made.
     called: u8,
     is_symmetric: bool,
-    /// If states are joined, this identifies the set of items that must be the same for a join. It is 0 at the start.
+    /// A number for the set of this state's items that must be the same in another state before the two are joined. It
+    /// is 0 at the start, and in a search that joins no states.
     same: u32,
 }
 
@@ -135,9 +137,10 @@ struct Search<'a> {
     /// For each key, the states that no other state covers.
     widest: Map<Key, Vec<u32>>,
     transitions: u64,
-    /// The index of the last entry at the start. Facts about earlier entries follow from the facts about this one.
+    /// The index of the last entry at the start of the space. Facts about earlier entries are not kept, because they
+    /// follow from the facts about this one.
     first: Option<Index>,
-    /// The numbers for [`Key::same`]. `None` if states are not joined.
+    /// The number that [`Key::same`] uses for each set of items. `None` if the search joins no states.
     sets: Option<Map<Vec<ItemNumber>, u32>>,
 }
 

@@ -11,7 +11,7 @@ use super::{
     totals::Totals,
 };
 
-/// Writes the reports to `dir`. GitHub Actions reads annotations from the output, if `prints` allows that.
+/// Writes the reports to `dir`. In GitHub Actions, it also prints annotations to standard output if `prints` is true.
 ///
 /// # Errors
 /// Fails if a report cannot be written.

@@ -9,7 +9,7 @@ use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::totals::{Group, Totals};
 
-/// The number of runs from which coverage is reported. With fewer runs, it means nothing that some events never
+/// Coverage is reported only for at least this many runs. With fewer runs, it means nothing that some events never
 /// happened.
 const RUNS_FOR_COVERAGE: u64 = 100;
 

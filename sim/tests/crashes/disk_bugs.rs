@@ -14,8 +14,9 @@ use parking_lot::Mutex;
 pub enum DiskBug {
     /// Never syncs this directory.
     NoDirSync(&'static str),
-    /// Never syncs files in this directory whose name has this ending when they are opened. New segments are
-    /// opened under a temporary name, so with `.wal` there is also no space for new ones.
+    /// Never syncs the files in a directory (first field) whose name at the time of opening has some ending (second
+    /// field). With the ending `.wal`, the disk also has no space for new segments, because these are opened under a
+    /// temporary name and so would escape the bug.
     NoSync(&'static str, &'static str),
     /// Renames the files of a snapshot only after the next sync of the WAL, which is the sync of the snapshot record.
     LateRename,

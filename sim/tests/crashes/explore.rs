@@ -36,7 +36,8 @@ use crate::{
     script::{Action, Bounds, ExpectedStates, MemberState, Script},
 };
 
-/// Up to this many sectors, or names and lengths, every subset of them is tried.
+/// With up to this many unsynced sectors, every subset of them is tried as the outcome of a power loss. The same limit
+/// applies to unsynced file names and lengths.
 const EVERY_SUBSET_MAX: usize = 8;
 
 /// How much was explored.
@@ -92,14 +93,14 @@ pub async fn explore(script: &Script, bug: Option<DiskBug>) -> Result<Counts, Ex
     }
 }
 
-/// Lets each sync of a script fail, one at a time. The process stops because of that. The next one finds some state and
-/// begins a new term. Both must survive a power loss. Returns the number of syncs.
+/// Makes each sync of a script fail, one sync per run, which stops the process. The next process finds some state and
+/// begins a new term. That state and the new term must both survive a power loss. Returns the number of syncs.
 ///
 /// The bootstrap of the log is left out: if the sync of a new directory fails, its name may never become durable,
 /// because no later operation changes it.
 ///
-/// The next start has only `room` free. If the member refuses to start for that reason, it gets all the room that it
-/// needs.
+/// At the next start, the disk has only the free space that `room` says. If the member refuses to start for that
+/// reason, it is started again with enough space.
 pub async fn fail_each_sync(script: &Script, room: Room) -> Result<u64, String> {
     let mut explorer = Explorer::new(script, None);
     let bootstrapped = {
@@ -129,15 +130,17 @@ pub async fn fail_each_sync(script: &Script, room: Room) -> Result<u64, String> 
         let (mut process, found) = started.map_err(context)?;
         let term = hard_state(found.hard_state.term.0 + 1, found.hard_state.commit.0);
         let appended = process.act(&Action::Append(vec![batch(Vec::new(), Some(term))])).await;
-        // The batch is written first, and then a full segment finds no room for the next one.
+        // On a full disk the append may fail after it has written the batch, when it finds no room for the next
+        // segment.
         let is_full = appended.as_ref().is_err_and(|error| error.contains("no storage space"));
         if room != Room::ForEmptyFiles || !is_full {
             appended.map_err(context)?;
         }
-        // An image has only what is durable.
+        // Simulate a power loss: an image of the disk has only the durable data.
         let durable = explorer.disk(&disk.image());
         let (_, left) = explorer.start(&durable).await.map_err(context)?;
-        // The snapshot may be an older one, if the log continues from there.
+        // Compare only the ends of the logs, because the second start may find an older snapshot and a longer log after
+        // it.
         let ends = |member: &MemberState| member.log.last().map_or(member.start, |(index, term, _)| (*index, *term));
         if left.hard_state != term || ends(&left) != ends(&found) {
             return Err(context(format!("a start found {found:?}, and after a power loss {left:?}")));

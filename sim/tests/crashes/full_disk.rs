@@ -17,7 +17,8 @@ fn empty_disk() -> SimDisk {
     SimDisk::new(1, SimTime::current(), DiskTiming::default(), Seed(1), Arc::<EventLog>::default())
 }
 
-/// Peers remember the run. If the directory lost it, they would mistake the directory for an old copy.
+/// A data directory records an id for each run of its member, and peers remember that id. If the directory lost the id,
+/// they would mistake it for an old copy.
 #[test]
 fn a_run_that_a_member_continues_is_durable() {
     Executor::new(1).block_on(async {
@@ -30,7 +31,7 @@ fn a_run_that_a_member_continues_is_durable() {
         disk.fill(FaultSpan::OneAfter(0), Paths::all());
         let continued = open(3).await.unwrap().own().run;
         assert_ne!(continued, first);
-        // An image has only what is durable.
+        // Simulate a power loss: an image of the disk has only the durable data.
         disk.restore(&disk.image());
         assert!(open(4).await.unwrap().knows_run(continued));
     });

@@ -85,8 +85,8 @@ impl Process {
             Action::AdoptCheckpoint(_) => {
                 let written = self.written.take().expect("the script has written a checkpoint");
                 let wrote = self.storage.install_checkpoint(&written).await.map_err(|error| error.to_string())?;
-                // If the disk fails, a member goes on without the checkpoint. In this test, a failure means that the
-                // crash has stopped it.
+                // After a disk error, a real member would go on without the checkpoint. Here such an error means that
+                // the simulated crash has happened, so it is returned.
                 let is_obsolete = self.storage.snapshots().index_in_use() > written.record.index;
                 let failed = wrote.events.iter().find_map(|event| match event {
                     NodeEvent::CheckpointFailed { reason, .. } if !is_obsolete => Some(reason.clone()),
@@ -98,7 +98,8 @@ impl Process {
             Action::Stop(index) => {
                 let newest = self.history.snapshot(*index).clone();
                 let wrote = self.storage.write_last_checkpoint(newest).await.map_err(|error| error.to_string())?;
-                // A member also stops if this fails. In this test, a failure means that the crash has stopped it.
+                // A real member stops whether or not the last checkpoint succeeds. Here a failure means that the
+                // simulated crash has happened, so it is returned as an error.
                 let is_done = wrote.events.iter().any(|event| matches!(event, NodeEvent::CheckpointDone { .. }));
                 if is_done { self.remove_obsolete(wrote).await } else { Err("no checkpoint was installed".into()) }
             }

@@ -92,7 +92,7 @@ impl MemberState {
 impl ExpectedStates {
     pub fn of(first: MemberState, actions: &[Action], history: &History) -> ExpectedStates {
         let mut expected = ExpectedStates { states: vec![first], ends: Vec::new() };
-        // A member that has started notes that the entries of its snapshot are committed.
+        // When a member starts, it raises its commit index to the index of its snapshot.
         let snapshot = Index(expected.last().snapshot);
         if expected.last().hard_state.commit < snapshot {
             expected.push(|member| member.hard_state.commit = snapshot);

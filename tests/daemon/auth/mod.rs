@@ -101,8 +101,8 @@ fn the_log_tells_who_was_refused_but_no_file_has_a_password() {
     assert!(["apple", "secret", &root].iter().all(|secret| !member.log_text().contains(secret)));
 }
 
-/// The test does not measure time. Checking a password takes so long that the other calls finish before most of the
-/// logins.
+/// The test compares the order of answers and does not measure time. Checking a password takes so long that the other
+/// calls finish before most of the logins.
 #[test]
 fn other_calls_overtake_a_flood_of_log_ins() {
     const FLOOD: usize = 12;

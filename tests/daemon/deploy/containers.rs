@@ -106,7 +106,7 @@ fn the_image_has_the_users_the_directories_and_the_cas_of_that_of_etcd() {
     let users = ["nobody:x:65534:65534:", "nonroot:x:65532:65532:", "drwx------ 65532/65532"];
     let directories = ["1777 root/tmp", "755 root/var/etcd", "755 root/var/lib/etcd"];
     assert!(users.iter().chain(&directories).all(|part| printed.contains(part)), "{printed}");
-    // Without CAs, etcdctl would fail before it connects.
+    // This error shows that the image has CA certificates. Without them, etcdctl would fail before it tries to connect.
     assert!(printed.contains("connection refused"), "{printed}");
 }
 

@@ -115,8 +115,8 @@ fn the_leader_notices_other_data_by_the_hash_of_a_compaction() {
         let put = kv.put(PutRequest { key: "k0".into(), value: "new".into(), ..PutRequest::default() }).await;
         let revision = put.expect("a put").into_inner().header.expect("a header").revision;
         kv.compact(CompactionRequest { revision, physical: true }).await.expect("a compaction");
-        // Member 1 has computed its hash only now. An earlier check could find no majority, and would blame the whole
-        // cluster.
+        // Member 0, which runs the check, becomes the leader only now that member 1 has computed its hash. An earlier
+        // check could find no majority, and would blame the whole cluster.
         make_leader(&cluster, 0).await;
     });
     alarm_is_raised(&cluster);

@@ -53,7 +53,8 @@ fn back_up(member: &mut Member) {
     member.restart();
 }
 
-/// Waits until every member receives from both peers, because only then do the peers know about its current run.
+/// Waits until every member has an active stream from both of its peers. Only then do the peers know that the member
+/// has started again.
 fn wait_for_streams(cluster: &Cluster) {
     for member in &cluster.members {
         wait::until("it receives from both peers", || {
@@ -127,8 +128,7 @@ fn an_old_copy_is_still_refused_after_a_thousand_starts() {
     let member = cluster.member(0);
     member.stop();
     put_back(member);
-    // Put the file into the state that 998 refused starts would leave, because really making them would take 20
-    // minutes.
+    // Add 998 runs to `directory.json`, as 998 refused starts would. Really making these starts would take 20 minutes.
     let path = member.data_dir.join("member/directory.json");
     let text = fs::read_to_string(&path).expect("the file");
     let mut content: Value = serde_json::from_str(text.lines().nth(1).expect("two lines")).expect("JSON");

@@ -20,7 +20,7 @@ use tonic::Code;
 
 /// The clients that a member with 1,024 files must serve at the same time.
 const CLIENTS: usize = 700;
-/// With these, more clients are connected than the member has files.
+/// The number of additional clients. Together with `CLIENTS`, they exceed the member's limit on open files.
 const MORE_CLIENTS: usize = 400;
 
 fn put(bytes: usize) -> PutRequest {
@@ -64,7 +64,8 @@ fn discovery_by_the_v2_api_stops_only_a_first_start() {
     assert!(member.log_text().contains("ETCD_DISCOVERY: discovery by the v2 API is not implemented; use --"));
 }
 
-/// Lets the member start with `ulimit -n 1024`, and raises the limit of this process, which has the clients.
+/// Makes the member start with `ulimit -n 1024`. Also raises the limit on open files of the test process, in which the
+/// clients run.
 fn limit_files(member: &mut Member, dir: &Path) {
     let script = dir.join("limited");
     fs::write(&script, format!("#!/bin/sh\nulimit -n 1024\nexec '{}' \"$@\"\n", detcd().display())).expect("a file");
@@ -82,7 +83,7 @@ fn snapshots(member: &Member) -> Vec<PathBuf> {
     files::with_extension(&member.data_dir.join("member/snap"), "snap")
 }
 
-/// The leader has few files, and more clients than it has room for.
+/// Checks that a leader with a low limit on open files keeps working while more clients connect than it can accept.
 fn assert_that_a_full_member_works(mut cluster: Cluster) {
     let dir = files::temp_dir();
     let metrics = free_port();
@@ -111,7 +112,7 @@ fn assert_that_a_full_member_works(mut cluster: Cluster) {
     cluster.members[0].wait_logged("too many connections of clients");
 
     let before = snapshots(&cluster.members[0]);
-    // These are more bytes than a leader keeps in its log for a follower that is down.
+    // Write more bytes than a leader keeps in its log for a follower that is down.
     for client in &mut clients[..200] {
         runtime.block_on(client.put(put(50_000))).expect("a put");
     }

@@ -27,7 +27,8 @@ const PUTS_PER_TXN: usize = 50;
 /// What a start or a transfer may need, relative to the running member.
 const RATIO_MAX: f64 = 1.15;
 
-/// No checkpoint is due because of the size of the log. The first member leads.
+/// Starts a cluster whose first member leads. Its `--snapshot-count` is so high that the number of log entries causes
+/// no checkpoint.
 fn start(binary: &Path, members: usize) -> Cluster {
     let mut cluster = Cluster::prepare(binary, &Addresses::reserve(members));
     cluster.members.iter_mut().for_each(|member| member.set("snapshot-count", "1000000"));
@@ -38,7 +39,8 @@ fn start(binary: &Path, members: usize) -> Cluster {
     cluster
 }
 
-/// Puts the keys, and with `compacts` frees their old versions on the way. Stops at the first error.
+/// Puts `keys` keys. If `compacts` is true, it also compacts now and then to free old versions. Stops at the first
+/// error.
 fn write(member: &Member, keys: usize, compacts: bool) -> Result<(), tonic::Status> {
     let put = |key: usize| {
         let value = vec![key as u8 | 1; VALUE_BYTES].into();
@@ -85,7 +87,8 @@ impl Peaks {
         Peaks { running: status(member, "RssAnon"), too_high: Vec::new() }
     }
 
-    /// Takes the peak since the member's start. The kernel keeps only that of all resident pages.
+    /// Records the member's peak of anonymous memory since its start. The kernel tracks only the peak of all resident
+    /// pages, so the pages of mapped files are subtracted.
     fn add(&mut self, member: &mut Member, what: &str) {
         let ratio = (status(member, "VmHWM") - status(member, "RssFile")) / self.running;
         let line = format!("{what}: {ratio:.2} times {} KiB", self.running);
@@ -173,7 +176,7 @@ fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
         return;
     }
     let dir = files::temp_dir();
-    // The data takes half of it.
+    // The data that this test writes takes half of this memory limit.
     let binary = with_limit(dir.path(), KEYS * VALUE_BYTES);
     let put = |member: &Member| runtime().block_on(conf_changes::put(&member.site(), "k", Vec::new()));
 

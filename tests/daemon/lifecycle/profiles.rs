@@ -11,8 +11,8 @@ use std::{
     net::TcpStream,
 };
 
-/// In a static binary for arm64, libgcc takes a lock during the walk of a stack. This walk takes one, too. If the
-/// signal of the profile can arrive, it holds the lock for some milliseconds, so that it soon does.
+/// C code that imitates libgcc in a static arm64 binary, which takes a lock while it walks a stack. Unless SIGPROF is
+/// blocked, this code holds its lock for some milliseconds, so that the signal soon arrives while the lock is held.
 const LOCKING_WALK: &str = r#"
     #include <dlfcn.h>
     #include <pthread.h>
@@ -44,7 +44,8 @@ fn a_sample_of_the_processor_does_not_interrupt_one_of_the_heap() {
     profile.write_all(b"GET /debug/pprof/profile?seconds=3 HTTP/1.0\r\n\r\n").expect("a connection");
     let mut answer = Vec::new();
     profile.set_nonblocking(true).expect("a socket");
-    // jemalloc samples most allocations that have the size of this answer.
+    // Keep reading the large value. jemalloc samples most allocations of that size, and walks the stack for each
+    // sample.
     wait::until("the profile ends", || {
         call(&site, "", "kv/range", json!({ "key": KEY })).expect("the member answers");
         profile.read_to_end(&mut answer).is_ok()

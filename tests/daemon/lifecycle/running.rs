@@ -390,7 +390,8 @@ fn a_watch_that_needs_a_leader_ends_when_there_is_none() {
     assert!(silent.is_err(), "the other watch got {silent:?}");
 }
 
-/// If the watch did not wait, a restart would end the watches of kube-apiserver.
+/// If the watch failed instead of waiting for the first leader, a member's restart would end the watches of
+/// kube-apiserver.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
@@ -413,7 +414,7 @@ fn a_watch_that_needs_a_leader_waits_for_the_first_one() {
 
 #[test]
 fn a_stop_does_not_wait_for_idle_clients() {
-    // etcd waits for idle connections when it stops.
+    // This test does not apply to etcd, which waits for idle connections when it stops.
     if binaries::etcd_is_under_test() {
         return;
     }

@@ -228,7 +228,7 @@ fn a_data_directory_in_use() {
     let data_dir = cluster.members[0].data_dir.clone();
     // The member is suspended, so that its own writes are not mistaken for changes by the second process.
     cluster.member(0).pause();
-    // The first process may be writing a checkpoint.
+    // This file stands for a checkpoint that the first process is writing. The second process must leave it alone.
     fs::write(data_dir.join("member/snap/tmp-0000000000000005.db"), "half a snapshot").expect("a file");
     Start::at(data_dir.clone()).fails(&[&data_dir.display().to_string()]);
     let elsewhere = files::temp_dir();

@@ -34,7 +34,8 @@ fn members_are_upgraded_one_after_another() {
         member.set_binary(&detcd());
         member.restart();
         runtime.block_on(read_all(&member.site())).unwrap_or_else(|why| panic!("member {number}: {why}"));
-        // An older version without users and roles would stop when it applies such a log entry.
+        // Adding a role may be refused until all members are upgraded, because an older version without users and roles
+        // would stop when it applies that log entry.
         let added = http::send(member.site(), "POST /v3/auth/role/add", &[], &format!(r#"{{"name":"{number}"}}"#));
         let added = added.expect("an answer");
         assert!(

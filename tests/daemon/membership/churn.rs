@@ -36,8 +36,8 @@ const BALLAST_COUNT: usize = 12;
 const BALLAST_BYTES: usize = 1 << 20;
 /// The minimum time after which a server fails a request whose proposal was lost.
 const LOST_REQUEST_TIME: Duration = Duration::from_secs(5);
-/// A running member can be removed only after all members were connected for 5 s. A kill during a removal has an effect
-/// only if the removal is accepted.
+/// How long a round waits after the latest start before it removes a running member. The cluster accepts such a removal
+/// only after all members were connected for 5 s, and a kill during a refused removal would test nothing.
 const CONNECTED_TIME: Duration = Duration::from_millis(5_500);
 /// The time within which a removed member must exit. It keeps running until it knows that another member has stored the
 /// removal.

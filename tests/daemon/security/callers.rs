@@ -31,8 +31,8 @@ fn request(method: &str) -> Value {
         "Auth/Authenticate" => json!({ "name": "ann", "password": "apple" }),
         "KV/Txn" => json!({ "success": [{ "request_put": { "key": OTHER } }] }),
         "Watch/Watch" => json!({ "create_request": { "key": OTHER } }),
-        // The lock gets a different name than the election, which is named `other` and would otherwise wait for the
-        // lock's holder.
+        // The lock must not be named `other` like the election, because a campaign would then wait for the lock's
+        // holder.
         "Lock/Lock" => json!({ "name": SECRET }),
         "Lease/LeaseGrant" => json!({ "TTL": 600 }),
         "Maintenance/Alarm" => json!({ "action": "DEACTIVATE", "alarm": "NOSPACE" }),

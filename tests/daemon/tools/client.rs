@@ -214,7 +214,8 @@ fn every_flag_of_etcds_tools_is_known() {
         for last in ["", "--"] {
             let known = offered(&ours, tool, &words, last);
             for word in offered(&theirs, tool, &words, last) {
-                // For an empty word, etcd's tools already offer their required flags. Ours need not.
+                // When completing an empty word, etcd's tools already offer their required flags. Our tools need not do
+                // that.
                 let is_flag = word.starts_with("--");
                 assert!(known.contains(&word) || is_flag && last.is_empty(), "{tool} {words} lacks {word}");
                 flags += usize::from(is_flag);

@@ -50,7 +50,8 @@ fn status_and_hash_are_those_of_etcds_tool() {
                 fs::write(&copy, fs::read(&file).expect("the file exists")).expect("a copy");
                 let expected = run_in(&theirs, &line(&copy));
                 let got = ours(&line(&file));
-                // etcd's tool also panics if a key has a lease. The next test covers such files.
+                // Skip the files for which etcd's `hashkv` panics, as it does if a key has a lease. The next test
+                // covers such files.
                 if command.starts_with("hashkv") && file != of_detcd && expected.stderr.starts_with("panic") {
                     continue;
                 }
@@ -258,7 +259,8 @@ fn migrate_takes_a_directory_of_37_back_to_36() {
     assert!(output(&format!("etcdutl snapshot status {}/member/snap/db", dir.display())).ends_with(", 3.6.0\n"));
 }
 
-/// The test is needed because a follower learns of a commit only after the client does.
+/// A follower learns of a commit only after the client does, so it could stop before it has applied an acknowledged
+/// write.
 #[test]
 fn the_file_of_a_stopped_follower_has_the_last_write() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(3));

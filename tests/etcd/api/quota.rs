@@ -222,7 +222,8 @@ fn on_small_disk(dir: &Path, data_dir: &Path) -> PathBuf {
     script
 }
 
-/// The name of a file that requests a new size for the disk. The file is removed once the disk has that size.
+/// The name of the file in which a test writes the size that the disk should have. The file is removed once the disk
+/// has been resized.
 const SIZE: &str = "size";
 
 /// Changes the size of the disk that `on_small_disk` has made with the same `dir`.

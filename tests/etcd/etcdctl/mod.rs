@@ -66,8 +66,8 @@ impl Setup {
     }
 }
 
-/// Runs the scripts with these names, or all if `only` is empty, against both servers. With [`Ctl::Ours`], they also
-/// run with [`Ctl::V36`].
+/// Runs the scripts named in `only`, or all scripts if it is empty, against both servers. If `ctl` is [`Ctl::Ours`],
+/// they also run with [`Ctl::V36`], to compare the two clients.
 fn compare(ctl: Ctl, setup: Setup, only: &[&str]) {
     let reference = ReferenceEtcd::find();
     let (mut commands, mut reports) = (0, Vec::new());

@@ -41,7 +41,8 @@ fn count_members(site: &Site) -> Option<usize> {
     list["members"].as_array().map(Vec::len)
 }
 
-/// This matters because a member replays its log at each start.
+/// A member replays its log at each start. It must accept and refuse the same learners as before, even if
+/// `--max-learners` has changed.
 #[test]
 fn another_limit_on_learners_changes_no_earlier_decision() {
     let mut cluster = Cluster::prepare(&detcd(), &Addresses::reserve(1));
@@ -64,7 +65,8 @@ fn another_limit_on_learners_changes_no_earlier_decision() {
     assert!(member.log_text().contains("it has 3, so give this member the --max-learners of the others"));
 }
 
-/// etcd does not record the limit on learners in its log entries.
+/// This case differs from a cluster of only detcd, because etcd does not record the limit on learners in its log
+/// entries.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn another_limit_does_not_add_a_learner_that_etcd_has_refused() {
@@ -178,7 +180,7 @@ fn another_election_timeout_changes_no_ttl_that_was_granted() {
     member.restart();
     let lease = call(&site, "", "lease/timetolive", json!({ "ID": 7 })).expect("an answer");
     assert_eq!(lease["grantedTTL"], "60");
-    // etcd reads the entry, too.
+    // etcd must be able to read the log entry of the grant, too.
     member.kill9();
     member.set_binary(&ReferenceEtcd::find().etcd());
     member.restart();

@@ -90,7 +90,8 @@ fn each_request_for_the_progress_of_many_busy_watches_is_answered() {
     scope(|scope| {
         let asking = scope.spawn(|| {
             for _ in 0..20 {
-                // The progress request arrives while the watches are receiving an event.
+                // Wait for one event first, so that the progress request arrives while the other watches are still
+                // receiving it.
                 socket.receive();
                 socket.send(json!({ "progress_request": {} }));
                 while socket.receive()["result"]["watch_id"] != "-1" {}

@@ -121,8 +121,8 @@ fn a_leader_that_comes_back_without_its_data_ends_no_lease() {
     assert_eq!(runtime().block_on(renewal), Ok(TTL));
 }
 
-/// The detcd member has no stream from the leader, and the third member learns late that the detcd member has become
-/// leader.
+/// Relays between the members set up the case: the detcd member gets no stream from the old leader, and the third
+/// member learns late that the detcd member has become leader.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn a_former_leader_survives_a_read_that_it_passes_on() {

@@ -71,7 +71,8 @@ fn every_metric_of_etcd_is_there_or_has_a_reason() {
     }
 }
 
-/// Queries select series by the values of labels, and `rate()` misses the first event of a new series.
+/// Each series must have the same labels as in etcd, because queries select by their values. It must also appear as
+/// early, because `rate()` misses the first event of a new series.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn every_series_of_etcd_is_there_from_the_same_moment_on() {
@@ -102,12 +103,14 @@ fn every_series_of_etcd_is_there_from_the_same_moment_on() {
     }
 }
 
-/// The series of the first member as they are written. Those that tell a state have their value.
+/// The series in the first member's `/metrics`, as names with labels. The value is included only for metrics that
+/// describe a state, such as alarms.
 fn series(cluster: &Cluster) -> BTreeSet<String> {
     const STATES: [&str; 3] =
         ["etcd_network_known_peers", "etcd_debugging_server_alarms", "etcd_server_feature_enabled"];
     let text = http::get(cluster.members[0].site(), "/metrics").expect("metrics").body;
-    // etcd keeps the traffic of removed members, and counts the heartbeats of its streams for a member 0.
+    // Skip the network series of peers that are not members. etcd keeps those of removed members, and counts the
+    // heartbeats of its streams under the member id 0.
     let known = text.lines().filter_map(|line| line.strip_prefix("etcd_network_known_peers")?.split_once("Remote="));
     let no_members = Vec::from_iter(known.filter_map(|(_, rest)| rest.strip_suffix("} 0")).chain(["\"0\""]));
     let series = text.lines().filter(|line| !line.starts_with('#')).filter_map(|line| {
@@ -152,7 +155,8 @@ fn a_client_that_reads_nothing_has_a_slow_watch_and_pending_events() {
         let gauge = |name| http::metric(&site, &format!("etcd_debugging_mvcc_{name}_total")).expect(name);
         let runtime = runtime();
         let channel = runtime.block_on(Channel::connect(&site)).expect("a connection");
-        // The watches of the other key and of a future revision have all their events.
+        // Only the first watch will become slow. The other two watch another key and a future revision, so they never
+        // miss an event.
         let creates = [("k", 0), ("other", 0), ("k", 1_000_000)].map(|(key, start_revision)| {
             let create = WatchCreateRequest { key: key.into(), start_revision, ..Default::default() };
             WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
@@ -225,7 +229,7 @@ fn use_everything(cluster: &mut Cluster) {
 }
 
 async fn call_everything(cluster: &Cluster) {
-    // Only the leader counts some calls. The member that is killed later would lose them.
+    // Member 0 must lead. Only the leader counts some calls, and a member that is killed later would lose these counts.
     make_leader(cluster, 0).await;
     let client = cluster.members[0].address.client;
     let channel = Channel::connect(client).await.expect("a connection");

@@ -66,7 +66,8 @@ pub fn draw(seed: u64) -> Case {
         settings.push(Setting { name, value: pick(&mut rng, values), is_text });
         marks.push(mark);
     }
-    // In these cases etcd keeps the default URL in its list of initial members.
+    // Without `--initial-cluster`, and with the default name or a `--discovery-srv-name`, etcd keeps the default URL in
+    // its list of initial members.
     let has_suffix = settings.iter().any(|setting| setting.name == "discovery-srv-name" && !setting.value.is_empty());
     marks.extend((has_no_list && (name == "default" || has_suffix)).then_some(OWN_CLUSTER));
     rng.shuffle(&mut settings);
@@ -127,8 +128,8 @@ fn as_file(rng: &mut Rng, settings: &[Setting]) -> Settings {
     let mut text = pick(rng, &["", "", "---\n", "# etcd\n\n", "name: old\n"]).to_owned();
     let has_capitals = rng.u8(..100) < 25 && !text.starts_with("name");
     for Setting { name, value, is_text } in settings {
-        // etcd looks up its old key names in a second pass, and only in lower case. It mistakes `Cors` for a field of
-        // another type.
+        // Two kinds of keys are never capitalised. etcd finds the old `experimental` keys only in lower case, in a
+        // second pass, and it mistakes `Cors` for a field of another type.
         let key = if has_capitals && rng.bool() && !name.starts_with("experimental") && *name != "cors" {
             capitalised(rng, name)
         } else {

@@ -118,7 +118,7 @@ fn the_manual_lists_each_difference() {
     }
 }
 
-/// `tests/daemon/tools` does the same for `etcdctl` and `etcdutl`.
+/// This test covers the server. `tests/daemon/tools` checks the flags and commands of `etcdctl` and `etcdutl`.
 #[test]
 #[cfg_attr(no_etcd, ignore = "needs etcd: run tests/reference-etcd/build.sh")]
 fn each_flag_and_command_of_etcd_is_there_or_listed_as_missing() {

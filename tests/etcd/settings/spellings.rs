@@ -9,7 +9,7 @@
 pub enum Mark {
     /// Both servers start, unless another setting prevents it.
     Right,
-    /// Neither server starts, unless it already has data.
+    /// Both servers refuse a first start, although they may start if their data directory already exists.
     Wrong,
     /// Only etcd starts.
     Refused(&'static str),

@@ -48,7 +48,7 @@ struct Case {
     name: &'static str,
     path: &'static str,
     header: Option<(&'static str, &'static str)>,
-    /// Each is sent when the one before it has an answer.
+    /// The messages of the request. Each is sent once the previous one has been answered.
     messages: Vec<Vec<u8>>,
 }
 

@@ -41,7 +41,8 @@ struct Talk<'a> {
 }
 
 impl Talk<'_> {
-    /// `case` is the method and the path. Further words only name it.
+    /// Sends a request, and adds the answer to the transcript. `case` begins with the method and the path. Any further
+    /// words in it only name the case.
     fn ask(&mut self, case: &str, headers: &[(&str, &str)], body: &str) {
         let line = Vec::from_iter(case.split(' ').take(2)).join(" ");
         let answer = http::send_for_bytes(self.site, &line, headers, body).expect(case);
@@ -59,7 +60,7 @@ impl Talk<'_> {
     }
 }
 
-/// Each chunk, and then the whole text.
+/// The lines of the transcript for a body: one for each chunk, if it is chunked, and then one with the whole text.
 fn body_lines(head: &str, body: &str) -> Vec<String> {
     // etcd's gateway and its server race to notice the deadline.
     let text = |text: &str| {

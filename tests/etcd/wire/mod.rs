@@ -10,9 +10,9 @@ type Transcript = Vec<(String, Vec<String>)>;
 
 /// What differs on purpose. docs/reference/compatibility.md has the same list.
 struct Difference {
-    /// What the names of its cases begin with.
+    /// The difference applies to the cases whose names begin with this text.
     cases: &'static str,
-    /// What the lines that differ begin with.
+    /// Lines that begin with one of these texts may differ.
     lines: &'static [&'static str],
     reason: &'static str,
 }

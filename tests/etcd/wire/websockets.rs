@@ -31,7 +31,8 @@ struct Socket {
 }
 
 impl Socket {
-    /// `line` has the method and the path, and each of the `headers` has the end of its line.
+    /// Connects, and makes the WebSocket handshake. `line` has the method and the path. Each header in `headers` must
+    /// end with `\r\n`.
     fn open(site: &Site, line: &str, headers: &str) -> Socket {
         let mut stream = TcpStream::connect(site.address).expect("a connection");
         stream.set_read_timeout(Some(wait::BOUND)).expect("a timeout");
@@ -50,7 +51,8 @@ impl Socket {
         Socket { stream, lines: lines.collect() }
     }
 
-    /// `first` is the first byte of the frame. Its mask is zero.
+    /// Sends one frame, with a masking key of zero. `first` is the frame's first byte, which has the FIN bit and the
+    /// opcode.
     fn send(&mut self, first: u8, payload: &[u8]) {
         assert!(payload.len() < 126);
         let frame = [&[first, 0x80 | payload.len() as u8, 0, 0, 0, 0], payload].concat();

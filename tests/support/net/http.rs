@@ -51,7 +51,7 @@ pub fn send(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &
     parse(&send_for_bytes(site, line, headers, body)?).ok_or_else(|| io::Error::other("not an HTTP response"))
 }
 
-/// The same, but the response is returned as it has arrived.
+/// Like `send`, but returns the raw bytes of the response.
 pub fn send_for_bytes(site: impl Into<Site>, line: &str, headers: &[(&str, &str)], body: &str) -> io::Result<Vec<u8>> {
     let Site { address, tls } = site.into();
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;

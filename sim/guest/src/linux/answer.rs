@@ -27,7 +27,7 @@ pub struct Wait {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WaitOn {
     Time,
-    /// Waits until any simulated descriptor changes. The number counts the changes so far.
+    /// Waits until any simulated descriptor changes. The number is the count of such changes when the wait began.
     Files(u64),
     Futex {
         address: u64,

@@ -9,7 +9,7 @@ use std::{
 use super::{ptrace::Tracee, vdso};
 use crate::{Command, Control, Error, Exit, HOME, Mounts};
 
-/// The system calls that never stop the guest, because their results follow from what it did before.
+/// The system calls that are not traced, because their results depend only on what the guest itself did before.
 const UNTRACED: [i64; 11] = [
     libc::SYS_mmap,
     libc::SYS_munmap,
@@ -42,7 +42,8 @@ const VARIABLES: [(&str, &str); 8] = [
 /// Fails if no guest can run on this machine.
 pub fn check_host() -> Result<(), Error> {
     let mut trial = process::Command::new("/");
-    // SAFETY: `isolate` is safe between fork and exec. The error that follows it keeps the child from the exec.
+    // SAFETY: `isolate` is safe between fork and exec. The closure always returns an error, so the child never reaches
+    // the exec.
     unsafe { trial.pre_exec(|| isolate().and(Err(io::Error::from_raw_os_error(libc::ECANCELED)))) };
     match trial.status() {
         Err(error) if error.raw_os_error() != Some(libc::ECANCELED) => Err(Error::Host(error.to_string())),
@@ -96,8 +97,8 @@ fn isolate() -> io::Result<()> {
         check(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
         check(libc::personality(libc::ADDR_NO_RANDOMIZE as _).into())?;
         libc::umask(0o022);
-        // The stack limit affects all addresses. If a call fails, the hard limit is lower, and the guest keeps the
-        // limit that it has.
+        // Set fixed limits, because the stack limit affects the whole memory layout. `setrlimit` fails if the hard
+        // limit is lower, and the guest then keeps the limit that it has inherited.
         for (resource, limit) in [(libc::RLIMIT_STACK, 8 << 20), (libc::RLIMIT_NOFILE, 4096)] {
             libc::setrlimit(resource, &libc::rlimit { rlim_cur: limit, rlim_max: limit });
         }

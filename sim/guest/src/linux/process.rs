@@ -51,8 +51,8 @@ pub struct Thread {
     pub clears: u64,
     /// The signals that the thread gets when it runs next.
     pub signals: Vec<i32>,
-    /// Set if one of these signals has a handler, so that a waiting call must return. It is true if that handler lets
-    /// the call restart.
+    /// `Some` if one of `signals` has a handler, so that a waiting call must be interrupted. The value says whether
+    /// that handler lets the call restart (`SA_RESTART`).
     pub interrupt: Option<bool>,
 }
 
@@ -66,7 +66,7 @@ pub struct Call {
     pub is_woken: bool,
     /// How many bytes the call has read or written so far.
     pub done: usize,
-    /// See [`Process::file_of_call`].
+    /// The simulated file that the call uses, kept open while the call waits. See [`Process::file_of_call`].
     file: Option<Rc<File>>,
 }
 
@@ -83,7 +83,7 @@ impl Call {
 
 #[derive(Default)]
 pub struct Clock {
-    /// The monotonic time. It is ahead of the machine's while the guest is busy.
+    /// The guest's monotonic time. It is ahead of the simulated machine's clock while the guest is busy.
     pub now_ns: u64,
     /// The wall time minus the monotonic time, modulo 2^64.
     pub wall_offset_ns: u64,

@@ -149,7 +149,8 @@ impl Tracee {
         unsafe { libc::syscall(libc::SYS_tgkill, self.pid, thread.0, signal) };
     }
 
-    /// Sets the sender of the signal that a thread is about to get, if that signal came from [`Tracee::send_signal`].
+    /// Makes the signal that a thread is about to get appear to come from `pid`. This applies only to a signal that
+    /// [`Tracee::send_signal`] has sent.
     pub fn set_sender(&self, thread: Tid, pid: i32) {
         const CODE: usize = 2;
         const SENDER: usize = 4;
@@ -211,7 +212,7 @@ pub fn with_arguments(registers: Registers, [rdi, rsi, rdx, r10, r8, r9]: [u64; 
 
 /// Makes a ptrace request. It fails only if the thread was killed, which the next wait reports.
 fn request(what: c_uint, thread: Tid, address: usize, data: usize) {
-    // SAFETY: where `data` is a pointer, the caller has given one to the type of this request.
+    // SAFETY: if `data` is a pointer, the caller has made sure that it points to the type that this request expects.
     unsafe { libc::syscall(libc::SYS_ptrace, u64::from(what), i64::from(thread.0), address, data) };
 }
 

@@ -20,7 +20,8 @@ use super::{
 };
 use crate::{Control, Error, Exit, SystemCall};
 
-/// A thread that could continue yields to another after one in this many calls.
+/// On average, the scheduler chooses a thread anew once in this many system calls, even if the current thread could
+/// continue.
 const CALLS_PER_SWITCH: usize = 16;
 /// The length of the instruction `syscall`.
 const SYSCALL_BYTES: u64 = 2;
@@ -121,7 +122,8 @@ impl Scheduler {
             if call.closes_file() {
                 process.files.changed();
             }
-            // With -1 for the number, the kernel skips the call if it has not performed it yet.
+            // To restart the call, step back to its `syscall` instruction. In both cases the call's number (`orig_rax`)
+            // is set to -1 below, which makes the kernel skip the call if it has not performed it yet.
             let registers = match restarts {
                 true => Registers { rax: registers.orig_rax, rip: registers.rip - SYSCALL_BYTES, ..registers },
                 false => Registers { rax: result as u64, ..registers },
@@ -144,7 +146,8 @@ impl Scheduler {
             let is_read = next == libc::SIGSEGV && self.answer_rdtsc(tid);
             signal = if is_read { 0 } else { self.admit(tid, next)? };
             reads += u64::from(is_read);
-            // As with the other clocks, a loop that reads this one lets other threads run.
+            // End the step after many `rdtsc` reads, so that a thread that spins on the counter lets other threads run.
+            // The other clocks have the same limit.
             if reads == vdso::READS_MAX {
                 return Ok(());
             }
@@ -166,14 +169,15 @@ impl Scheduler {
         Ok(stop)
     }
 
-    /// Returns the signal that the thread gets, or 0. A fatal signal never reaches the kernel, which would end all
-    /// threads at once.
+    /// Decides what to do with a signal at which a thread has stopped. Returns the signal to deliver, or 0 for none. A
+    /// fatal signal ends the guest here and is not passed to the kernel, which would end all threads at once.
     fn admit(&mut self, tid: Tid, signal: i32) -> Result<i32, Ending> {
         let process = &mut self.process;
         match process.signals.action(signal) {
             Action::Ignore => Ok(0),
             Action::Terminate => Err(Ok(Exit::Signal(signal))),
-            // The kernel removes the handler if the trap of `rdtsc` comes while the signal is blocked.
+            // `rdtsc` traps with SIGSEGV. If the guest had blocked SIGSEGV at such a trap, the kernel has removed the
+            // guest's handler for it.
             Action::Handle { .. } if signal == libc::SIGSEGV && !process.tracee.has_handler(signal) => {
                 let call = "rdtsc while it blocks SIGSEGV, and later needs its handler for that signal".into();
                 Err(Err(Error::NotSimulated { call, advice: "Let it read another clock" }))

@@ -15,13 +15,14 @@ pub const CLOCK: u64 = BASE + CODE_BYTES;
 /// The addresses of two buffers, each with room for a path of any length.
 pub const SCRATCH: [u64; 2] = [CLOCK + PAGE, CLOCK + 3 * PAGE];
 pub const BYTES: u64 = 6 * PAGE;
-/// The time that a guest needs for a read of the clock, and for a call. Computing takes no time.
+/// The simulated time that one read of the clock, or one system call, takes. Computing takes no simulated time.
 pub const STEP_NS: u64 = 1_000;
 /// After this many reads of the clock, the next one is a real system call, so that a thread that spins on the clock
 /// lets others run.
 pub const READS_MAX: u64 = 64;
 
-/// The monotonic time, the wall time minus the monotonic time, and the number of reads that are left.
+/// The data that the guest's clock function reads: the monotonic time, the wall time minus the monotonic time, and the
+/// number of reads that are left before it must make a real system call.
 pub type ClockPage = [u64; 3];
 
 // This implements `clock_gettime(edi, rsi)`. The bit mask selects the clocks from CLOCK_REALTIME (0) to CLOCK_BOOTTIME

@@ -26,13 +26,15 @@ pub struct Place<'a> {
     pub time: Option<Time>,
 }
 
-/// Matches calls and returns by an id. The id belongs either to a call, or to a process, which has one open call at a
-/// time. After an unknown outcome, the next call with a process's id belongs to a new process.
+/// Builds a history by matching calls and returns by an id. The id belongs either to a call, or to a process, which has
+/// one open call at a time. After a call with an unknown outcome, the next call with the same process id counts as that
+/// of a new process.
 pub struct HistoryBuilder<O> {
     history: History<O>,
     clients: BTreeMap<String, usize>,
     open: BTreeMap<String, usize>,
-    /// The ids that must not be used again, each with the clients to which that applies. `None` stands for all clients.
+    /// The call ids that have been used, each with the clients that have used it and so must not use it again. `None`
+    /// stands for all clients.
     used_ids: BTreeMap<String, BTreeSet<Option<usize>>>,
     last_position: u64,
 }
@@ -60,8 +62,8 @@ impl<O> HistoryBuilder<O> {
         Ok(())
     }
 
-    /// Adds a call with an id that no other call may have. Logs that were joined may each count from 1, but only if
-    /// they have times, because nothing else orders them.
+    /// Adds a call, and fails if its id was used before. If the call has a time, only the same client's ids count,
+    /// because concatenated logs may each number their calls from 1. Without times, nothing would order such logs.
     pub fn call_once(&mut self, place: Place, id: &str, client: &str, op: O) -> Result<(), ParseError> {
         let scope = place.time.is_some().then(|| self.client(client));
         let users = self.used_ids.entry(id.to_owned()).or_default();
@@ -75,7 +77,7 @@ impl<O> HistoryBuilder<O> {
         self.call(place, id, client, op)
     }
 
-    /// Ends the open call with this id. `ending` gets the called operation.
+    /// Ends the open call with this id. `ending` gets the operation as it was called, and says how it has ended.
     pub fn end(
         &mut self,
         place: Place,
@@ -122,7 +124,7 @@ impl<O> HistoryBuilder<O> {
 }
 
 /// Builds the history from the events of processes. `operation` reads the operation of an event. The return of a
-/// successful operation repeats its call.
+/// successful operation must name the same operation as its call.
 pub fn history_of<O: PartialEq + Display>(
     events: &[Event],
     mut operation: impl FnMut(&Event) -> Result<O, ParseError>,

@@ -65,12 +65,14 @@ pub struct Event<'a> {
     pub value: Option<Excerpt<'a>>,
     /// Whether more text follows the value in the event's line.
     pub has_more: bool,
-    /// The event's time. It is also `None` if an `:index` confirms the order of the records.
+    /// The event's time, if the file has one. It is left out if the record has an `:index`, which already confirms the
+    /// order of the records.
     pub time: Option<&'a str>,
 }
 
 impl Event<'_> {
-    /// The value of an operation that has failed, or may have, is not read.
+    /// Fails if the process, the key or the value has bytes that are not valid UTF-8. The value of a `:fail` or `:info`
+    /// event is not checked, because it is never used.
     fn checked(self) -> Result<Self, ParseError> {
         let value = self.value.filter(|_| matches!(self.phase, Phase::Invoke | Phase::Ok));
         let parts = [self.key, value].into_iter().flatten().map(|form| form.text);
@@ -107,7 +109,7 @@ pub fn of_records<'a>(text: Excerpt<'a>) -> Result<Vec<Event<'a>>, ParseError> {
     Ok(events.events)
 }
 
-/// `records` are those of a file of JSON, each with its form in EDN.
+/// Reads the events of a JSON file. Each element of `records` is a JSON record and the same record converted to EDN.
 pub fn of_json_records<'a>(records: &'a [(Excerpt, String)]) -> Result<Vec<Event<'a>>, ParseError> {
     let mut events = Records::default();
     records.iter().try_for_each(|(json, edn)| events.add(*json, Excerpt { text: edn, ..*json }))?;
@@ -121,7 +123,8 @@ struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Errors show the `record` as the file has it.
+    /// Adds the event of one record, which is read from `edn`. Error messages quote `record`, which is the text as the
+    /// file has it.
     fn add(&mut self, record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(), ParseError> {
         let (event, index) = of_record(record, edn)?;
         if index.is_some() && index < self.last_index {
@@ -151,7 +154,7 @@ fn of_record<'a>(record: Excerpt<'a>, edn: Excerpt<'a>) -> Result<(Option<Event<
         return Ok((None, index));
     };
     let phase = phase(record, required("type")?.text)?;
-    // Elle's examples have no function.
+    // Recognise Elle's transactions even without an `:f` field, which Elle's examples lack.
     let first_element = field("value").and_then(|value| edn::elements(value)?.next()?.ok());
     if field("f").is_none() && first_element.and_then(edn::elements).is_some() {
         return Err(record.expected(NO_TRANSACTIONS));
@@ -188,8 +191,8 @@ fn function<'a>(event: Excerpt, keyword: &'a str) -> Result<&'a str, ParseError>
     }
 }
 
-/// Reads the events in lines. In a `history.txt`, each line must be an event. In a log, which begins in another way,
-/// other lines are skipped.
+/// Reads a file with one event per line. If the first line begins with an event, the file is a `history.txt` and may
+/// have no other lines. Otherwise it is a log, and lines without an event are skipped.
 pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     let mut events = Vec::new();
     let first = text.lines().next();
@@ -197,7 +200,7 @@ pub fn of_lines(text: Excerpt) -> Result<Vec<Event>, ParseError> {
     let mut in_error = false;
     for line in text.lines() {
         let Some(start) = event_start(line.text) else {
-            // An error may have several lines.
+            // Skip the other lines of a log, and the further lines of an error text that began in an event's line.
             if (is_log || in_error) && !is_damaged_event(line.text) {
                 continue;
             }

@@ -20,7 +20,7 @@ use crate::{
     models::{Answer, RegisterAction, RegisterOp, Value},
 };
 
-/// The pairs around each value of a history.
+/// Which pairs are wrapped around each value of a history: `[key value]`, `[version value]`, both or neither.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Pairs {
     pub with_key: bool,
@@ -28,8 +28,8 @@ pub struct Pairs {
 }
 
 impl Pairs {
-    /// Detects the pairs. The call of the first read shows them, because its own value is nil. If there are no reads,
-    /// the first compare-and-set shows them.
+    /// Detects which pairs the history wraps its values in. The call of the first read shows that clearly, because its
+    /// innermost value is always nil. If there are no reads, the first compare-and-set is used.
     pub fn of(events: &[Event]) -> Pairs {
         let call = |function| {
             let mut calls = events.iter().filter(|event| event.phase == Phase::Invoke);
@@ -39,7 +39,8 @@ impl Pairs {
         match (call("read"), call("cas")) {
             (Some(read), _) => Pairs::around(read.value, |form| edn::pair(form).is_none()),
             (None, Some(cas)) => Pairs::around(cas.value, is_cas),
-            // Any order explains writes that no client has read. The pairs matter only if answers add a version.
+            // The history has only writes, and any order explains writes that no client has read. So the pairs need to
+            // be detected only if the answers add a version.
             (None, None) => {
                 let value = call("write").and_then(|write| write.value);
                 let lacks_version =
@@ -79,7 +80,7 @@ impl Pairs {
         }
         let action = match event.function {
             "read" if is_answer => RegisterAction::Read { result: Some(value.map_or(Ok(None), value_of)?) },
-            // Knossos's `history/complete` copies the result into the call. It is ignored there.
+            // A value in the call of a read is ignored, because Knossos's `history/complete` copies the result there.
             "read" => RegisterAction::Read { result: None },
             "write" => {
                 let value = value.ok_or_else(|| event.excerpt.expected("a value to write"))?;

@@ -12,7 +12,8 @@ pub enum Kind {
     EtcdOperations,
 }
 
-/// Fields by which the objects of formats that are not read are known, and what is expected in their place.
+/// The JSON formats that are not supported. Each row has the fields that identify a format, and a text that tells the
+/// user what is expected instead.
 const OTHERS: [(&[&str], &str); 4] = [
     (&["Request", "Responses"], "the folder of the whole report of etcd's robustness tests, not a watch.json of it"),
     (&["Input", "Call"], "operations of etcd's robustness tests; those of other models of Porcupine are not read"),
@@ -102,7 +103,7 @@ pub fn records_as_edn(text: Excerpt) -> Result<Vec<(Excerpt, String)>, ParseErro
     Ok(records)
 }
 
-/// `json` is a valid object.
+/// Converts a record from JSON to EDN. `json` must be a valid JSON object.
 fn as_edn(mut json: &str) -> String {
     let mut edn = String::with_capacity(json.len());
     let mut depth = 0;
@@ -126,7 +127,7 @@ fn as_edn(mut json: &str) -> String {
                     edn.push_str(&json[..len]);
                 }
             }
-            // Outside of texts, only `null` has this letter.
+            // Outside of strings, only `null` contains the letter n.
             'n' => {
                 len = "null".len();
                 edn.push_str("nil");

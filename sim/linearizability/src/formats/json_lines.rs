@@ -43,9 +43,9 @@ const NAMES: [&str; 10] = ["client", "call", "op", "key", "value", "from", "to",
 /// The possible names of an event's time field, in upper or lower case.
 const NAMES_OF_TIME: [&str; 9] =
     ["time", "timestamp", "@timestamp", "ts", "t", "time_s", "time_ms", "time_us", "time_ns"];
-/// Other names for `from`, and below for `to`. If a `cas` had one of these instead, it would seem to create or to
-/// delete its key.
+/// Names that people use by mistake for the field `from`. If they were ignored, a `cas` would seem to create its key.
 const OTHER_NAMES_OF_FROM: [&str; 7] = ["old", "old_value", "expect", "expected", "prev", "previous", "compare"];
+/// Names that people use by mistake for the field `to`. If they were ignored, a `cas` would seem to delete its key.
 const OTHER_NAMES_OF_TO: [&str; 4] = ["value", "new", "new_value", "set"];
 
 pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
@@ -62,8 +62,8 @@ pub fn parse_json_lines(text: Excerpt) -> Result<History<KvOp>, ParseError> {
 
 fn of_events(text: Excerpt) -> Result<History<KvOp>, ParseError> {
     let mut history = HistoryBuilder::new(false);
-    // These are open calls with more fields than a call needs. That does not matter if their return has these fields,
-    // too.
+    // Open calls whose line looks like a whole operation: `with_end` has those with a return or an outcome, and
+    // `with_answer` the gets with a value. That is accepted only if a return line with these fields follows.
     let mut with_end = BTreeMap::new();
     let mut with_answer = BTreeSet::new();
     for line in text.lines() {
@@ -149,7 +149,7 @@ impl<'a> Fields<'a> {
         self.get(name).is_some()
     }
 
-    /// Whether the line says that its operation has ended. An unknown outcome is as good as none.
+    /// Whether the line says that its operation has ended. The outcome `unknown` does not count as an end.
     fn tells_end(&self) -> bool {
         self.has("return") || self.get("outcome").is_some_and(|outcome| outcome != "unknown" && outcome != "")
     }

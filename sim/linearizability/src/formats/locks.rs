@@ -20,7 +20,8 @@ pub fn history(events: &[Event]) -> Result<History<LockOp>, ParseError> {
         }
         if event.phase == Phase::Invoke {
             let (key, value) = key_and_value(event)?;
-            // Values that differ could name clients or locks, and the verdict depends on which.
+            // All calls must have the same value. Different values could name either clients or locks, and the verdict
+            // would depend on which of the two is meant.
             if *first.get_or_insert_with(|| (key.is_some(), value.clone())) != (key.is_some(), value) {
                 return Err(event.excerpt.expected(
                     "the same value in all calls (for one lock write nil, and for a lock for each key `[key nil]`)",

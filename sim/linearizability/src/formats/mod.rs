@@ -63,7 +63,7 @@ pub fn check_file(file: &str, text: &str, options: Options) -> Result<(Format, J
     }
 }
 
-/// The first call tells the model.
+/// Checks the events. The first call decides which model is used: locks, Porcupine's keys, or registers.
 fn check_events(text: Excerpt, events: &[Event], options: Options) -> Result<(Format, Judgement), ParseError> {
     match events.iter().find(|event| event.phase == Phase::Invoke) {
         Some(first) if events::LOCK_FUNCTIONS.contains(&first.function) => {

@@ -19,7 +19,7 @@ pub struct Access<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write<'a> {
     Value(Option<&'a str>),
-    /// The new value ends with this.
+    /// An append. The new value ends with this text.
     Suffix(&'a str),
 }
 
@@ -50,10 +50,12 @@ pub fn impossible_read<'a, O>(
         events.extend(operation.returned_at.map(|at| (at, true, place)));
     }
     events.sort_unstable();
-    // For each write that is called so far, the last position at which it can take effect. `None` is before all others.
+    // For each write that has been called so far, the last position at which it can take effect. `None` stands for a
+    // position before the whole history.
     let mut latest = BTreeMap::from([(Write::Value(initial), None)]);
     let mut suffix_lengths = BTreeSet::new();
-    // The latest call of a write that has returned: so far, and as it was when each operation was called.
+    // `overwritten` is the latest position at which any completed write was called, so writes that returned before that
+    // position have been overwritten. `overwritten_before` keeps that value as of each operation's call.
     let mut overwritten = None;
     let mut overwritten_before = vec![None; operations.len()];
     for (_, is_return, place) in events {

@@ -31,7 +31,7 @@ pub enum KvAction {
     Append {
         value: String,
     },
-    /// Compare-and-set. From nil, it creates the key. To nil, it deletes the key.
+    /// Compare-and-set. If `from` is `None`, it creates the key. If `to` is `None`, it deletes the key.
     Cas {
         from: Option<String>,
         to: Option<String>,
@@ -133,8 +133,8 @@ impl Model for Kv {
     }
 }
 
-/// [`Kv`] for one history. The results of appends that no operation of this history can tell apart are one state.
-/// Otherwise each order of appends would be a state of its own.
+/// [`Kv`], specialised for one history. If no operation of that history can tell the results of some appends apart,
+/// they count as one state. Otherwise each order of the appends would be a state of its own.
 pub struct KvAsRead<'a> {
     kv: Kv,
     /// For each key, the values that gets have returned and that compare-and-sets expect.
@@ -144,7 +144,7 @@ pub struct KvAsRead<'a> {
 #[derive(Debug, Clone)]
 pub struct KvState {
     value: Option<String>,
-    /// No operation asks for the value, or for one that begins with it.
+    /// Whether no get or compare-and-set of the history asks for this value, or for a value that begins with it.
     is_unread: bool,
 }
 

@@ -25,11 +25,12 @@ use super::{
 };
 use crate::operation::{Effect, Model};
 
-/// A set of slots. Each operation has a slot from its call to its return.
+/// A bit set of slots. An operation occupies one slot, a small number, from its call to its return.
 type Slots = u128;
 
-/// What it costs to make a configuration, and to keep it, in the steps of a [`Meter`].
+/// The cost of making a configuration, in the steps of a [`Meter`].
 const STEPS_TO_MAKE: usize = 2;
+/// The further cost of keeping a configuration, in the same unit.
 const STEPS_TO_KEEP: usize = 6;
 
 pub fn search<M: Model>(model: &M, part: &Part<M::Op>, meter: Meter) -> Outcome {
@@ -59,7 +60,8 @@ struct Search<'a, M: Model> {
     scarce: BitSet,
     /// The operation in each slot.
     open: Vec<Option<usize>>,
-    /// The orders of all configurations: an operation, and the place of the one before it.
+    /// The orders of all configurations, as linked lists that share their beginnings. Each element is an operation and
+    /// the index of the element before it.
     trail: Vec<(OpRef, Option<usize>)>,
     /// The position of the furthest return that a pass has reached.
     furthest: u64,
@@ -70,13 +72,15 @@ struct Configuration<S> {
     state: S,
     /// The open operations that are linearized.
     done: Slots,
-    /// The pending operations that are linearized, and the scarce ones among them.
+    /// Two sets: the pending operations that are linearized, and those among them that belong to a scarce class.
     used: Rc<[BitSet; 2]>,
-    /// What its pending operations are worth. Of two configurations that are otherwise alike, the cheaper one is kept.
+    /// The cost of the pending operations that this configuration has used. Between two configurations that are
+    /// otherwise alike, the cheaper one is kept.
     price: Price,
     /// The class of the first overdraft.
     overdrawn: Option<usize>,
-    /// The last operation is a pending one. An overwrite would only waste it.
+    /// Whether the last linearized operation is a pending one. If so, no overwrite is tried next, because it would only
+    /// erase that operation's effect.
     is_after_pending: bool,
     /// The place of the last operation in the trail.
     last: Option<usize>,
@@ -89,8 +93,9 @@ struct Price {
 }
 
 impl<S> Configuration<S> {
-    /// Whether the search may forget `other`, which has the same state and the same linearized open operations. A
-    /// configuration with an overdraft does not replace one without, because only that can become a linearization.
+    /// Whether this configuration makes `other` redundant. Both must have the same state and the same linearized open
+    /// operations. A configuration with an overdraft never covers one without, because only a configuration without an
+    /// overdraft can become a linearization.
     fn covers(&self, other: &Self) -> bool {
         let [mine, theirs] = [&self.used[1], &other.used[1]];
         let is_preferred = || self.overdrawn.is_none() || other.overdrawn.is_some();
@@ -100,7 +105,7 @@ impl<S> Configuration<S> {
 
 /// Configurations of which none covers another one.
 struct Frontier<S> {
-    /// In the order in which they came; `None` for those that a later one covers.
+    /// The configurations in the order in which they were added. One that a later one covers is replaced with `None`.
     all: Vec<Option<Configuration<S>>>,
     /// The hasher has no random seed, and the map is never iterated.
     alike: HashMap<(Slots, S), Vec<usize>, BuildHasherDefault<DefaultHasher>>,
@@ -113,7 +118,7 @@ impl<S: Clone + Eq + Hash> Frontier<S> {
         Frontier { all: Vec::new(), alike: HashMap::default(), waiting: BinaryHeap::new() }
     }
 
-    /// Returns false if a known configuration covers it.
+    /// Adds a configuration. Returns false, without adding it, if a known configuration covers it.
     fn insert(&mut self, new: Configuration<S>, meter: &mut Meter) -> bool {
         let alike = self.alike.entry((new.done, new.state.clone())).or_default();
         meter.add_steps(STEPS_TO_MAKE + alike.len() * new.used[1].bytes().div_ceil(32) / 4);
@@ -130,7 +135,8 @@ impl<S: Clone + Eq + Hash> Frontier<S> {
 }
 
 impl<M: Model> Search<'_, M> {
-    /// The error is the class that must become scarce.
+    /// Makes one pass through the history. If the pass reaches the end only with an overdraft, the error is the class
+    /// that must become scarce.
     fn pass(&mut self, events: &[(u64, bool, usize)]) -> Result<Outcome, usize> {
         self.open.clear();
         self.trail.clear();
@@ -170,8 +176,8 @@ impl<M: Model> Search<'_, M> {
         best.overdrawn.map_or_else(|| Ok(Outcome::Linearized(self.order(best))), Err)
     }
 
-    /// All configurations on the way from these to the linearization of the operation in `slot`, which returns at this
-    /// position. `None` if the budget ends.
+    /// Extends the configurations in `from` until they have linearized the operation in `slot`, which returns at
+    /// position `at`. Returns all configurations that were reached on the way, or `None` if the budget runs out.
     fn reach(
         &mut self,
         from: Vec<Configuration<M::State>>,
@@ -198,7 +204,8 @@ impl<M: Model> Search<'_, M> {
         Some(frontier.all.into_iter().flatten().collect())
     }
 
-    /// The state after an operation that is no read, unless it is useless here.
+    /// The state after `op`. Returns `None` if its answer is wrong here, if it is a read, or if it is an overwrite
+    /// right after a pending operation.
     fn step(&mut self, from: &Configuration<M::State>, op: &M::Op) -> Option<M::State> {
         let is_useful = match self.model.effect(op) {
             Effect::None => false,
@@ -242,13 +249,15 @@ impl<M: Model> Search<'_, M> {
                 next.price.overdrafts += 1;
                 next.overdrawn.get_or_insert(number);
             }
-            // An overwrite fits every state, so it is worth more than one other operation, but less than two.
+            // Using up an overwrite costs more than one other operation but less than two, because an overwrite fits
+            // every state and so is more useful to keep.
             next.price.worth += if self.model.effect(op) == Effect::Overwrite { 3 } else { 2 };
             self.add(frontier, next, unused.map(OpRef::Pending));
         }
     }
 
-    /// Adds a configuration that `op` has led to, after all reads that fit it.
+    /// Adds the configuration that `op` has led to. First it linearizes all open reads whose answers are right in that
+    /// configuration.
     fn add(&mut self, frontier: &mut Frontier<M::State>, mut new: Configuration<M::State>, op: Option<OpRef>) {
         let trail_len = self.trail.len();
         let mut append = |op, last: &mut Option<usize>| {

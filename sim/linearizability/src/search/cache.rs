@@ -99,8 +99,9 @@ impl BitSet {
 
 /// A set that has all numbers of its first `full_words` words, then the numbers in `rest`, and no others.
 ///
-/// If more than [`DENSE_WORDS_MAX`] words follow the full ones, the bits of `full_words` are inverted. `rest` then has
-/// the place and the content of each word that is not full, and at last the number of the words.
+/// A second encoding is used if more than [`DENSE_WORDS_MAX`] words follow the full ones, and is marked by inverting
+/// the bits of `full_words`. In it, `rest` has the index and the content of each following word that is not full, and
+/// finally the number of following words.
 #[derive(PartialEq, Eq, Hash)]
 struct CompactSet {
     full_words: usize,

@@ -62,11 +62,11 @@ struct Step<S> {
 /// What to try next in the current configuration.
 #[derive(Clone, Copy)]
 enum Cursor {
-    /// The configuration is new: a read that fits, or else the first call in the event list.
+    /// The configuration is new. Try a read whose answer is right, or else the first call in the event list.
     Start,
     /// The operation that is called at this slot of the event list.
     Event(usize),
-    /// No operation in the list leads on from the latest dead end: the next pending operations.
+    /// No operation in the event list leads on from the latest dead end. Try the next pending operation.
     Pending,
     /// Nothing is left to try.
     Done,
@@ -79,8 +79,9 @@ struct DeadEnd<S> {
     until: Event,
     /// The configurations that pending operations led to, with these operations. The first one is the dead end itself.
     reached: Vec<(Current<S>, Vec<OpRef>)>,
-    /// The next attempt: from this configuration in `reached`, with a pending operation of this class.
+    /// The index in `reached` of the configuration from which the next attempt starts.
     from: usize,
+    /// The class of the pending operation that the next attempt uses.
     next: usize,
 }
 
@@ -90,10 +91,12 @@ struct Furthest<S> {
     event: usize,
     /// The states in which the search reached it.
     states: States<S>,
-    /// The longest order that ends there, and its number of steps.
+    /// The longest order of operations that ends at this return.
     order: Vec<OpRef>,
+    /// The number of search steps that `order` consists of.
     steps: usize,
-    /// How many steps of the search `order` begins with. Only the others are copied, because a search has many steps.
+    /// The number of steps that `order` has in common with the search's current path. Only later steps are copied when
+    /// `order` is updated, because a path can be very long.
     shared_steps: usize,
 }
 
@@ -139,7 +142,8 @@ impl<'a, M: Model> Search<'a, M> {
         Outcome::Linearized(self.order())
     }
 
-    /// Linearizes the first read that fits. Here and below, the result is `None` when everything has been tried.
+    /// Linearizes the first read whose answer is right. Like the other `try_` methods, it returns what to try next, or
+    /// `None` when everything has been tried.
     fn try_reads(&mut self) -> Option<Cursor> {
         let mut slot = self.events.first();
         while self.has_reads
@@ -150,7 +154,8 @@ impl<'a, M: Model> Search<'a, M> {
                 && let Some(state) = self.model.step(&self.current.state, read)
             {
                 if self.is_after_pending() {
-                    // The search goes on after the read, so the dead end need not go on from before it.
+                    // A pending operation has just made this read possible. The search continues after the read, so the
+                    // dead end need not continue from the configuration before it.
                     self.dead_ends.last_mut().expect("pending operations are tried at dead ends").reached.pop();
                 }
                 return Some(self.linearize(op, state, Cursor::Done));
@@ -170,7 +175,8 @@ impl<'a, M: Model> Search<'a, M> {
         if event.is_return {
             self.note_dead_end(slot);
             if self.is_after_pending() {
-                // The dead end that led here has this configuration in `reached` and will continue from it.
+                // Pending operations led here from a dead end. That dead end has this configuration in its `reached`,
+                // and will continue from it later.
                 return self.undo();
             }
             let reached = vec![(self.current.clone(), Vec::new())];

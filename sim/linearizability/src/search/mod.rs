@@ -23,15 +23,17 @@ use crate::{
     verdict::{Verdict, Violation},
 };
 
-/// A configuration takes as much time as so many comparisons or steps of the model, and about so much memory.
+/// A configuration takes about as much time as this many comparisons or steps of the model.
 const STEPS_PER_CONFIGURATION: u64 = 32;
+/// A configuration takes about this much memory.
 const BYTES_PER_CONFIGURATION: u64 = 256;
 
-/// Before a method gets the whole budget, each one gets this fraction of it.
+/// In a first round, each search method gets only the budget divided by this, before any method gets all of it.
 const FIRST_ROUND_DIVISOR: u64 = 16;
 
-/// How many configurations each method of the search may try. Smaller work counts as a part of one, and a large state
-/// as several. Each partition has the whole budget, so that its verdict does not depend on the others.
+/// How many configurations each search method may try. Cheaper work, such as a comparison, counts as a fraction of a
+/// configuration, and a large state counts as several. Each partition gets the whole budget, so that its verdict does
+/// not depend on the other partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Budget(pub u64);
 
@@ -130,7 +132,8 @@ fn decide<M: Model>(model: &M, part: &Part<M::Op>, budget: Budget) -> Outcome {
     };
     let impossible = part.impossible(model);
     if impossible.is_some() || !part.pending.is_empty() {
-        // An impossible answer decides the history. A short search may still find an earlier violation, and tells more.
+        // Begin with a short search. Even if an impossible answer has already decided the history, the search may find
+        // an earlier violation, and its report has more detail.
         let short = Budget(budget.0 / FIRST_ROUND_DIVISOR);
         match (search(short), impossible) {
             (Outcome::Exhausted { .. }, Some(violation)) => return Outcome::Refuted(violation),
@@ -142,7 +145,8 @@ fn decide<M: Model>(model: &M, part: &Part<M::Op>, budget: Budget) -> Outcome {
     search(budget)
 }
 
-/// The verdict of each method by itself. The model's own one is undecided unless it finds a violation.
+/// The verdicts of the depth-first search, of the breadth-first search, and of the model's check for impossible
+/// answers. The last one is undecided unless it finds a violation.
 #[cfg(test)]
 pub fn verdict_of_each_method<M: Model>(model: &M, history: &[Operation<M::Op>], budget: Budget) -> [Verdict; 3] {
     [

@@ -13,9 +13,10 @@ const STATES_SHOWN: usize = 8;
 /// The operations of one partition. Each list is in the order of the calls.
 pub struct Part<'a, O> {
     pub returned: Vec<&'a Operation<O>>,
-    /// Without reads, because a read without an answer explains nothing.
+    /// The operations without an answer. Reads are left out, because a read without an answer explains nothing.
     pub pending: Vec<&'a Operation<O>>,
-    /// The places in `pending` of equal operations. A search uses the operations of a class in their order.
+    /// Groups of equal pending operations, called classes, as indices into `pending`. A search uses the operations of a
+    /// class in the order of their calls.
     classes: Vec<Vec<usize>>,
 }
 
@@ -35,7 +36,7 @@ pub struct Evidence<S> {
     pub order: Option<Vec<OpRef>>,
 }
 
-/// The first few of different states.
+/// The first few distinct states that were added, for a report.
 pub struct States<S> {
     shown: Vec<S>,
     has_more: bool,
@@ -81,7 +82,8 @@ impl<'a, O: Eq + Display> Part<'a, O> {
         let (returned, pending): (Vec<_>, Vec<_>) =
             operations.into_iter().partition(|operation| operation.returned_at.is_some());
         let mut classes = Vec::<Vec<usize>>::new();
-        // Operations have no hash. Their texts keep the comparisons few.
+        // Operations do not implement `Hash`, so they are grouped by their text first. That keeps the number of
+        // comparisons low.
         let mut by_text = BTreeMap::<String, Vec<usize>>::new();
         for (op, operation) in pending.iter().enumerate() {
             let alike = by_text.entry(operation.op.to_string()).or_default();
@@ -95,8 +97,8 @@ impl<'a, O: Eq + Display> Part<'a, O> {
         Part { returned, pending, classes }
     }
 
-    /// The pending operations of a class, if the first one is called by this position. If not, the same holds for all
-    /// classes with a higher number.
+    /// The pending operations of class `number`, or `None` if none of them was called by position `until`. In that case
+    /// the result is also `None` for all higher numbers.
     pub fn class(&self, number: usize, until: u64) -> Option<&[usize]> {
         self.classes.get(number).map(Vec::as_slice).filter(|class| self.pending[class[0]].called_at <= until)
     }
@@ -114,8 +116,8 @@ impl<'a, O: Eq + Display> Part<'a, O> {
         }
     }
 
-    /// Checks a linearization against the definition: it has every operation that returned, and none twice. No
-    /// operation comes after one that was called after the first had returned. Every answer is right.
+    /// Checks a linearization against the definition: it has every operation that returned, and none twice. An
+    /// operation that returned before another was called comes before it. Every answer is right.
     pub fn assert_linearization(&self, model: &impl Model<Op = O>, order: &[OpRef]) {
         let mut state = model.initial();
         let mut latest_call = 0;

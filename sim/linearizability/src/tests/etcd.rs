@@ -95,7 +95,7 @@ impl Etcd {
         Some(json!({ "Failure": fails, "Results": results }))
     }
 
-    /// A request with a value of this number, on one of so many keys.
+    /// Returns a random request on one of `keys` keys. Any put in it writes `number` as its value.
     fn draw(&self, random: &mut Random, number: u64, keys: u64) -> Json {
         let [key, other] = [0, 1].map(|more| format!("k{}", (number + more) % keys));
         let put = |key: &str, lease: i64| {
@@ -144,7 +144,8 @@ struct Run {
     events: Vec<Json>,
 }
 
-/// So many answers in a hundred come from an earlier state. `value` makes the number of a value from that of its call.
+/// Executes random requests at the times of `calls`. `stale_percent` of the answers come from an earlier state. `value`
+/// maps the number of a call to the number that it writes.
 fn run(random: &mut Random, calls: &[Operation<()>], keys: u64, stale_percent: u64, value: fn(u64) -> u64) -> Run {
     let empty = (range(0), EMPTY.execute(&range(0)).unwrap().1);
     let first = Operation { client: 0, op: empty, called_at: 0, returned_at: Some(0), guess: 0 };

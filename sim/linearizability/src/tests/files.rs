@@ -93,7 +93,7 @@ fn pairs_with_keys_and_versions_are_taken_apart() {
     check(":read [\"a\" nil]", ":cas [\"a\" [1 2]]", keyed);
     check(":read #jepsen.independent.Tuple [\"a\" nil]", ":cas [\"\\u0061\" [1N 2]]", keyed);
     check(":read [\"a\" [nil nil]]", ":cas [\"a\" [nil [1 2]]]", keyed);
-    // Without a read, the compare-and-set shows the pairs.
+    // Without a read, the compare-and-set reveals that the values are wrapped in pairs with their keys.
     assert_eq!(
         operations("0 :invoke :write [7 1]\n0 :ok :write [7 1]\n1 :invoke :cas [7 [1 2]]\n1 :ok :cas [7 [1 2]]\n"),
         "client 0: key 7: write 1 (events 1 to 2)\nclient 1: key 7: cas 1 to 2 -> swapped (events 3 to 4)\n"
@@ -125,7 +125,7 @@ fn a_failed_compare_and_set_says_nothing_about_the_value() {
     assert_eq!(verdict(&format!("{history}0 :ok :read 1\n"), None), "linearizable");
     assert_eq!(verdict(&format!("{history}0 :ok :read 2\n"), None), "violation");
     let calls = r#"{"client":0,"call":1,"op":"cas","key":"a","from":null,"to":"b"}"#;
-    // JSON lines can say that the value differed.
+    // Unlike Jepsen's `:fail`, JSON lines can say that a compare-and-set has found a different value.
     assert_eq!(verdict(&format!("{calls}\n{{\"return\":1,\"outcome\":\"fail\"}}"), None), "undecided");
     assert_eq!(verdict(&format!("{calls}\n{{\"return\":1,\"outcome\":\"ok\",\"swapped\":false}}"), None), "violation");
 }

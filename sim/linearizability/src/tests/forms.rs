@@ -214,7 +214,7 @@ fn a_field_that_would_change_the_verdict_is_not_ignored() {
     );
     check(&call(r#""op":"cas","from":"x","value":"y""#), "h:1: expected the field `to` instead of `value`");
     check(&call(r#""op":"cas","old":"x","to":"y""#), "h:1: expected the field `from` instead of `old`");
-    // A call may repeat its outcome, but then it must have an end as the others have.
+    // The line of a call may have an `outcome`, too. The call still needs a return line, like any other.
     let repeats = call(r#""op":"get","outcome":"ok""#);
     check(&(repeats.clone() + &end("")), "linearizable");
     check(

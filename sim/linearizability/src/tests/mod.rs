@@ -81,8 +81,8 @@ fn key_value_histories_have_the_known_verdicts() {
     }
 }
 
-/// A correct history with ten clients, without the keys to which a client wrote the same value twice. So no key of it
-/// has the same value twice.
+/// A correct history with ten clients, in which no value is written to the same key twice. Keys for which that happened
+/// in the recorded history are left out.
 fn correct() -> Vec<Operation<KvOp>> {
     let mut history = porcupine::history(&events(&fixture("kv/c10-ok.txt"))).unwrap().timeline(Order::Lines).operations;
     let (mut written, mut repeated) = (BTreeSet::new(), BTreeSet::new());
@@ -109,8 +109,8 @@ fn read_value(operation: &Operation<KvOp>) -> Option<&str> {
     }
 }
 
-/// Pairs of gets of one key. The second one was called after the first one had returned, and sees an appended value. So
-/// no order explains the second value before the first one.
+/// Finds pairs of gets of one key, in which the second get was called after the first had returned, and sees a longer
+/// value because of an append. If the two swapped their answers, no order could explain them.
 fn changes(history: &[Operation<KvOp>]) -> Vec<(usize, usize)> {
     let mut changes = Vec::new();
     for (second, late) in history.iter().enumerate() {
@@ -371,7 +371,7 @@ fn a_violation_counts_more_than_an_exhausted_budget() {
 }
 
 /// Tries all orders of the operations that returned and of any pending ones. A linearization has only right answers,
-/// and no operation after one that was called after the first had returned.
+/// and an operation that returned before another was called comes before it.
 fn brute<S, O>(
     history: &[Operation<O>],
     step: &impl Fn(&S, &O) -> Option<S>,

@@ -26,7 +26,8 @@ impl Random {
         things[self.below(things.len() as u64) as usize].clone()
     }
 
-    /// The times of calls in the order in which a store executes them, each with a guess that is right.
+    /// Generates the times of `count` calls, sorted by when a store executes them. The `guess` of each call is that
+    /// true time of execution.
     pub fn calls(&mut self, count: u64, clients: u64, mut timeouts: u64) -> Vec<Operation<()>> {
         let mut free_at = vec![0; clients as usize];
         let mut calls = Vec::new();
@@ -55,7 +56,8 @@ pub fn with_op<O>(call: &Operation<()>, op: O) -> Operation<O> {
     Operation { client: call.client, op, called_at: call.called_at, returned_at: call.returned_at, guess: 0 }
 }
 
-/// Tries all orders, and leaves out only those whose beginning has the same operations and state as an earlier one's.
+/// Whether the history has a linearization, found by trying all orders. An order is skipped only if its beginning has
+/// the same set of operations and the same state as one that was already tried.
 pub fn has_order<S: Clone + PartialEq, O>(
     history: &[Operation<O>],
     initial: S,
@@ -77,8 +79,8 @@ pub fn has_order<S: Clone + PartialEq, O>(
     false
 }
 
-/// The history of a store. `draw` makes an operation without an answer, and `answer` gives it the right one, if it has
-/// one in that state. So many answers in a hundred come from an earlier state.
+/// Generates the history of a store. `draw` makes an operation without an answer, and `answer` adds the right answer
+/// for a state, if there is one. `stale_percent` of the answers come from an earlier state.
 fn history_of<M: Model>(
     model: &M,
     random: &mut Random,
@@ -110,7 +112,8 @@ fn history_of<M: Model>(
     history
 }
 
-/// Compares each method, and all together, with trying all orders in `plain`. `check` gives their verdicts.
+/// Compares the verdicts from `check`, one for each search method and one for all methods together, with the result of
+/// trying all orders with the model `plain`.
 fn compare_methods<M: Model<Op: Clone>>(
     plain: &M,
     draw: impl Fn(&mut Random) -> M::Op,

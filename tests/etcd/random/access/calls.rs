@@ -142,7 +142,8 @@ fn can_be_compared(call: &Call, token: &Option<Token>, comparison: &Comparison) 
         // Only denied attempts to raise an alarm are made, because during an alarm etcd reports the alarm before a
         // denial, and detcd reports the denial first.
         Request::Maintenance(Maintenance::Raise(_)) => is_denied,
-        // If the caller may write its own key but not read the others, etcd leaves that key behind.
+        // Avoid a denied campaign in which the caller may write its own key but not read the other keys, because etcd
+        // then leaves the caller's key behind.
         Request::Concurrency(Concurrency::Campaign { contender, .. }) if is_denied => {
             let enters = |caller: Option<Identity>| {
                 model.permits(&concurrency::enter(contender, &"".into()), caller.as_ref(), model.state())

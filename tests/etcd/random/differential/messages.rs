@@ -52,9 +52,10 @@ pub struct Messages {
     /// The request from which the last message was made, if any.
     pending: Option<Request>,
     random: Rng,
-    /// The revisions of all compactions. `forgotten` has those before the last restart: a server may have forgotten
-    /// their hashes, and then hashes the remaining data again.
+    /// The revisions of all compactions.
     compactions: BTreeSet<i64>,
+    /// The revisions of the compactions before the last restart. A server may have forgotten their hashes, and then
+    /// hashes the remaining data again.
     forgotten: BTreeSet<i64>,
     /// The request that clears the current alarm, and the number of other requests to send before it.
     alarm: Option<(usize, AlarmRequest)>,

@@ -213,8 +213,8 @@ pub async fn state(address: SocketAddr) -> String {
     format!("{members:?}, leases {leases:?}, hash {} from {} on", hash.hash, hash.compact_revision)
 }
 
-/// Whether the servers swap their data directories, which three of four pairs do. The fourth pair makes requests whose
-/// effect in etcd depends on whether etcd replays them; see [`Messages::new`].
+/// Whether the servers swap their data directories, which is the case for three of four seeds. With the fourth seed,
+/// the test instead makes requests that have another effect in etcd when it replays its log; see [`Messages::new`].
 fn hands_over(seed: u64) -> bool {
     !seed.is_multiple_of(4)
 }
@@ -229,8 +229,8 @@ async fn watches_differ(etcd: &Server, detcd: &Server) -> Option<String> {
     // etcd checks ten times a second for watches that lag behind.
     if let Some(last) = etcd.last_old_watch {
         tokio::time::sleep((last + BEHIND).saturating_duration_since(Instant::now())).await;
-        // Ask the metric, because a watch without events gives no sign that it lags behind, yet a compaction would end
-        // it.
+        // Wait until etcd's metric shows that no watch lags behind. A watch without events gives no other sign of
+        // lagging, yet a compaction would cancel it.
         let behind = || http::metric(etcd.address, "etcd_debugging_mvcc_slow_watcher_total");
         wait::until("no watch of etcd is behind", || behind() == Some(0.0));
     }

@@ -181,7 +181,8 @@ impl Server {
             };
             is_done = match &union {
                 Some(RequestUnion::CancelRequest(request)) => watch == request.watch_id && !self.is_open(watch),
-                // A compaction may cancel another watch meanwhile.
+                // Wait for a creation, and ignore cancellations, because a compaction may cancel another watch
+                // meanwhile.
                 _ => created,
             };
         }

@@ -151,8 +151,8 @@ impl Edges {
             }
             self.mutate(operation);
         }
-        // Equal compares are changed in the same way, because otherwise a long list would nearly always contain an
-        // invalid one.
+        // Adjacent equal compares are all changed in the same way. If each were changed separately, a long list would
+        // nearly always contain an invalid compare.
         for equal in txn.compares.chunk_by_mut(|first, second| first == second) {
             self.compare(&mut equal[0]);
             equal.fill(equal[0].clone());

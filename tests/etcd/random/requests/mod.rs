@@ -97,10 +97,11 @@ impl Requests {
 
     fn breaks_etcd(&self, request: &Request) -> bool {
         match request {
-            // After a compaction at 0, etcd returns that compaction's hash for the current revision. After a compaction
-            // at a revision that has deleted a key and created it again, etcd loses the key.
+            // etcd has two bugs here. After a compaction at revision 0, it returns that compaction's hash for the
+            // current revision. After a compaction at a revision in which a key was deleted and created again, it loses
+            // the key.
             Request::Compact(compact) => compact.revision == 0 || self.recreated.contains(&compact.revision),
-            // etcd panics if a put needs a key that its transaction has deleted.
+            // etcd panics if a put needs its key to exist, and the same transaction has deleted that key before.
             _ => puts_of_deleted_keys(request, &mut Vec::new()).into_iter().any(Put::needs_key),
         }
     }

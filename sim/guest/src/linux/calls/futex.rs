@@ -28,7 +28,7 @@ impl Process {
             libc::FUTEX_CMP_REQUEUE if self.peek::<u32>(address)? != third as u32 => errno(libc::EAGAIN),
             libc::FUTEX_REQUEUE | libc::FUTEX_CMP_REQUEUE => {
                 let woken = self.wake(address, count(value), ALL_BITS);
-                // The second count is passed in the timeout argument.
+                // For a requeue, the timeout argument holds the most waiters to move.
                 let moved = self.change_waiters(address, count(timeout), ALL_BITS, |call| {
                     if let Some(Wait { on: WaitOn::Futex { address, .. }, .. }) = &mut call.wait {
                         *address = other;
@@ -46,7 +46,8 @@ impl Process {
         if self.call().is_woken {
             return Ok(0);
         }
-        // A call that waits is answered again and again. A requeue may have changed its address.
+        // This function runs again each time that a waiting call is checked. Such a call keeps its stored wait, because
+        // a requeue may have moved it to another address.
         let waiting = self.call().wait;
         let on = match waiting {
             Some(wait) => wait.on,

@@ -68,8 +68,8 @@ impl Process {
         match args[0] as i32 {
             libc::PR_SET_NAME | libc::PR_GET_NAME | libc::PR_SET_VMA | libc::PR_CAPBSET_READ => self.pass_on(args),
             libc::PR_GET_DUMPABLE | libc::PR_SET_NO_NEW_PRIVS | libc::PR_GET_NO_NEW_PRIVS => self.pass_on(args),
-            // Both options are ignored. The first would hide the guest's memory from the simulator, and the second
-            // would let the guest outlive its run.
+            // Both options are ignored. `PR_SET_DUMPABLE` could hide the guest's memory from the simulator, and
+            // `PR_SET_PDEATHSIG` could let the guest outlive its run.
             libc::PR_SET_DUMPABLE | libc::PR_SET_PDEATHSIG => Ok(0),
             libc::PR_SET_TIMERSLACK | libc::PR_SET_THP_DISABLE | libc::PR_GET_THP_DISABLE => Ok(0),
             libc::PR_SET_TSC | libc::PR_SET_SECCOMP => {

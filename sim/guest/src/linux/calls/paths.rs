@@ -67,7 +67,7 @@ impl Process {
     }
 
     /// Translates the guest's path at this address, and returns the address of the path that the real kernel gets.
-    /// `slot` tells the paths of one call apart.
+    /// `slot` selects the scratch buffer for the translated path, because one call may have two paths.
     pub fn real_path(&mut self, address: u64, slot: usize) -> Answer<u64> {
         if address == 0 {
             return Ok(0);
@@ -155,8 +155,8 @@ impl Process {
         self.put(address, status).and(Ok(0))
     }
 
-    /// Rewrites the `stat` structure that the kernel has written at this address. A file that was changed during the
-    /// run gets the time at which the process began.
+    /// Rewrites the `stat` structure that the kernel has written at this address, so that it is the same in every run.
+    /// A file that was changed during the run gets the start time of the process as its modification time.
     pub fn hide_real_status(&mut self, address: u64) -> Answer {
         let mut status: libc::stat = self.peek(address)?;
         let created = self.mounts.created.duration_since(UNIX_EPOCH).unwrap_or_default();

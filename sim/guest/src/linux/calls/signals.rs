@@ -77,7 +77,8 @@ impl Process {
         Ok(())
     }
 
-    /// Gives each signal of the process to the first thread that does not block it, unless a thread is waiting for it.
+    /// Assigns each signal that is pending for the process to the first thread that does not block it. A signal for
+    /// which some thread is waiting stays pending.
     pub fn assign_signals(&mut self) -> Result<(), Exit> {
         if self.signals.pending == 0 {
             return Ok(());

@@ -55,7 +55,8 @@ impl Process {
 
     fn end_thread(&mut self) -> Answer {
         let thread = self.threads.remove(&self.current).expect("the current thread lives");
-        // The first thread is only left stopped, because its id is needed to reach the memory of the others.
+        // The first thread does not really exit but stays stopped, because the simulator needs its id to access the
+        // memory of the process.
         if thread.tid != self.tracee.first_thread() {
             self.tracee.resume(thread.tid, Until::NextCall, 0)?;
         }
@@ -66,7 +67,8 @@ impl Process {
         Ok(0)
     }
 
-    /// Answers `execve(2)`, which `env` calls for the first line of a script.
+    /// Answers `execve(2)`. Scripts need it, because in `#!/usr/bin/env python3` it is how `env` starts the
+    /// interpreter.
     fn execute(&mut self, mut args: Args) -> Answer {
         let tid = self.thread().tid;
         if self.threads.len() > 1 || tid != self.tracee.first_thread() {

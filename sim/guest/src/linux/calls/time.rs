@@ -55,8 +55,8 @@ impl Process {
         }
     }
 
-    /// Reads a `timespec` if the unit is 1, and a `timeval` if it is 1,000. Times of centuries are capped, so that sums
-    /// do not overflow.
+    /// Reads a time from guest memory, in nanoseconds. It is a `timespec` if `unit_ns` is 1, and a `timeval` if
+    /// `unit_ns` is 1,000. The seconds are capped at 2^32, so that sums do not overflow.
     pub fn get_time_ns(&mut self, address: u64, unit_ns: u64) -> Answer<u64> {
         let [seconds, fraction]: [i64; 2] = self.get(address)?;
         if seconds < 0 || !(0..(SECOND_NS / unit_ns) as i64).contains(&fraction) {

@@ -32,7 +32,7 @@ pub fn answer(process: &mut Process, call: Sysno, args: Args) -> Option<Answer> 
     Some(process.transfer(call, direction, args))
 }
 
-/// The addresses and lengths of up to `max` bytes of a buffer, without the first `skip`.
+/// Returns the addresses and lengths that cover up to `max` bytes of a buffer, starting `skip` bytes into it.
 fn spans(parts: &Parts, mut skip: usize, mut max: usize) -> impl Iterator<Item = (u64, usize)> {
     parts.iter().filter_map(move |[address, len]| {
         let skipped = skip.min(*len as usize);
@@ -160,7 +160,8 @@ impl Process {
         }
     }
 
-    /// Notes a transfer that has changed something for which another thread of this guest may be waiting.
+    /// Records a change of the descriptors if `file` is a pipe or an eventfd, because another thread of this guest may
+    /// be waiting for that read or write.
     fn local_change(&mut self, file: &File) {
         if matches!(*file.kind.borrow(), Kind::Pipe(_) | Kind::Counter { .. }) {
             self.files.changed();

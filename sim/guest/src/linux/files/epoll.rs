@@ -23,8 +23,8 @@ pub struct Interests {
     all: BTreeMap<i32, Interest>,
     /// The descriptor at which the next search for events begins, so that busy descriptors do not hide the others.
     next: i32,
-    /// Whether this instance's readiness is being computed. A nested request for it then means that epoll instances
-    /// form a cycle.
+    /// Whether this instance's readiness is being computed right now. This flag ends the recursion if epoll instances
+    /// watch each other in a cycle.
     is_asked: Cell<bool>,
 }
 

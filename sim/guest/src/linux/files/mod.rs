@@ -52,7 +52,7 @@ pub struct File {
 pub enum Kind {
     Output(Lines),
     Random,
-    /// An `eventfd(2)`. `writes` counts the edges for epoll.
+    /// An `eventfd(2)`. `writes` counts the writes to it, because each one is a new event for edge-triggered epoll.
     Counter {
         count: u64,
         is_semaphore: bool,
@@ -163,7 +163,8 @@ impl Files {
 }
 
 impl Kind {
-    /// Reads up to `len` bytes. The result is empty at the end of a stream. The caller itself generates random bytes.
+    /// Reads up to `len` bytes. The result is empty at the end of a stream. Reads of random bytes do not come here,
+    /// because the caller answers them itself.
     pub fn read(&mut self, len: usize, is_peek: bool) -> Answer<Vec<u8>> {
         match self {
             Kind::Pipe(pipe) => pipe.read(len, is_peek),
@@ -212,7 +213,7 @@ impl Kind {
 impl Pollable for File {
     fn readiness(&self) -> Readiness {
         let readable_if = |is_readable: bool| if is_readable { READABLE } else { 0 };
-        // The file can be borrowed now only if it is an epoll instance that watches itself through other instances.
+        // The borrow fails only for an epoll instance that watches itself through other instances.
         match self.kind.try_borrow().as_deref() {
             Ok(Kind::Output(_)) => Readiness { events: WRITABLE, edges: 0 },
             Ok(Kind::Random) => Readiness { events: READABLE | WRITABLE, edges: 0 },

@@ -17,8 +17,9 @@ struct Pipe {
     bytes: VecDeque<u8>,
     /// Whether one of the pipe's ends is closed.
     is_broken: bool,
-    /// The number of writes, which are the edges for the reader. `reads` counts the edges for the writer.
+    /// The number of writes so far. For edge-triggered epoll, each one is a new event at the read end.
     writes: u64,
+    /// The number of reads so far. For edge-triggered epoll, each one is a new event at the write end.
     reads: u64,
 }
 

@@ -27,7 +27,8 @@ use crate::{
 
 /// How many bytes a socket reads ahead.
 const INBOX_BYTES: usize = 64 << 10;
-/// The options that have an effect or a default other than 0, each with its level.
+/// The constants below are the socket options that have an effect, or a default other than 0. Each is a pair of level
+/// and name.
 const KEEP_ALIVE: (i32, i32) = (libc::SOL_SOCKET, libc::SO_KEEPALIVE);
 const IDLE: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE);
 const INTERVAL: (i32, i32) = (libc::IPPROTO_TCP, libc::TCP_KEEPINTVL);
@@ -278,8 +279,8 @@ impl Socket {
             State::Connecting(_) => return errno(libc::EAGAIN),
             _ => return errno(libc::EPIPE),
         };
-        // After a short write, a program with edge-triggered epoll does not try again. So this loop continues until the
-        // window is full.
+        // Keep writing until all bytes are sent or the send window is full. A program with edge-triggered epoll takes a
+        // short write to mean that the window is full, and does not try again by itself.
         let mut written = 0;
         while written < bytes.len() {
             match Pin::new(&mut connection.stream).poll_write(&mut Context::from_waker(&waker), &bytes[written..]) {

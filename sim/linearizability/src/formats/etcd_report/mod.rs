@@ -24,7 +24,8 @@ use crate::{
 pub struct EtcdReport {
     history: HistoryBuilder<EtcdOp>,
     watched: BTreeSet<(Change, i64)>,
-    /// Whether the operations are those of a single file, which may lack clients.
+    /// Whether the operations come from a single `operations.json` instead of a whole report, so that some clients may
+    /// be missing.
     is_one_file: bool,
 }
 
@@ -35,7 +36,7 @@ impl Default for EtcdReport {
 }
 
 impl EtcdReport {
-    /// Adds an `operations.json`. Without the name of its client, it is all that there is of the report.
+    /// Adds an `operations.json`. If `client` is `None`, this file is taken to be the whole report.
     pub fn add_operations(&mut self, file: &str, text: &str, client: Option<&str>) -> Result<(), ParseError> {
         const ID: &str = "";
         self.is_one_file = client.is_none();
@@ -62,7 +63,7 @@ impl EtcdReport {
         })
     }
 
-    /// `name` is that of the report in errors.
+    /// Checks the report. Error messages call it `name`.
     pub fn check(self, name: &str, options: Options) -> Result<Judgement, ParseError> {
         let text = Excerpt { file: name, line: 1, text: "" };
         if options.initial.is_some() || options.order == Some(Order::Lines) {
@@ -107,7 +108,8 @@ impl EtcdReport {
     }
 }
 
-/// Gives the same value to all puts without an answer whose values no client has seen.
+/// Replaces a put's value with `Value::Unread` if the put has no answer and no client has seen the value. Such puts to
+/// one key then count as equal operations.
 fn forget_unread_values(history: &mut History<EtcdOp>, hints: &[(Change, i64)]) {
     let said = history.calls.iter().flat_map(|call| said_by(&call.op)).chain(hints.iter().cloned());
     let seen: BTreeSet<_> = said.map(|(change, _)| change).collect();
@@ -123,12 +125,13 @@ fn forget_unread_values(history: &mut History<EtcdOp>, hints: &[(Change, i64)]) 
     }
 }
 
-/// Why writes that the history lacks could explain its violation.
+/// If the history may lack some writes, which could explain a violation in it, returns the reason to suspect that.
 fn why_incomplete(history: &History<EtcdOp>, is_one_file: bool) -> Option<&'static str> {
     let ops = || history.calls.iter().map(|call| &call.op);
     let may_write = |op: &&EtcdOp| matches!(op.request, Request::Txn { .. } | Request::Revoke(_));
     let last_revision = ops().filter_map(EtcdOp::revision).max().unwrap_or(1);
-    // etcd's tests begin with a read of the empty store. In older reports, the history's first put has revision 2.
+    // Find out whether the history begins with an empty store. etcd's tests begin with a read of the empty store. Older
+    // reports lack that read, but contain the put that made revision 2.
     let has_put = |put: &Change| ops().flat_map(EtcdOp::actions).any(|it| it.change(|_| false).as_ref() == Some(put));
     let first_put = || ops().flat_map(said_by).find(|(_, revision)| *revision == 2);
     let begins_empty = ops().any(|op| op.revision() == Some(1)) || first_put().is_some_and(|(put, _)| has_put(&put));

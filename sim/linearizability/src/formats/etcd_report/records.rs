@@ -19,7 +19,7 @@ type List<T> = Option<Vec<T>>;
 pub struct Operation {
     pub client_id: u64,
     input: Input,
-    /// Nanoseconds, as is `returned`.
+    /// The time of the call, in nanoseconds. `returned` has the same unit.
     pub call: i64,
     output: Output,
     #[serde(rename = "Return")]
@@ -114,9 +114,9 @@ struct Output {
     txn: Option<TxnOutput>,
     range: Option<Results>,
     revision: i64,
-    /// The client has no answer.
+    /// If this is not empty, the client got no answer.
     error: String,
-    /// The answer is an error.
+    /// If this is not empty, the client got an answer, and that answer is this error.
     client_error: String,
     /// etcd's validation sets this in place of an answer that it has guessed.
     #[serde(alias = "PartialResponse")]
@@ -181,7 +181,8 @@ impl Watch {
 }
 
 impl Operation {
-    /// `None` for a defragmentation, which is not linearizable and changes no key. The error is what was expected.
+    /// Converts the record to an operation. Returns `None` for a defragmentation, which is not linearizable and changes
+    /// no key. An error says what was expected instead of this record.
     pub fn into_op(self) -> Result<Option<EtcdOp>, &'static str> {
         let Input { r#type, range, txn, lease_grant, lease_revoke, compact, defragment } = self.input;
         let request = match &*r#type {
@@ -272,7 +273,8 @@ impl From<Range> for etcd::Range {
 }
 
 impl From<ValueOrHash> for Value {
-    /// A put in a transaction has its whole value however long it is, and an answer has the hash: FNV-1a with 32 bits.
+    /// Replaces a long value with its hash (32-bit FNV-1a). A report has the whole value in a transaction's put but
+    /// only the hash in an answer, and the two must compare equal.
     fn from(ValueOrHash { value, hash }: ValueOrHash) -> Self {
         let add = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         match value.len() {

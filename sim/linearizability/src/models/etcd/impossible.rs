@@ -25,7 +25,8 @@ pub fn impossible_answer(operations: &[&Operation<EtcdOp>]) -> Option<Impossible
     None
 }
 
-/// What the history has told so far. In the methods, an error is what was expected in place of an answer.
+/// What the history has shown so far. When a method returns an error, its text says what was expected instead of the
+/// answer.
 #[derive(Default)]
 struct Known {
     /// The highest revision of an answer.
@@ -34,7 +35,8 @@ struct Known {
     made: BTreeSet<i64>,
     /// The puts that were called.
     puts: BTreeSet<Change>,
-    /// For each key, by the revision of each change: its value, and the last revision at which the key still had it.
+    /// The known changes of each key, by their revision. Each has the new value, and the last revision at which the key
+    /// is known to have still had that value.
     changes: BTreeMap<Key, BTreeMap<i64, (Option<Value>, i64)>>,
 }
 
@@ -59,7 +61,8 @@ impl Known {
         op.changes().try_for_each(|change| self.add_change(change, revision, revision))
     }
 
-    /// The change was made at the revision `from`, and was the latest one of its key until `until`.
+    /// Records a change that was made at revision `from` and was still the key's latest change at revision `until`.
+    /// Fails if that contradicts a known change.
     fn add_change(&mut self, (key, value): Change, from: i64, until: i64) -> Result<(), String> {
         let changes = self.changes.entry(key.clone()).or_default();
         let latest = changes.range(..=until).next_back().filter(|(_, (_, known_until))| *known_until >= from);

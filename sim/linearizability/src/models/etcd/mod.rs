@@ -23,8 +23,9 @@ use crate::operation::{Effect, Impossible, Model, Operation};
 pub struct Etcd {
     writers: Writers,
     has_versions: bool,
-    /// The least revision that a client was told is compacted, although no compaction that had returned explains it.
-    /// Any lower compaction without an answer explains nothing.
+    /// The lowest revision at which a compaction must have happened, judging by the "already compacted" errors that no
+    /// earlier answered compaction explains. A compaction without an answer is worth trying only at this revision or
+    /// above.
     unexplained_compaction: Option<i64>,
 }
 
@@ -45,8 +46,8 @@ struct Stored {
 }
 
 impl Etcd {
-    /// `hints` are changes with their revisions that the model does not check itself. A wrong one can hide a
-    /// linearization, so only a model without hints may refute a history.
+    /// Creates the model for this history. `hints` are further changes with their revisions, which guide the search but
+    /// are not checked. A wrong hint can hide a linearization, so only a model without hints may refute a history.
     pub fn new(history: &[Operation<EtcdOp>], hints: &[(Change, i64)]) -> Etcd {
         let ops = || history.iter().map(|operation| &operation.op);
         let said = ops().filter(|op| !op.reads_the_past()).flat_map(said_by);
@@ -139,12 +140,14 @@ impl Etcd {
         Found { keys: shown.collect(), count: all.count(), deleted: 0 }
     }
 
-    /// Whether a request without an answer can explain any answer if it takes effect now.
+    /// Whether it is worth trying to let a request without an answer take effect now. That is the case only if it could
+    /// explain some answer.
     fn is_useful(&self, state: &EtcdState, request: &Request) -> bool {
         if let Request::Compact(revision) = request {
             return self.unexplained_compaction.is_some_and(|unexplained| unexplained <= *revision);
         }
-        // A client does not learn the id of a lease whose grant has no answer, and no answer needs a lease to be gone.
+        // Only a request that changes keys is useful. A grant without an answer is not, because no client learns the
+        // lease's id. Nor is a revoke that deletes no key, because no answer needs a lease to be gone.
         let changes = state.changes(request);
         !changes.is_empty() && self.writers.allow(&changes, state.revision + 1)
     }

@@ -11,9 +11,10 @@ pub type Key = Arc<str>;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Value {
     Text(Arc<str>),
-    /// The tests record only the hash of a long value.
+    /// The hash of a long value. etcd's tests record only the hash of such a value.
     Hash(u32),
-    /// Stands for all values that no client has seen. So the puts of such values to a key are equal operations.
+    /// Stands for any value that no client has seen. Puts of such values to the same key thus count as equal
+    /// operations.
     Unread,
 }
 
@@ -25,7 +26,7 @@ pub struct EtcdOp {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request {
-    /// A revision of 0 or less is the present one.
+    /// A read. A `revision` of 0 or less means the current revision.
     Range {
         range: Range,
         revision: i64,
@@ -44,14 +45,14 @@ pub enum Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Range {
     pub start: Key,
-    /// Empty for a single key.
+    /// The end of the range, or empty for a single key.
     pub end: Key,
     /// 0 for no limit.
     pub limit: usize,
     pub keys_only: bool,
 }
 
-/// A key that does not exist has 0 for both.
+/// A condition of a transaction. For a key that does not exist, the mod revision and the version are both 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
     Modified(i64),
@@ -61,7 +62,7 @@ pub enum Condition {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Action {
     Range(Range),
-    /// A lease of 0 is none.
+    /// A put. If `lease` is 0, the key gets no lease.
     Put {
         key: Key,
         value: Value,
@@ -72,7 +73,8 @@ pub enum Action {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// A range has one result, a transaction has one for each action of its branch, and the calls of leases have none.
+    /// An answer with its revision. `results` has one element for a range, one for each action of the executed branch
+    /// for a transaction, and none for a lease call.
     At {
         revision: i64,
         failed: bool,
@@ -101,7 +103,7 @@ pub struct KeyValue {
     pub version: i64,
 }
 
-/// A put of this value, or the deletion of the key.
+/// A change of one key: a put of this value or, with `None`, a deletion.
 pub type Change = (Key, Option<Value>);
 
 impl EtcdOp {
@@ -112,7 +114,8 @@ impl EtcdOp {
         }
     }
 
-    /// The latest revision at which it can have begun to execute, by its answer.
+    /// The store's revision just before this operation, judging by its answer. That is the latest revision at which it
+    /// can have begun to execute.
     pub fn revision_before(&self) -> Option<i64> {
         Some(self.revision()? - i64::from(self.changes().next().is_some()))
     }
@@ -142,7 +145,7 @@ impl EtcdOp {
         results.iter().flat_map(|found| &found.keys)
     }
 
-    /// Whether it has read the keys as they were at an earlier revision than that of its answer.
+    /// Whether this is a read at an earlier revision than the store's revision in its answer.
     pub fn reads_the_past(&self) -> bool {
         let asked = if let Request::Range { revision, .. } = self.request { revision } else { 0 };
         self.revision().is_some_and(|present| (1..present).contains(&asked))

@@ -11,19 +11,21 @@ use super::op::{Change, EtcdOp};
 pub struct Writers {
     /// The changes that each revision is said to have made.
     changes: BTreeMap<i64, Vec<Change>>,
-    /// For each put that only one operation has: the revisions that it is said to have made.
+    /// The revisions that each put is said to have made. A put is listed only if no other operation puts the same value
+    /// to the same key.
     revisions: BTreeMap<Change, BTreeSet<i64>>,
 }
 
 impl Writers {
-    /// `said` has changes with their revisions.
+    /// Collects the writers of revisions. `said` lists the changes that answers or hints show, each with its revision.
     pub fn new<'a>(history: impl Iterator<Item = &'a EtcdOp>, said: impl Iterator<Item = (Change, i64)>) -> Writers {
         let mut counts = BTreeMap::<Change, usize>::new();
         for put in history.flat_map(EtcdOp::actions).filter_map(|action| action.change(|_| false)) {
             *counts.entry(put).or_default() += 1;
         }
         let mut writers = Writers::default();
-        // An answer with a value that no operation has written is wrong, and must not make a right one look wrong.
+        // Ignore values that no operation has written. An answer with such a value is wrong, and must not make a
+        // correct answer look wrong.
         let said = said.filter(|(change, _)| change.1.is_none() || counts.contains_key(change));
         for (change, revision) in said.collect::<BTreeSet<_>>() {
             if counts.get(&change) == Some(&1) {
@@ -34,8 +36,8 @@ impl Writers {
         writers
     }
 
-    /// Whether a write with these changes may have made the revision. If answers contradict each other, each one is
-    /// believed, so that the search fails at one of them.
+    /// Whether a write with these changes may have made `revision`. If answers contradict each other about a revision,
+    /// any of them is accepted here, so that the search later fails at one of those answers.
     pub fn allow(&self, changes: &[Change], revision: i64) -> bool {
         let fits = |change| self.revisions.get(change).is_none_or(|revisions| revisions.contains(&revision));
         self.changes.get(&revision).is_none_or(|said| changes.iter().any(|change| said.contains(change)))
