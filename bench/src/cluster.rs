@@ -110,7 +110,8 @@ impl Cluster {
         self.run_learner(address).await
     }
 
-    /// Kills a learner, and starts it again on its data after `meanwhile`. Returns as [`Cluster::add_learner`] does.
+    /// Kills a learner, awaits `meanwhile`, and then restarts the learner on its data. The result is the same as that
+    /// of [`Cluster::add_learner`].
     pub async fn restart_learner(
         &self,
         mut learner: Member,

@@ -68,7 +68,8 @@ pub async fn run_with(
         Either::Right(..) => return ExitReason::Stopped,
     };
     let asked_to_stop = stop.clone();
-    // Keep polling `stop`, even during a stop for a repair, because only then does the host learn of a request to stop.
+    // Keep polling `stop`, even while the member shuts down for a repair, because the host notices a request to stop
+    // only while this future is polled.
     tasks::spawn(stop.clone());
     tasks::spawn(async move {
         match select(stop, pin!(repair_is_ordered(&config, &host, &handle))).await {

@@ -48,7 +48,8 @@ fn steer(cores: &[f64], burn: impl Fn(f64)) -> Result<(), Failure> {
     let (begun, mut before) = (Instant::now(), measure()?);
     let (mut own, mut wanted, mut busy) = (0.0, 0.0, 0.0);
     for (number, cores) in (1..).zip(cores) {
-        // Only half of the last error is corrected, because the kernel counts CPU time coarsely, in tenths of a `PART`.
+        // Correct only half of the difference between the wanted and the measured load of the last `PART`, because the
+        // kernel counts CPU time coarsely, in tenths of a `PART`.
         own = f64::max(own + (cores - wanted) + (wanted - busy) / 2.0, 0.0);
         burn(own);
         thread::sleep((PART * number).saturating_sub(begun.elapsed()));

@@ -100,8 +100,8 @@ pub enum Attack {
 }
 
 impl Attack {
-    /// All attacks, in the order in which they run. The last ones must come last, because they delete versions and keys
-    /// that the others read, or leave millions of new ones.
+    /// All attacks, in the order in which they run. The order matters: the attacks at the end delete versions and keys
+    /// that earlier ones read, or leave millions of new ones behind.
     pub const ALL: [Attack; 46] = [
         Attack::WatchOnePrefix,
         Attack::WatchManyPrefixes,

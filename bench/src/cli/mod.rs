@@ -57,7 +57,7 @@ pub struct CompareOptions {
 pub struct LargeOptions {
     pub competitors: Vec<Competitor>,
     pub rounds: usize,
-    /// Whether to measure the peaks of memory instead.
+    /// Whether to measure the peaks of memory (`--peaks`) instead of the usual rows.
     pub peaks: bool,
     /// The size of all values together, in megabytes.
     pub data_mb: u64,

@@ -159,7 +159,7 @@ async fn run_load(
     let figures = explain(load::run(&plan).await, cluster)?;
     let after = driver_seconds(cluster).await;
     let busiest = before.iter().zip(after).map(|(before, after)| after - before).reduce(f64::max).unwrap_or(f64::NAN);
-    // The driver's time includes the warm-up, so only the measured share of it counts.
+    // The driver's time includes the warm-up, so it is scaled down to the share of the run that was measured.
     let measured = figures.seconds / (figures.seconds + plan.warmup.as_secs_f64());
     let server = figures.server.expect("a cluster has processes");
     Ok(vec![

@@ -43,7 +43,8 @@ enum Kind {
     Leases,
 }
 
-/// Each kind of object with its name and a divisor: the number of such objects is the number of keys divided by it.
+/// Each kind of object, with its name and a divisor. The number of keys divided by the divisor gives the number of
+/// objects of that kind.
 const KINDS: [(Kind, &str, u64); 3] =
     [(Kind::Keys, "keys", 1), (Kind::Watches, "watches", 10), (Kind::Leases, "leases", 10)];
 

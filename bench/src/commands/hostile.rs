@@ -211,7 +211,8 @@ async fn prepare(cluster: &Cluster, attack: Attack) -> Result<(), Failure> {
             fill::write(&cluster.endpoints(), 0..attack::COMPARED_KEYS.into(), put).await?;
         }
         Attack::ManyLeases => grant_many_leases(cluster).await?,
-        // This preparation does its own waiting.
+        // Return without waiting for the cluster to be idle, because `expiry::prepare` itself waits until shortly
+        // before the leases expire.
         Attack::LeaseExpiry => return expiry::prepare(&cluster.endpoints()).await,
         _ => {}
     }

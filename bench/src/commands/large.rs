@@ -21,8 +21,8 @@ use crate::{
 
 /// The `--snapshot-count` that is used when checkpoints are measured.
 const CHECKPOINT_ENTRIES: u64 = 1_000;
-/// Before a member is killed, it is topped up to this many puts for each second of a load measurement, so that all
-/// competitors restart with the same data.
+/// Before a member is killed, it gets extra puts until it has received a fixed total, so that all competitors restart
+/// with the same data. The total allows this many puts for each second that a load measurement lasts.
 const LEVEL_PUTS_PER_SECOND: u64 = 30_000;
 /// The backend quota. It is high because etcd rejects writes once its data exceeds the quota.
 const QUOTA_BYTES: u64 = 32 << 30;

@@ -26,7 +26,7 @@ use crate::{
 
 /// The allocator returns freed memory within this time.
 const SETTLE_TIME: Duration = Duration::from_secs(6);
-/// The keys are overwritten in so many slices, each followed by a compaction.
+/// The keys are overwritten in this many slices, each followed by a compaction.
 const SLICES: u64 = 40;
 /// Bytes that are written while a member is down. The leader keeps fewer entries, so it must send a snapshot.
 const MISSED_BYTES: u64 = 32 << 20;
@@ -100,7 +100,7 @@ impl Round<'_> {
         self.restart(End::Kill).await?;
         self.back_up().await?;
         self.restart(End::Stop).await?;
-        // After a stop, the first entry makes a checkpoint due.
+        // Measure a checkpoint. After a clean stop and a restart, the first new log entry makes one due.
         let begun = Instant::now();
         Anonymous::forget_peak(self.pid())?;
         self.cluster.wait_until_idle().await?;
@@ -174,7 +174,7 @@ impl Round<'_> {
         let mut process = Process::spawn(command).map_err(|error| failed(format!("does not run: {error}")))?;
         let mut peak = 0;
         loop {
-            // A process that has ended tells no memory.
+            // Keep the previous value if the process has ended, because its memory can no longer be read then.
             peak = Anonymous::of(process.id()).map_or(peak, |memory| memory.bytes_max);
             match process.ended() {
                 None => tokio::time::sleep(POLL).await,
@@ -201,7 +201,8 @@ impl Round<'_> {
         }
         let learner = self.add_restarted(restarted)?;
         let missed = async {
-            // The leader keeps entries for a member that it has heard from lately.
+            // Wait before writing, because the leader keeps log entries for a member that it has heard from recently,
+            // and would then not have to send a snapshot.
             tokio::time::sleep(SETTLE_TIME).await;
             self.overwrite(self.options.keys().min(MISSED_BYTES / u64::from(self.options.value_size))).await
         };

@@ -119,7 +119,7 @@ impl Sum {
         self.load_cpu_us += figures.load_cpu_us_per_op * figures.operations as f64;
     }
 
-    /// `cpu` is the CPU time of the members, including the time between their turns.
+    /// The readings for the report. `cpu` is the CPU time of the members, including the time between their turns.
     fn readings(&self, cpu: Duration) -> Vec<Reading> {
         vec![
             (OPS, self.operations / self.seconds),

@@ -85,7 +85,8 @@ impl Answers {
         let page = pages.entry((keys, value_bytes)).or_insert_with(|| {
             let (key, value) = (range.key, vec![7; value_bytes].into());
             let kv = KeyValue { key, value, create_revision: 1, mod_revision: 1, version: 1, lease: 0 };
-            // This huge count makes the clients skip writing keys before they read.
+            // The huge `count` tells the clients that all keys already exist, so they do not write them before they
+            // read.
             framed(&RangeResponse { header: header(1), kvs: vec![kv; keys], more: false, count: i64::MAX })
         });
         Some(page.clone())

@@ -84,7 +84,7 @@ impl Memory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Anonymous {
     pub bytes: u64,
-    /// Since the start of the process, or since [`Anonymous::forget_peak`].
+    /// The peak in bytes, since the start of the process or since [`Anonymous::forget_peak`].
     pub bytes_max: u64,
 }
 
@@ -92,13 +92,14 @@ impl Anonymous {
     pub fn of(pid: u32) -> Result<Anonymous, Failure> {
         let parse = |status: &str| {
             let field = |name| parse_status_bytes(status, name);
-            // The kernel keeps only the peak of all resident pages. Those of files hardly change.
+            // The kernel keeps only the peak of all resident pages. So subtract the current file-backed pages, which
+            // hardly change.
             Some(Anonymous { bytes: field("RssAnon")?, bytes_max: field("VmHWM")?.saturating_sub(field("RssFile")?) })
         };
         Ok(read_all(&[pid], "status", parse)?[0])
     }
 
-    /// See `clear_refs` in proc(5).
+    /// Resets the kernel's record of the process's peak memory (see `clear_refs` in proc(5)).
     pub fn forget_peak(pid: u32) -> Result<(), Failure> {
         let path = format!("/proc/{pid}/clear_refs");
         fs::write(&path, "5").map_err(|error| Failure::Run(format!("cannot write {path}: {error}")))

@@ -10,7 +10,8 @@ use tonic::{Status, Streaming};
 
 use crate::client::Connection;
 
-/// The TTL is longer than the clients can take to use a stream again, so that no lease expires.
+/// The TTL of the leases. It is longer than the time between two renewals on one stream can be, so that no lease
+/// expires.
 const TTL_SECONDS: i64 = 600;
 
 /// The streams that no call uses at the moment. Calls take them in turn.

@@ -73,7 +73,8 @@ impl Workload {
         }
     }
 
-    /// The workload that must have made [`Data::keys`] calls before the run.
+    /// The workload that writes the data which this one needs, if any. It must make [`Data::keys`] calls before the
+    /// run.
     pub fn preparation(self) -> Option<Workload> {
         match self {
             Workload::Get | Workload::SerializableGet | Workload::Range | Workload::Mixed => Some(Workload::Put),

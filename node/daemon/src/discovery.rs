@@ -14,7 +14,8 @@ use crate::flags::{
     bootstrap::{Bootstrap, own_entry, set_members},
 };
 
-/// Time that a member with data waits for the DNS. The name servers may need this cluster to answer.
+/// How long a member that already has data waits for DNS answers. The wait is limited because the name servers may
+/// themselves depend on this cluster.
 const DNS_TIME_WITH_DATA: Duration = Duration::from_secs(3);
 
 /// Finds the initial members, and puts them into the configuration. A member with data continues if that fails, because
@@ -74,11 +75,11 @@ async fn by_dns(config: &Config, net: &dyn Net, domain: &str, suffix: &str) -> R
                 is_listed = true;
                 entries.push(format!("{}={url}", config.name));
             }
-            // The record is for this member's port, with a scheme that it does not have.
+            // Skip a record that has this member's address and port, but the wrong scheme.
             Ok(address) if own.contains(&(address, !has_tls(url))) => {}
             resolved => {
-                // etcd leaves out such a record, with the result that members that start at different times may form
-                // different clusters.
+                // Keep a record that does not resolve. etcd leaves it out, with the result that members that start at
+                // different times may form different clusters.
                 if let Err(error) = resolved {
                     tracing::warn!(url, %error, "an SRV record has no address, and counts as a member; remove it if it is stale");
                 }

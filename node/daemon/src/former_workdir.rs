@@ -20,13 +20,15 @@ const FORMER: &str = "/";
 /// Reads the flags with `parse`, and leaves the process in the directory to which their relative paths refer.
 pub fn choose(parse: impl Fn() -> Result<Request, String>) -> Result<Request, String> {
     let workdir = env::current_dir().unwrap_or_default();
-    // A container with a working directory of its own had the same one with the former image.
+    // There is nothing to do outside the image, or if the operator has set the container's working directory, because
+    // the former image then ran in that directory too.
     if env::var_os(VARIABLE).is_none_or(|of_image| Path::new(&of_image) != workdir) {
         return parse();
     }
     let (mut request, has_files_there) = match parse() {
         Ok(request) => (request, false),
-        // The flags may name a configuration file or a key by a relative path.
+        // Try again in the former working directory, because the flags may name a configuration file or a key by a
+        // relative path.
         Err(error) => {
             enter(Path::new(FORMER))?;
             (parse().map_err(|_| error)?, true)
@@ -38,7 +40,8 @@ pub fn choose(parse: impl Fn() -> Result<Request, String>) -> Result<Request, St
     Ok(request)
 }
 
-/// `has_files_there`: whether the flags could be read only in the former directory.
+/// Decides whether the member runs in the former working directory, and changes to it if so. `has_files_there` says
+/// that the flags could only be read there, because of the files that they name.
 fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<(), String> {
     let mut is_former = has_files_there;
     if let Some(data) = relative_data(&flags.config) {
@@ -71,7 +74,8 @@ fn settle(flags: &mut Flags, workdir: &Path, has_files_there: bool) -> Result<()
     Ok(())
 }
 
-/// A directory that a member with data has, if the working directory decides where it is.
+/// The directory `member` in the data directory, or the WAL directory, whichever is the first with a relative path.
+/// `None` if both are absolute, so that the working directory does not matter.
 fn relative_data(config: &Config) -> Option<PathBuf> {
     [config.data_dir.join("member"), config.wal_dir()].into_iter().find(|path| path.is_relative())
 }

@@ -102,7 +102,7 @@ fn public_der(pem: &[u8]) -> Option<Vec<u8>> {
     if let Ok(certificate) = CertificateDer::from_pem_slice(pem) {
         return Some(X509Certificate::from_der(&certificate).ok()?.1.public_key().raw.to_vec());
     }
-    // What remains is a section `RSA PUBLIC KEY`.
+    // The only format that remains is a PEM section `RSA PUBLIC KEY`.
     Some(x509_parser::pem::parse_x509_pem(pem).ok()?.1.contents)
 }
 

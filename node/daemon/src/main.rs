@@ -39,7 +39,8 @@ use self::{
 const FILES_MAX_FALLBACK: u64 = 1_024;
 /// The files that the runtime of a thread for connections keeps open.
 const FILES_OF_THREAD: u64 = 4;
-/// There is at most one such thread for this many files, so that the threads take few of them.
+/// There is at most one connection thread for every this many files that the process may open, so that the threads
+/// themselves use only a small share of the limit.
 const FILES_SERVED_BY_THREAD_MIN: u64 = 128;
 const SIGNAL_TIME: Duration = Duration::from_millis(10);
 
@@ -111,8 +112,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Raises the limit on open files, and returns what the threads for connections leave of it. Under a low limit there
-/// are fewer of these threads.
+/// Raises the limit on open files, and returns how many files remain after the connection threads have opened theirs.
+/// If the limit is low, it reduces `connection_threads`.
 fn share_files(connection_threads: &mut usize) -> u64 {
     let files_max = process_stats::raise_files_max().unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot raise the limit on open files");
@@ -167,7 +168,7 @@ async fn run(mut flags: Flags, tls: Tls, threads: SystemThreads, files_max: u64)
                 _ => libc::SIGTERM,
             }
         }
-        // No signal came.
+        // The signal is not used after a failure, so this value is only a placeholder.
         ExitReason::Failed(_) => libc::SIGTERM,
     };
     Ok((reason, signal))

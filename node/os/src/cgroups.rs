@@ -39,8 +39,9 @@ fn smallest_limit(root: &Path) -> Option<(u64, PathBuf)> {
 #[derive(Debug, PartialEq, Eq)]
 struct Hierarchy {
     is_version_2: bool,
-    /// The directory of the process's own group, and the topmost one that is visible.
+    /// The directory of the process's own group.
     own: PathBuf,
+    /// The directory of the topmost group that is visible.
     top: PathBuf,
 }
 

@@ -70,7 +70,8 @@ impl LimitedAcceptor {
         self.own.available_permits() + self.shared.free.available_permits() == 0
     }
 
-    /// No connection and no permit is lost if the future is dropped.
+    /// Waits for a permit, and then accepts a connection. If the future is dropped, no connection and no permit is
+    /// lost.
     pub async fn accept(&mut self) -> io::Result<(Socket, Option<SocketAddr>, Permit)> {
         self.log_if_full();
         let permit = tokio::select! {
@@ -116,7 +117,8 @@ impl Permit {
     }
 }
 
-/// tokio reads and writes through any pinned pointer, such as this.
+/// A stream together with its permit. It only has to be a pointer to the stream, because tokio reads and writes through
+/// any pinned pointer.
 struct LimitedStream {
     io: Io,
     _permit: Permit,

@@ -18,7 +18,7 @@ use std::{
 use parking_lot::Mutex;
 use tikv_jemalloc_sys::mallctl;
 
-/// A file of this size is a snapshot whose data is worth huge pages.
+/// A file of at least this size is taken to be a snapshot with so much data that huge pages pay off while it is loaded.
 const LARGE_FILE_BYTES: u64 = 256 << 20;
 
 /// Whether huge pages were allowed for the process when it started.
@@ -55,8 +55,8 @@ static AT_START: extern "C" fn() = {
     at_start
 };
 
-/// Lets this thread allocate from the arena of the main thread, which is the first one. An arena uses only the memory
-/// that was freed in it, so all threads that make records need the same.
+/// Lets this thread allocate from the main thread's jemalloc arena, which is arena 0. An arena reuses only the memory
+/// that was freed in it, so all threads that create records must use the same arena.
 pub fn share_main_arena() {
     let mut arena: c_uint = 0;
     let new = (&raw mut arena).cast();

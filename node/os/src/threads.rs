@@ -73,8 +73,8 @@ impl Threads for SystemThreads {
             }
             Computation::Read => {}
         }
-        // The priority of a thread cannot be raised again, so each read has a thread of its own. It lives for a
-        // millisecond at least, and few run at a time.
+        // Each read gets a new thread, because a thread's priority cannot be raised again once it is lowered. That is
+        // cheap enough, because such a read takes at least a millisecond, and few run at a time.
         let (hand_over, work_of_thread) = std::sync::mpsc::sync_channel::<Box<dyn FnOnce() + Send>>(1);
         let started = std::thread::Builder::new().name("read".into()).spawn(move || {
             drop(previewing.read());

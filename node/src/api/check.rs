@@ -84,8 +84,8 @@ pub fn duplicates(txn: &Txn) -> Result<(), RequestError> {
     Ok(())
 }
 
-/// Whether the transaction deletes nothing and the keys of its puts all have different hashes, so that it writes no key
-/// twice. For a large transaction this is much faster than [`Duplicates`].
+/// A quick test that proves that no key is written twice: it is true if the transaction deletes nothing and the keys of
+/// its puts all have different hashes. For a large transaction this is much faster than [`Duplicates`].
 fn only_puts_other_keys(txn: &Txn) -> bool {
     fn collect(txn: &Txn, hashes: &mut Vec<u64>) -> Option<()> {
         for op in txn.success.iter().chain(&txn.failure) {
@@ -171,8 +171,9 @@ impl Duplicates {
     /// Checks a branch by the rule of etcd's `checkIntervals`: a branch puts a key at most once, and does not both put
     /// and delete it. The two branches of a nested transaction exclude each other, so both may write the same key.
     ///
-    /// The order of the checks is etcd's, too. The deletes of a branch count before its nested transactions, and its
-    /// puts after them. Of two nested transactions the later one may delete a key that the earlier one puts.
+    /// The order of the checks is etcd's, too: first the deletes of the branch are collected, then its nested
+    /// transactions are checked, and then its puts. As a result, a nested transaction may delete a key that an earlier
+    /// nested transaction puts.
     fn branch<'a>(&mut self, ops: &'a [Op]) -> Result<Written<'a>, RequestError> {
         self.visited += ops.len();
         let mut written = Written::default();

@@ -8,7 +8,8 @@ use futures::future::{Either, select};
 use super::Api;
 use crate::runtime::host::Clock;
 
-/// A call that has waited less than this gets no timer, because for most calls the timer would only be a cost.
+/// A call that has waited less than this so far gets no timer for its deadline. Most calls are that fast, and a timer
+/// would only add to their cost.
 pub const NEGLIGIBLE: Duration = Duration::from_millis(10);
 
 pub struct Deadline<'a> {

@@ -81,12 +81,13 @@ pub struct Api {
     /// The host, which provides the clock for deadlines and the network for requests to other members.
     pub host: Host,
     pub long_reads: Budget,
-    /// The budget for decoding long requests. It is separate so that they do not wait for long reads.
+    /// The budget of threads for decoding long requests. It is separate from the budget for long reads, so that
+    /// decoding does not wait for reads.
     pub long_requests: Budget,
-    /// The budget for encoding snapshots, shared by all clients. Without it their threads would leave the driver too
-    /// little CPU.
+    /// The budget of threads for encoding snapshots, shared by all clients. Without this limit those threads would
+    /// leave the driver too little CPU.
     pub snapshot_encoders: Budget,
-    /// The budget for decoding long and compressed messages of ordinary calls.
+    /// The budget of threads for decoding long or compressed messages of ordinary calls.
     pub decoders: Budget,
     pub unsent: Unsent,
     /// The memory for long JSON answers that are not sent yet.
@@ -192,8 +193,8 @@ impl Api {
         decode_permit: Option<DecodePermit>,
         trace: TraceId,
     ) -> Applied {
-        // Until the proposal, running out of time gives a definite error, because a timeout would not tell the client
-        // that nothing was proposed.
+        // If time runs out before the command is proposed, return an error that tells the client that nothing was
+        // written. A timeout would leave that open.
         let admitted = deadline.limit(pin!(self.gate.admit(who, command)), RequestError::NoLeader).await?;
         deadline.limit(pin!(self.check_space(&admitted)), RequestError::NoSpace).await?;
         let answer =

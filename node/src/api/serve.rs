@@ -119,10 +119,10 @@ async fn respond(api: Arc<Api>, served: Served, request: Request<Incoming>) -> R
     Ok(response)
 }
 
-/// The content type of a gRPC call, and `None` for plain HTTP.
+/// Returns the content type if this is a gRPC request, and `None` if it is plain HTTP.
 ///
-/// Whether this is a gRPC request. As in etcd, gRPC needs HTTP/2. Without TLS a browser speaks only HTTP/1, so it
-/// cannot use gRPC to get past the checks in `web`.
+/// As in etcd, gRPC needs HTTP/2. Without TLS a browser speaks only HTTP/1, so it cannot use gRPC to get past the
+/// checks in `web`.
 fn grpc_type<B>(request: &Request<B>) -> Option<&HeaderValue> {
     let kind = request.headers().get(CONTENT_TYPE)?;
     let is_grpc = kind.as_bytes().starts_with(grpc_go::CONTENT_TYPE.as_bytes());

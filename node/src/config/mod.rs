@@ -39,8 +39,9 @@ pub struct Config {
     pub listen_peer_urls: Vec<String>,
     /// URLs on which to serve only metrics and health checks.
     pub listen_metrics_urls: Vec<String>,
-    /// The URLs that are advertised to clients and to other members.
+    /// The URLs that are advertised to clients.
     pub advertise_client_urls: Vec<String>,
+    /// The URLs that are advertised to other members.
     pub advertise_peer_urls: Vec<String>,
     /// The initial members of a new cluster, or members of an existing one. Used only while there is no data.
     pub initial_cluster: Vec<InitialMember>,
@@ -58,7 +59,8 @@ pub struct Config {
     /// If set, a checkpoint is also due after this many applied entries.
     pub checkpoint_entries: Option<u64>,
     pub limits: Limits,
-    /// As the operator has set it. [`Config::request_bytes_accepted`] is what counts.
+    /// The value of `--max-request-bytes` as the operator set it. The limit that applies is
+    /// [`Config::request_bytes_accepted`].
     pub request_bytes_max: usize,
     pub txn_ops_max: usize,
     pub watch_progress_ms: u64,
@@ -108,11 +110,12 @@ pub struct CorruptionChecks {
     pub compactions_interval: Option<Duration>,
 }
 
-/// HTTP/2 pings on silent client connections: how long a silence triggers a ping, and how long the client may take to
-/// answer.
+/// The settings for HTTP/2 pings on silent client connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeepAlive {
+    /// How long a connection must be silent before it is pinged.
     pub interval: Duration,
+    /// How long the client may take to answer the ping.
     pub timeout: Duration,
 }
 
@@ -247,13 +250,15 @@ impl Config {
         }
     }
 
-    /// Time that the machine of a peer has to accept a connection. The host applies it, because a TLS handshake has a
-    /// separate timeout. A peer that is asked for its list of members has this time for the whole answer.
+    /// The time within which a peer's machine must accept a connection. It does not include the TLS handshake, which
+    /// has a separate timeout, so the `Host` applies it. A request for a peer's list of members must be answered
+    /// completely within this time.
     pub fn peer_connect_timeout(&self) -> Duration {
         Duration::from_millis(self.limits.peer_connect_timeout_ms + self.election_ms)
     }
 
-    /// The largest request that this member takes from its clients. No flag changes what it takes from its peers.
+    /// The largest request that this member accepts from its clients, in bytes. The limit for requests from peers does
+    /// not depend on any flag.
     pub fn request_bytes_accepted(&self) -> usize {
         self.request_bytes_max.min(limits::CHOSEN_REQUEST_BYTES_MAX)
     }

@@ -42,8 +42,9 @@ impl FlightRecorder {
         self.with_tape(Tape::reserve);
     }
 
-    /// Captures what the tape holds now. `cause` is called with whether a step is under way. Returns `None` if the
-    /// member has not started, or if the tape stays locked.
+    /// Captures what the tape holds now. `cause` returns the reason for the recording, and its argument says whether
+    /// the replica is in the middle of a step. Returns `None` if the member has not started, or if the tape stays
+    /// locked.
     pub fn excerpt(&self, cause: impl FnOnce(bool) -> Cause) -> Option<Excerpt> {
         let origin = self.clock.wall().saturating_sub(self.clock.now());
         let tape = self.tape.try_lock().or_else(|| self.tape.try_lock_for(LOCK_TIMEOUT))?;

@@ -43,15 +43,15 @@ use crate::{
     storage::{Storage, WriteResult, checkpoint::Checkpoints},
 };
 
-/// How long an iteration takes inputs. The next one handles the rest, after other tasks.
+/// An iteration of the driver's loop stops taking inputs after this time. Other tasks run before it handles the rest.
 const INPUTS_TIME: Duration = Duration::from_millis(2);
 /// The clock is read once per this many inputs.
 const INPUTS_PER_LOOK: usize = 2;
 /// Once a WAL write has this many bytes of entries, no further batch joins it. Encoding them takes about a millisecond.
 /// An iteration also stops taking inputs after this many bytes of entries from peers.
 const WRITE_BYTES: usize = 1 << 20;
-/// In [`Handle::watch_fair_queue`], a step that no call waits for counts as this many bytes. Such a step and its events
-/// fill about half a round.
+/// A step of background work, which no call waits for, is charged as this many bytes in [`Handle::watch_fair_queue`].
+/// Such a step and its events fill about half a round of that queue.
 const WATCH_STEP_BYTES: usize = 16 << 10;
 
 /// Interval between two counts of the watches that lag behind. A count looks at every stream.
@@ -128,13 +128,14 @@ pub struct Driver {
     membership: Arc<Membership>,
     /// The users and roles that were last published to the handle.
     auth: Arc<Auth>,
-    /// Whether the last poll saw that another member was removed. This member disconnects from it in the next one.
+    /// Whether the previous poll saw that another member was removed. This member disconnects from the removed member
+    /// one poll after it sees the removal.
     removal_seen: bool,
     exit: Option<ExitReason>,
     /// Delays the exit of a removed member, see [`ANSWER_GRACE`].
     grace: Option<Sleep>,
-    /// Whether the last write before an orderly exit was started. It includes all records that no fsync was requested
-    /// for.
+    /// Whether the last WAL write before an orderly exit has been started. That write includes all buffered records for
+    /// which no fsync was requested.
     flushed: bool,
     /// Inputs that the last iteration left to the next one, because it had no time for them.
     inputs: VecDeque<DriverInput>,
@@ -183,7 +184,7 @@ impl Driver {
     }
 
     fn iterate(&mut self, cx: &mut Context<'_>) {
-        // The rest of the last iteration comes first. Meanwhile the inbox fills up to its limit.
+        // Inputs left over from the last iteration come first. Meanwhile the inbox fills up to its limit.
         let is_rest = !self.inputs.is_empty();
         if !is_rest {
             self.handle.drain(cx, &mut self.inputs);
@@ -406,7 +407,8 @@ impl Driver {
         if has_preview { self.host.threads.run(Computation::Preview, Box::new(begin)) } else { begin() }
     }
 
-    /// Ends an iteration: the replica does what the inputs call for, and everything that reads its status is updated.
+    /// Ends an iteration: tells the replica that there are no more inputs for now, so that it acts on those it has got.
+    /// Then updates the peers, the metrics and the published status.
     fn inbox_empty(&mut self, cx: &mut Context<'_>) {
         self.step(Input::InboxEmpty);
         self.views.drop_clone();
@@ -422,8 +424,8 @@ impl Driver {
     /// removed, so the removal must be durable first.
     ///
     /// Disconnecting drops the messages that still wait for the peer. The last of them commits the removal, and the
-    /// removed member needs it to answer the client that asked for the removal. So this waits for the next poll: the
-    /// task that writes to the peer runs in between.
+    /// removed member needs it to answer the client that asked for the removal. So the disconnection is put off until
+    /// the next poll, which lets the task that writes to the peer run first.
     fn follow_membership(&mut self, cx: &mut Context<'_>) {
         let membership = &self.replica.state_machine().membership;
         if Arc::ptr_eq(membership, &self.membership) {
@@ -496,7 +498,7 @@ impl Driver {
         self.unwritten.drain(..count).collect()
     }
 
-    /// Returns true if the write under way has ended. Then an iteration must follow.
+    /// Polls the WAL write in progress. Returns true if it has ended, and the driver must then iterate again.
     fn poll_writing(&mut self, cx: &mut Context<'_>) -> bool {
         let Some(writing) = &mut self.writing else { return false };
         let Poll::Ready((storage, result)) = writing.as_mut().poll(cx) else { return false };
@@ -550,8 +552,8 @@ impl Driver {
         processor.unwrap_or_else(|| clock.now())
     }
 
-    /// Ready if the replica has work for another step now. Work that no call waits for takes its turn among the watch
-    /// streams.
+    /// Returns `Ready` if the replica has unfinished work and may take another step now. Background work, which no call
+    /// waits for, must first get its turn in the fair queue of the watch streams.
     fn poll_unfinished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self.replica.unfinished() {
             Some(Work::Entries) => Poll::Ready(()),

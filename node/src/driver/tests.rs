@@ -120,7 +120,8 @@ async fn no_checkpoint_begins_while_many_recovered_entries_wait_to_be_applied() 
     assert!(!begins_a_checkpoint(Index(2 + CHECKPOINT_BACKLOG_MAX)).await);
 }
 
-/// If it disconnected at once, the message that commits the removal would be dropped with the connection.
+/// If the driver disconnected the removed member at once, the message that commits the removal would be dropped with
+/// the connection.
 #[tokio::test]
 async fn a_removed_member_stays_connected_until_the_next_poll() {
     let mut node = Node::new(Index(1)).await;
@@ -153,8 +154,8 @@ async fn a_removed_member_answers_pending_requests_before_it_exits() {
     assert!(matches!(node.poll(), Poll::Ready(ExitReason::Failed(Failure::Removed { .. }))));
 }
 
-/// If it emptied the inbox earlier, the inbox's limit would miss the requests that the driver has taken but not
-/// handled.
+/// If the driver emptied the inbox any earlier, the inbox's limit would not count the requests that the driver has
+/// taken but not yet handled.
 #[tokio::test]
 async fn the_driver_empties_its_inbox_once_earlier_inputs_are_handled() {
     let mut node = Node::new(Index(1)).await;
@@ -167,7 +168,8 @@ async fn the_driver_empties_its_inbox_once_earlier_inputs_are_handled() {
     assert!(view.try_recv().is_ok());
 }
 
-/// Without this limit a follower would encode tens of megabytes at once when many delayed appends arrive together.
+/// Without a limit on the bytes per iteration, a follower would encode tens of megabytes at once when many delayed
+/// appends arrive together.
 #[tokio::test]
 async fn an_iteration_takes_few_long_messages() {
     let mut node = Node::new(Index(1)).await;

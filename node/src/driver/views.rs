@@ -20,7 +20,8 @@ use crate::{
 pub struct Views {
     /// A clone of the state machine, made when a read first needs one after a step.
     view: Option<View>,
-    /// The replica's latest preview, while it is ahead of the state machine.
+    /// The replica's latest preview, as long as it is ahead of the state machine. A preview is a partial state from
+    /// which calls are answered while a long command is still being applied.
     preview: Option<Preview>,
     /// Readers that wait for the state machine to apply an index, in order of that index.
     waiting: VecDeque<(Index, Reply<View>)>,
@@ -58,7 +59,8 @@ impl Views {
         }
     }
 
-    /// Replies with a complete view, once the state machine has applied all entries that the preview has now.
+    /// Replies with a view of the real state machine, never with a preview. If there is a preview, the reply waits
+    /// until the state machine has caught up with the preview's current index.
     pub fn send_whole(&mut self, state: &StateMachine, reply: Reply<View>) {
         let view = match &self.preview {
             None => Ok(self.clone_of(state)),

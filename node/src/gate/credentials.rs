@@ -16,7 +16,8 @@ use crate::{
 };
 
 const TOKEN: HeaderName = HeaderName::from_static("token");
-/// Marks a call that a JSON gateway passes on. The certificate is the gateway's, not its client's.
+/// The header that marks a call forwarded by a JSON gateway. The certificate of such a call is the gateway's and not
+/// the client's, so it is ignored.
 const FROM_GATEWAY: HeaderName = HeaderName::from_static("grpcgateway-accept");
 
 /// The credentials that a client presents with a call. They are checked each time that the call does something.
@@ -77,7 +78,8 @@ impl Gate {
         last.as_ref()?.1.caller_at(self.clock.wall())
     }
 
-    /// Whether the client has a simple token that was issued by an entry after `applied`.
+    /// Whether the client has a simple token whose log-in entry comes after the index `applied`, so that this member
+    /// may not know the token yet.
     pub(super) fn is_ahead(&self, who: &Credentials, applied: Index) -> bool {
         let is_simple = matches!(self.handle.issuer.config.tokens, Tokens::Simple { .. });
         is_simple && who.token().and_then(simple::parse).is_some_and(|(_, index)| index > applied)

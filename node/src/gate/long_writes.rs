@@ -1,5 +1,5 @@
-//! Takes a long or large write through its member's queues (`long_work/write_queues.rs`), within the time of one
-//! request.
+//! Passes a write that takes long to apply, or has many bytes, through this member's queues
+//! (`long_work/write_queues.rs`). The waiting and the write together get one request timeout.
 use std::{pin::pin, time::Duration};
 
 use detcd_core::{
@@ -25,8 +25,8 @@ use crate::{
 /// The memory that a waiting call takes in addition to its command, in bytes.
 const CALL_BYTES: usize = 8 << 10;
 
-/// The permit to decode a large transaction. It is held from before the decoding until the transaction gives up its
-/// write permit.
+/// The permit to decode a large transaction. The transaction takes it before it is decoded, and releases it together
+/// with its permit from the write queue.
 pub struct DecodePermit {
     _permit: Permit,
     /// When the transaction began to wait.
@@ -40,8 +40,8 @@ impl Gate {
         self.identify(&auth, who).and_then(|caller| auth.permit(&Leases::default(), &caller, Action::Inspect)).is_err()
     }
 
-    /// Waits for the permit to decode a transaction with many operations, whose message has this many bytes. This
-    /// denies no caller, because in etcd the errors of an invalid transaction come before permission errors.
+    /// Waits for the permit to decode a transaction with many operations, whose message has this many bytes. It does
+    /// not check permissions, because in etcd the errors of an invalid transaction come before permission errors.
     pub async fn wait_to_decode(&self, who: &Credentials, bytes: usize) -> Result<DecodePermit, RequestError> {
         let queue = Queue::Decode { bytes, is_anonymous: self.is_anonymous(who) };
         let time = Duration::from_millis(self.handle.limits.request_timeout_ms);
@@ -51,7 +51,7 @@ impl Gate {
     }
 
     /// The queue that a write must pass, or `None` for an ordinary write. A write with a [`DecodePermit`] is never
-    /// ordinary, because others wait for it.
+    /// ordinary, because other transactions are waiting for that permit.
     pub(super) async fn queue_of(
         &self,
         command: &Command,
@@ -83,8 +83,8 @@ impl Gate {
         let since = decode_permit.as_ref().map(|permit| permit.since);
         let waited = since.map_or(Duration::ZERO, |since| self.clock.now().saturating_sub(since)).min(time / 2);
         let timeout = self.clock.sleep(time - waited);
-        // Half of the time is left for the write itself. Otherwise, in an overload, every write would get its permit
-        // too late.
+        // Wait for the permit only until half of the request timeout has passed, and leave the other half for the write
+        // itself. Otherwise, under overload, every write would get its permit too late to finish.
         let permit = self.write_queues.wait(queue, memory, self.clock.sleep(time / 2 - waited)).await?;
         let command = if operations > STEP_WORK_MAX {
             // Encode at the low priority of a read, because this is slow and only other long writes wait for it.
@@ -95,8 +95,8 @@ impl Gate {
         // Propose in a separate task, so that the permit stays held if the client leaves.
         let handle = self.handle.clone();
         let (reply, answer) = oneshot::channel();
-        // Hold the permit for at most half the request timeout. Then, if this write is lost, a write that arrives from
-        // now on still gets a permit before it gives up.
+        // Hold the permit for at most half the request timeout. If this write is lost and never answered, a write that
+        // arrives later then still gets the permit before its own wait times out.
         let end_of_permit = self.clock.sleep(time / 2);
         tasks::spawn(async move {
             let write = pin!(handle.propose_as(caller, command, trace));

@@ -2,7 +2,7 @@
 //!
 //! The services have a [`Gate`] and no [`Handle`]. Only the plain HTTP pages and the corruption check have a handle of
 //! their own. Each method that reads or changes data takes either the client's [`Credentials`] and the action, or a
-//! proof that only such a method returns. [`Auth::permit`] makes the decision.
+//! proof that they were already checked, which only the gate can create. [`Auth::permit`] makes the decision.
 //!
 //! Each kind of request is checked against the users and roles of a particular state:
 //! - A read is checked in the state that is read.
@@ -10,8 +10,8 @@
 //! - A revocation is checked in the cluster's current state, and again at its place in the log.
 //! - Any other write to keys or leases is checked in this member's state, so that it does not fill the log in vain, and
 //!   again at its place in the log.
-//! - A change that only root may make is checked in the cluster's current state. `admit` has the exceptions for a
-//!   member that has never seen a user.
+//! - A change that only root may make is checked in the cluster's current state. A member that has never seen a user
+//!   may skip this, see `admit`.
 //! - A new watch and the renewal of a lease are checked in this member's state.
 //!
 //! This module may use `config`, `long_work`, `runtime` and `shared`.
@@ -66,7 +66,7 @@ pub struct Gate {
     write_queues: Arc<WriteQueues>,
 }
 
-/// A command that its caller may propose.
+/// A command that has passed the permission check, together with its caller.
 pub struct Admitted {
     caller: Caller,
     command: Command,
@@ -130,7 +130,8 @@ impl Gate {
         Ok(view)
     }
 
-    /// Like [`Gate::view`], but without the permission check. The view is new enough to know the client's token.
+    /// Like [`Gate::serializable_view`], but without the permission check. The view is new enough to know the client's
+    /// token.
     async fn unchecked_local_view(&self, who: &Credentials, action: Action<'_>) -> Result<View, RequestError> {
         // Inspection does not wait, so that operators can watch a member catch up.
         if !matches!(action, Action::Inspect) {
@@ -144,8 +145,9 @@ impl Gate {
         Ok(view)
     }
 
-    /// Checks an action that may name a lease. In a preview the lease may still have keys that it has lost, so a denial
-    /// is checked again against the complete state.
+    /// Checks the permissions for an action that may name a lease. `view` may be a preview (a partial state during a
+    /// long command), in which the lease can still have keys that were deleted. So a denial is checked again against
+    /// the complete state.
     async fn decide_with_leases(
         &self,
         mut view: View,
@@ -182,8 +184,9 @@ impl Gate {
         self.current_auth_view_for(Action::Inspect).await
     }
 
-    /// Like [`Gate::current_auth_view`], but the view can also check permissions on the lease that the action renews or revokes.
-    /// A preview can do that only if it is asked for that lease.
+    /// Like [`Gate::current_auth_view`], but the view can also check permissions on the lease that the action renews or
+    /// revokes. The lease must be named in the read, because the view may be a preview, which is current only in the
+    /// parts that are asked for.
     async fn current_auth_view_for(&self, action: Action<'_>) -> Result<View, RequestError> {
         let read = match action {
             Action::RenewLease(id) | Action::Propose(&Command::LeaseRevoke { id }) => Action::RenewLease(id),
@@ -218,10 +221,11 @@ impl Gate {
             // These commands are checked again when they are applied.
             Put(_) | Delete(_) | Txn(_) | LogIn { .. } => true,
             LeaseGrant { .. } => self.handle.has_caught_up(),
-            // A lease does not expire while the log holds a revocation and a new grant of its id. So even proposing a
-            // revocation needs permission on the lease.
+            // With authentication on, even proposing a revocation needs permission on the lease. Otherwise any caller
+            // could delay its expiry, because a lease does not expire while unapplied entries revoke its id and grant
+            // it again.
             LeaseRevoke { .. } => self.handle.has_caught_up() && !self.handle.auth().is_enabled(),
-            // Programs compact regularly, so a cluster without users skips the extra round trip to the leader.
+            // Clients compact regularly, so a cluster without users is spared the extra round trip to the leader.
             Compact { .. } => self.handle.has_caught_up() && !self.handle.auth().is_used(),
             _ => self.decides_for_root(),
         };
@@ -234,8 +238,9 @@ impl Gate {
         self.decide_change(who, Action::Administer, self.decides_for_root()).await.map(|_| Root(()))
     }
 
-    /// Whether this member permits root-only changes without asking the leader. It does so if it has never seen a user
-    /// and knows no other leader. That way an operator who has lost the quorum gets the real reason at once.
+    /// Whether this member permits root-only changes without asking the leader. It does so if it has caught up since
+    /// its start, has never seen a user, and knows of no leader other than itself. An operator who has lost the quorum
+    /// then gets the change's real error at once.
     fn decides_for_root(&self) -> bool {
         let has_other_leader = ![MemberId(0), self.handle.member].contains(&self.handle.status().leader);
         !has_other_leader && self.handle.has_caught_up() && !self.handle.auth().is_used()
@@ -259,12 +264,12 @@ impl Gate {
         let is_large =
             matches!(action, Action::Propose(command @ Command::Txn(_)) if command.operations() > STEP_WORK_MAX);
         match Box::pin(self.current_auth_view_for(action)).await {
-            // A large transaction may name 100,000 leases. Another thread checks the permissions on them when it is
-            // applied.
+            // Skip the permissions on leases here, because a large transaction may name 100,000 of them. Another thread
+            // checks them when the transaction is applied.
             Ok(view) if is_large => self.decide(&view.auth, &Leases::default(), who, action),
             Ok(view) => Box::pin(self.decide_with_leases(view, who, action)).await,
             Err(error @ (RequestError::Stopped | RequestError::TooManyRequests)) => Err(error),
-            // Return a definite error, because a timeout would not tell the client that nothing was proposed.
+            // Return an error that tells the client that nothing was proposed. A timeout would leave that open.
             Err(_) => Err(RequestError::NoLeader),
         }
     }
@@ -281,8 +286,8 @@ impl Gate {
         self.handle.propose_as(admitted.caller, admitted.command.encode(), trace).await
     }
 
-    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if it is raised already, or
-    /// could not be.
+    /// Raises the alarm NOSPACE, because there is no room for this command. Returns false if the alarm was already
+    /// raised, or if raising it failed.
     pub async fn raise_no_space(&self, _: &Admitted) -> Result<bool, RequestError> {
         let alarm = Alarm { kind: AlarmKind::NO_SPACE, member: self.handle.member };
         let is_new = !self.handle.view_for(Action::Inspect).await?.alarms.iter().any(|raised| raised == alarm);

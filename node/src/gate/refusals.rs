@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use detcd_core::error::RequestError;
 use parking_lot::Mutex;
 
-/// The time between two lines about one connection.
+/// The shortest time between two log lines about one connection.
 const CONNECTION_PAUSE: Duration = Duration::from_secs(60);
 /// The average time between two lines about all connections together.
 const MEMBER_PAUSE: Duration = Duration::from_secs(1);
@@ -22,7 +22,8 @@ pub struct Refusals {
 
 #[derive(Default)]
 struct Budget {
-    /// The time up to which the member's budget of lines is used. Each line adds one pause.
+    /// The time at which the member may log a full burst of lines again. Each logged line moves it later by
+    /// [`MEMBER_PAUSE`].
     used_until: Duration,
     /// The number of refusals that were not logged since the last line.
     suppressed: u64,

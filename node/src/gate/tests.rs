@@ -28,8 +28,8 @@ use crate::shared::{
     tokens::simple,
 };
 
-/// The key of each lease. Ann may write only the first. The long command deletes the second lease's key, and adds a key
-/// to the fourth lease.
+/// The keys of the leases 1 to 3, one for each. The user Ann may write only the first key. The test's long command
+/// deletes the second key, and attaches a new key to lease 4.
 const KEYS: [&str; 3] = ["own", "deleted", "foreign"];
 
 fn apply(state: &mut StateMachine, command: Command) -> Response {
@@ -62,7 +62,8 @@ fn with_users() -> StateMachine {
     state
 }
 
-/// A member that learns of Ann's log-in and of the long command only with a linearizable read.
+/// A member that learns of the user Ann's log-in, and of the test's long command, only when it makes a linearizable
+/// read.
 struct Member {
     gate: Gate,
     ann: Credentials,

@@ -19,7 +19,8 @@ pub struct Watches {
     who: Credentials,
     id: StreamId,
     pub updates: Arc<WatchQueue>,
-    /// The users and roles by which the first watch was admitted, if this member had not caught up after its start.
+    /// The users and roles against which the first watch was checked, if that happened before this member had caught up
+    /// after its start.
     admitted_early_by: Option<Arc<Auth>>,
 }
 
@@ -31,9 +32,11 @@ impl Gate {
             return Ok(());
         }
         match self.current_auth_view().await {
-            // The read was refused, so this member may still lag and must not call the token invalid.
+            // The linearizable read was refused, so this member may still lag behind. Return that error instead of
+            // reporting the token as invalid.
             Err(error @ RequestError::TooManyRequests) => Err(error),
-            // Without a leader the token stays unknown, and each watch says so.
+            // If there is no leader, this member still does not know the token, and each watch is refused for that
+            // reason.
             _ => Ok(()),
         }
     }
@@ -76,8 +79,9 @@ impl Watches {
         self.gate.handle.is_full()
     }
 
-    /// Whether a watch was admitted by users and roles that had changed while this member was down. The stream must end
-    /// then, before it sends another update. To be called after the updates were taken.
+    /// Whether a watch was permitted on the basis of outdated users and roles, because they had changed while this
+    /// member was down. If so, the stream must end before it sends another update. Call this after taking the updates
+    /// from the queue.
     pub fn is_outdated(&self) -> bool {
         let Some(then) = &self.admitted_early_by else { return false };
         let present = self.gate.handle.auth();
@@ -93,7 +97,7 @@ impl Drop for Watches {
 }
 
 /// The reason that is sent when a watch is refused. etcd's client compares these texts, and logs in again after any of
-/// the first three.
+/// the first three in the `match` below.
 fn reason(error: RequestError) -> &'static str {
     match error {
         RequestError::InvalidToken => "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token",

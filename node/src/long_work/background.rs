@@ -6,7 +6,8 @@ use crate::runtime::{
     tasks::spawn_blocking,
 };
 
-/// Runs work that the node's next step waits for. In the simulator it takes no time.
+/// Runs `work` on another thread, for cases in which the node cannot continue without the result. In the simulator it
+/// takes no time.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     spawn_blocking(work).await.expect("the work does not panic, and the runtime is running")
 }

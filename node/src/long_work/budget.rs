@@ -46,8 +46,8 @@ impl Budget {
     /// Starts work on a thread of normal priority as soon as one unit is free, unless the receiver is dropped before
     /// that.
     ///
-    /// The permit is not held by the caller, because a stream whose client reads nothing is not polled, and could keep
-    /// it for ever.
+    /// The permit is held by the spawned task and not by the caller. A caller that is a stream is not polled while its
+    /// client reads nothing, so it could keep the permit for ever.
     pub fn spawn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
         if let Some(permit) = self.try_acquire(1) {
             return tasks::spawn_blocking(move || (work(), permit).0);

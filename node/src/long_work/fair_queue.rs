@@ -28,9 +28,11 @@ use crate::runtime::{host::Clock, tasks};
 
 /// The bytes that get their turn in one round. Encoding, encrypting and writing them takes about a millisecond.
 const ROUND_BYTES: usize = 128 << 10;
-/// This is added to the bytes of each request, because short messages also cost time.
+/// Each turn in the queue is charged this many bytes in addition to those it sends, because short messages also cost
+/// time.
 const REQUEST_BYTES: u64 = 2 << 10;
-/// Rounds are measured together until they have taken this long. Only then may a pause follow.
+/// Consecutive rounds are timed together until they have taken this long. Only then does the queue decide whether to
+/// pause.
 const SHORT_ROUNDS: Duration = Duration::from_micros(500);
 const PAUSE_MAX: Duration = Duration::from_millis(20);
 
@@ -45,15 +47,15 @@ pub struct FairQueue {
 struct Rounds {
     /// The total number of bytes that tasks have asked to send.
     asked: u64,
-    /// A request may proceed if its first byte's position in that total is below this.
+    /// A task may proceed if its position, the value that `asked` had when the task joined the queue, is below this.
     allowed: u64,
-    /// The tasks that wait, by the first byte of each.
+    /// The waiting tasks, by their position in the queue.
     waiting: BTreeMap<u64, Waker>,
     /// Whether there is a task that begins the next round.
     is_running: bool,
 }
 
-/// The place of a task's next message among all bytes, if it has asked for one.
+/// A task's position in the queue, counted in the bytes that were asked for before it. `None` if it is not waiting.
 #[derive(Default)]
 pub struct Place(Option<u64>);
 
@@ -75,7 +77,7 @@ impl FairQueue {
         })
     }
 
-    /// Waits for the turn of this many bytes.
+    /// Returns `Ready` once it is the caller's turn to send this many bytes. `place` keeps its position between polls.
     pub fn poll(&self, place: &mut Place, bytes: usize, cx: &mut Context<'_>) -> Poll<()> {
         let mut rounds = self.rounds();
         let first = *place.0.get_or_insert_with(|| {
@@ -97,7 +99,7 @@ impl FairQueue {
         Poll::Pending
     }
 
-    /// Waits for the turn of something that takes as much time as sending this many bytes.
+    /// Waits for a turn to do work that takes as long as sending this many bytes.
     pub async fn wait(&self, bytes: usize) {
         let mut place = Place::default();
         poll_fn(|cx| self.poll(&mut place, bytes, cx)).await;
@@ -105,8 +107,8 @@ impl FairQueue {
 
     /// Runs one round after another, until nothing waits.
     async fn run(self) {
-        // This holds when the measured rounds began, and the thread's CPU time at that moment. The first round is not
-        // measured, because usually no other follows.
+        // `begun` is the time at which the measured rounds began, and the thread's CPU time at that moment. The first
+        // round is not measured, because it is usually the only one.
         let mut begun: Option<(Duration, Duration)> = None;
         loop {
             tasks::yield_now().await;
@@ -133,11 +135,11 @@ impl FairQueue {
     }
 }
 
-/// The pause after rounds that took `time`, while their thread was on a CPU for `running`. There is none if no other
-/// thread wanted the CPU. Otherwise the rounds take at least a quarter of the time, and other work gets the rest.
+/// How long to pause after rounds that took `time`, during which their thread was on a CPU for `running`. There is no
+/// pause if no other thread wanted the CPU. Otherwise the pause leaves up to three quarters of the time to other work.
 ///
-/// There is also none if a single task is waiting, such as a snapshot for one client: the pauses would only make it
-/// slower.
+/// There is no pause either if only one task is waiting, such as a snapshot for one client, because pauses would only
+/// slow that task down.
 fn pause(time: Duration, running: Duration, waiting: usize) -> Option<Duration> {
     (waiting > 1 && running < time.mul_f64(0.9)).then_some((time * 3).min(PAUSE_MAX))
 }

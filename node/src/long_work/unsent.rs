@@ -4,9 +4,9 @@
 //! Until it is sent, an answer only refers to the store's records. So it needs eight bytes for each record. It also
 //! needs room for two encoded chunks, because that many can wait in its connection. Short answers are not counted.
 //!
-//! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So
-//! clients that do not read can only hold up very large answers of others. A connection on which nothing is taken for a
-//! while is closed.
+//! Each connection has some room of its own. Answers that do not fit there take room that all connections share. So a
+//! client that does not read can delay the answers of other clients only if those are very large. A connection is
+//! closed if its client reads none of its waiting answers for a while.
 use std::{
     pin::pin,
     sync::{
@@ -109,7 +109,7 @@ impl Unsent {
         Room { permit, connection: self.connection.clone() }
     }
 
-    /// A part of an answer that needs no room.
+    /// Wraps a part of an answer so that it counts as unsent until it is dropped. No memory is reserved for it.
     pub fn part(&self, bytes: Bytes) -> Bytes {
         Bytes::from_owner(Counted { bytes, _part: Part::new(&self.connection) })
     }

@@ -1,8 +1,8 @@
 //! Queues a member's long writes and large writes before they enter the log, because everything after them in the log
 //! has to wait for them.
 //!
-//! Transactions with many operations also wait before they are decoded. Decoded, they take up to 30 times the memory,
-//! and decoding them would slow down the one that is in the log.
+//! Transactions with many operations also wait before they are decoded. A decoded transaction takes up to 30 times the
+//! memory of its message, and decoding the waiting ones would slow down the transaction that is already in the log.
 use std::pin::pin;
 
 use detcd_core::{
@@ -28,7 +28,8 @@ pub struct WriteQueues {
 
 /// The budgets of one queue.
 struct Budgets {
-    /// The budget for requests that have left the queue. It counts writes for the long ones, and bytes otherwise.
+    /// The budget for requests that have left the queue and are in progress. Its unit is one write in the queue for
+    /// long writes, and one byte in the other queues.
     in_flight: Budget,
     /// The memory for requests that wait in the queue, in bytes.
     waiting: Budget,
@@ -45,8 +46,8 @@ impl Default for WriteQueues {
     fn default() -> WriteQueues {
         let memory = || Budget::new(WAITING_WRITES_BYTES_MAX);
         let of_writes = memory();
-        // Decoding has its own memory. If waiting messages shared the memory of writes, they could leave no room for
-        // the transaction that they wait for.
+        // Messages that wait to be decoded have a memory budget of their own. If they shared that of the waiting
+        // writes, they could use it up and block the very transaction that they are waiting for.
         let decoding = || Budgets { in_flight: Budget::new(DECODED_TXNS_BYTES_MAX), waiting: memory() };
         WriteQueues {
             long: Budgets { in_flight: Budget::new(1), waiting: of_writes.clone() },

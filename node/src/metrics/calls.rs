@@ -124,7 +124,8 @@ fn names(path: &str) -> (&str, &str) {
     path.trim_start_matches('/').split_once('/').unwrap_or_default()
 }
 
-/// The labels of each method. A scrape has them in a thousand lines.
+/// The Prometheus labels of each method. They are formatted only once, because a scrape repeats them in a thousand
+/// lines.
 static LABELS: LazyLock<[String; METHODS.len()]> = LazyLock::new(|| {
     from_fn(|index| {
         let (path, kind) = METHODS[index];
@@ -259,8 +260,10 @@ impl http_body::Body for RequestBody {
 
 pub struct Calls {
     started: [AtomicU64; METHODS.len()],
-    /// The numbers of messages received and sent on streams. All other requests and responses have exactly one.
+    /// The number of messages received on the streams of each method. Only streams are counted, because every other
+    /// request has exactly one message.
     received: [AtomicU64; METHODS.len()],
+    /// The number of messages sent on the streams of each method. Every other response has exactly one.
     sent: [AtomicU64; METHODS.len()],
     handled: [[AtomicU64; GRPC_CODES.len()]; METHODS.len()],
     handling: [Histogram<Handling>; METHODS.len()],

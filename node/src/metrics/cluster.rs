@@ -1,4 +1,5 @@
-//! Metrics with a series for each member and each alarm. As in etcd, one that is gone has a series with 0.
+//! Metrics with one series for each member and each alarm. As in etcd, the series of a removed member or a disarmed
+//! alarm stays, with the value 0.
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 
 use detcd_core::{
@@ -10,7 +11,8 @@ use detcd_core::{
     types::MemberId,
 };
 
-/// With more series than this the disarmed alarms are forgotten, because a client may raise alarms about any id.
+/// If there are more alarm series than this, those of disarmed alarms are dropped. The limit is needed because a client
+/// may raise alarms for any member id.
 const ALARMS_MAX: usize = 64;
 
 #[derive(Default)]

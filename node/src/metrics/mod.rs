@@ -104,9 +104,9 @@ pub struct Metrics {
     pub unhealthy_answers: AtomicU64,
     pub calls: Calls,
     pub operations: Operations,
-    /// The number of reads whose confirmation by a quorum timed out. `failed_reads` counts reads that failed for
-    /// another reason.
+    /// The number of reads whose confirmation by a quorum timed out.
     slow_reads: AtomicU64,
+    /// The number of reads that failed for another reason than a timeout.
     failed_reads: AtomicU64,
     /// When this leader last sent a heartbeat to a member, and in which term.
     heartbeats: Mutex<BTreeMap<MemberId, (Term, Duration)>>,
@@ -134,8 +134,9 @@ pub struct Metrics {
     cluster: Mutex<Cluster>,
     features: Vec<Feature>,
     checks: Mutex<BTreeMap<[&'static str; 2], Checked>>,
-    /// The number of `/metrics` requests that are being answered. `scrapes` counts all of them.
+    /// The number of `/metrics` requests that are being answered.
     scrapes_in_progress: AtomicU64,
+    /// The number of `/metrics` requests that were answered.
     scrapes: AtomicU64,
     /// The traffic with each peer.
     peers: Mutex<BTreeMap<MemberId, Arc<Traffic>>>,
@@ -237,7 +238,7 @@ impl Metrics {
         }
     }
 
-    /// So many watches lag behind the store, and so many events wait for their streams.
+    /// Records how many watches lag behind the store, and how many events wait to be sent on their streams.
     pub fn watches_counted(&self, slow_watches: usize, pending_events: usize) {
         self.slow_watches.store(slow_watches as u64, Relaxed);
         self.pending_events.store(pending_events as u64, Relaxed);
@@ -265,7 +266,8 @@ impl Metrics {
         match error {
             None => drop(self.promoted_learners.fetch_add(1, Relaxed)),
             Some(RequestError::NotLeader) => {}
-            // etcd counts these before it gives them the words of its API.
+            // The labels have etcd's internal error texts, because etcd counts these errors before it converts them to
+            // those of its API.
             Some(RequestError::MemberNotFound) => {
                 self.failed_promotions.count("Reason=\"membership: ID not found\"".into())
             }

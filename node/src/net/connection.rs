@@ -18,15 +18,18 @@ use crate::{
     metrics::Metrics,
 };
 
-/// Writes of up to this many bytes do not wait for their turn.
+/// Writes of up to this many bytes do not wait for a turn in the fair queue.
 pub const SHORT_BYTES_MAX: usize = 8 << 10;
-/// Only a message that must stay in one chunk is written in a longer piece. All other answers are counted in parts.
+/// During a write of more bytes than this, every partial write counts as progress of the client. Only a message that
+/// must stay in one chunk is this long. All other answers are split into parts, and their progress is counted part by
+/// part.
 const PART_BYTES_MAX: usize = 128 << 10;
-/// The end of a connection counts as this many bytes, because it takes about 50 microseconds to close a socket.
+/// In the fair queue, closing a connection counts as this many bytes, because it takes about 50 microseconds to close a
+/// socket.
 const END_BYTES: usize = 32 << 10;
 /// A new connection takes about this many polls until its first request is answered.
 const FIRST_POLLS: usize = 8;
-/// In the fair queue, each of those first polls counts as this many bytes.
+/// In the fair queue, each of the first [`FIRST_POLLS`] polls of a connection counts as this many bytes.
 const FIRST_POLL_BYTES: usize = 24 << 10;
 
 /// Serves a connection. At first it takes turns with other new ones, because thousands of clients may connect at once.
@@ -42,8 +45,9 @@ pub async fn begin_fairly<C: Future>(connection: C, fair_queue: FairQueue) -> C:
     .await
 }
 
-/// A client's connection. Long writes take turns. Otherwise hyper would send everything that a client has room for,
-/// while all others wait. The ends of connections take turns, too, because thousands may end at once.
+/// A client's connection. Long writes wait for their turn in the fair queue. Otherwise hyper would send everything that
+/// one client has room for, while all other clients wait. Closing a connection waits for a turn too, because thousands
+/// may close at once.
 pub struct Connection {
     io: NotSilent,
     fair_queue: FairQueue,
@@ -51,7 +55,8 @@ pub struct Connection {
     place: Place,
     /// The place in the fair queue for handling the end of the client's data.
     end: Place,
-    /// Whether the next write has already had its turn, and found no room in the socket.
+    /// Whether the next write has already had its turn in the fair queue, but found the socket full. It then keeps that
+    /// turn.
     has_turn: bool,
     metrics: Arc<Metrics>,
     unsent: Unsent,
@@ -141,8 +146,8 @@ mod tests {
         )
     }
 
-    /// Two writes of this size begin in the first round. No further round begins without a yield, so the second write
-    /// succeeds only if it needs no new turn.
+    /// The first round of the fair queue admits two writes of this size, and no further round begins, because the test
+    /// does not yield. So the last write succeeds only if the blocked attempts before it have shared one turn.
     #[tokio::test]
     async fn a_write_that_found_no_room_keeps_its_turn() {
         let (mut client, server) = duplex(1);

@@ -34,7 +34,8 @@ pub struct NotSilent {
 pub struct HeadTimer {
     clock: Arc<dyn Clock>,
     received: Arc<AtomicU64>,
-    /// Whether the next head is the first one, which began before hyper asked for its timer.
+    /// Whether the next request head is the first of the connection. That head has already begun to arrive when hyper
+    /// asks for its timer.
     is_first: AtomicBool,
 }
 
@@ -42,7 +43,7 @@ struct HeadSleep {
     clock: Arc<dyn Clock>,
     time: Duration,
     received: Arc<AtomicU64>,
-    /// Bytes received before the head.
+    /// The number of bytes that the connection had received before this request head began.
     before: u64,
     /// The timer, which starts once the head has begun.
     sleep: Option<Sleep>,

@@ -114,8 +114,8 @@ pub fn check(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), 
     if !headers.contains_key(IDENTITIES) || cluster_id(headers) != Some(context.cluster) {
         return Ok(());
     }
-    // The sender is another member than expected. It may be running on a copy of this member's directory, and would
-    // then seem to know a newer run of it.
+    // The sender is not the member that was expected at this URL. Do not compare identities with it: it may be running
+    // on a copy of this member's data directory, and would then seem to know a newer run of this member.
     if let Some(other) = hex(headers, "X-Server-From").map(MemberId).filter(|sender| *sender != peer.id) {
         return Err(format!("member {other} runs in its place; check its peer URLs and its data directory"));
     }
@@ -133,8 +133,8 @@ pub fn conflict(own: MemberId, directory: &DirectoryId, peer: MemberId, headers:
 }
 
 /// Reports a conflict if this directory just came from etcd, and the peer says that this member has never run. A peer
-/// that lags very far behind says the same. It is refused too, until it has caught up or a quorum has accepted this
-/// member.
+/// that lags very far behind says the same. Such a peer is refused too, until it has caught up or a quorum has accepted
+/// this member.
 fn never_ran(own: MemberId, directory: &DirectoryId, headers: &HeaderMap) -> Option<Conflict> {
     let mut have_run = headers.get(HAVE_RUN).filter(|_| directory.is_just_from_etcd())?.to_str().ok()?.split(',');
     (!have_run.any(|id| id == own.to_string())).then_some(Conflict::NeverRan)
@@ -144,9 +144,9 @@ fn first_revision(headers: &HeaderMap) -> Option<i64> {
     headers.get(FIRST_REVISION)?.to_str().ok()?.parse().ok()
 }
 
-/// Remembers the identity of a peer that has accepted this member. It must not be remembered any earlier, because the
-/// peer could be an older copy of itself, and it finds that out from what its peers remember. Raft messages are read
-/// from a peer only after this returns `Ok`.
+/// Remembers the identity of a peer that has accepted this member. It must not be remembered any earlier. The peer may
+/// be running on an older copy of its data directory, and can only find that out from the identity that the other
+/// members remember for it. Raft messages are read from a peer only after this returns `Ok`.
 pub async fn remember(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<(), String> {
     if !headers.contains_key(IDENTITIES) {
         return Ok(());
@@ -362,7 +362,7 @@ mod tests {
         assert!(!stops(&[In(Conflict::Own), Connected], false), "a quorum accepts this member");
         assert!(!stops(&[In(Conflict::Own), Down], true), "a quorum accepted this member before");
         assert!(stops(&[In(Conflict::OlderCopy), Connected], true));
-        // The peer has another directory than before. It has to stop, not this member.
+        // The peer's data directory has been replaced. So the peer has to stop, and this member does not.
         assert!(!stops(&[In(Conflict::Peer), Down], false));
         assert!(!stops(&[In(Conflict::Peer)], false), "one of two is no quorum");
         // The cluster was set up anew while this member was away.

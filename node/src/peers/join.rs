@@ -80,7 +80,8 @@ pub async fn find_cluster(config: &Config, host: &Host, id: Option<MemberId>) ->
     }
 }
 
-/// Finds this member's id in `answer`, which is one of `all`. An error says why that answer does not establish it.
+/// Finds this member's id in the member list of `answer`. `all` has the answers of all peers, including that one. An
+/// error says why `answer` is not enough to establish the id.
 fn own_id(
     answer: &Answer,
     all: &[Result<Answer, AskError>],
@@ -100,8 +101,8 @@ fn own_id(
             "lists member {id} with these URLs, but that member has run before; if its data is lost, remove it and add it again"
         ));
     }
-    // Only the initial members have a name before they start. So a member at these URLs without a name was added later,
-    // and replaces this one.
+    // Only the initial members have a name before they start. So if any peer lists a nameless member at these URLs,
+    // that member was added later, and replaces the named member that this answer lists.
     let mut listed = all.iter().flatten().flat_map(|answer| &answer.members).filter(is_own);
     if !name.is_empty() && listed.any(|member| member.name.is_empty()) {
         return Err(format!("still lists member {id}, which had these URLs before"));
@@ -130,8 +131,9 @@ pub async fn refuse_second_bootstrap(config: &Config, host: &Host, own: Metadata
             if answer.says_has_run(own.member) {
                 return Err(Failure::AlreadyBootstrapped { member: own.member, url: url.clone() });
             }
-            // A peer that was left over from an older cluster with the same URLs does not prevent the new cluster. But
-            // if most of the others are in another cluster, this member was in it, too, and has lost its disk.
+            // A peer that is left over from an older cluster with the same URLs must not keep the new cluster from
+            // starting. But if most of the peers are in another cluster, then this member belonged to that cluster too,
+            // and has lost its disk.
             let is_left_over = answer.says_has_run_at(&config.advertise_peer_urls) && 2 * elsewhere <= urls.len();
             if answer.cluster != own.cluster && !is_left_over {
                 return Err(Failure::OtherCluster { url: url.clone(), theirs: answer.cluster, own: own.cluster });
@@ -201,7 +203,7 @@ async fn ask(config: &Config, host: &Host, url: &str) -> Result<Answer, AskError
     let (address, _) = parse_url(url).ok_or_else(|| failed("no http:// or https:// URL with a port".into()))?;
     let request = Request::get("/members").header("Host", address).body(Empty::<Bytes>::new());
     let request = request.map_err(|error| failed(error.to_string()))?;
-    // The others may be waiting for this member's vote, so the time depends on the election timeout.
+    // This timeout depends on the election timeout, because the other members may be waiting for this member's vote.
     let within = config.peer_connect_timeout();
     let answer = client::ask(host, url, request, within).await.map_err(|error| failed(error.to_string()))?;
     match answer.status() {

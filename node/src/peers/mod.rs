@@ -102,7 +102,7 @@ pub struct Context {
 struct PeerTable {
     /// The membership as of the last conf change that is durably committed.
     membership: Arc<Membership>,
-    /// Peer URLs of remotes: see the head of this module.
+    /// The peer URLs of remotes, which are peers that may be members although this member's log does not list them yet.
     remotes: BTreeMap<MemberId, Vec<String>>,
     /// Members and remotes, without this member.
     peers: BTreeMap<MemberId, Arc<Peer>>,
@@ -135,11 +135,13 @@ struct Incoming {
     /// Whether the stream must be closed and dialled again.
     cut: AtomicBool,
     waker: AtomicWaker,
-    /// The run of the peer's process that answered last. `None` if the peer does not report one, as with etcd members.
+    /// Identifies the run (one start) of the peer's process that answered last. `None` if the peer does not report one,
+    /// as with etcd members.
     run: Mutex<Option<Arc<str>>>,
     /// Since when the stream has been up, by this member's clock.
     since: Mutex<Option<Duration>>,
-    /// A run that asked for a stream while another run answered at the peer's URL, and when it asked.
+    /// Set when a process asks for a stream as this peer, while another process answers at the peer's URL. It has the
+    /// run of the asking process, and the time at which it asked.
     disputed: Mutex<Option<(Arc<str>, Duration)>>,
 }
 
@@ -164,11 +166,12 @@ impl Incoming {
         self.since.lock().is_some_and(|since| since > then)
     }
 
-    /// Decides whether this run of the peer's process may have the stream that it asks for.
+    /// Decides whether the peer's process may have the stream that it asks for. `run` identifies that process.
     ///
-    /// If the stream to this member comes from another run, that run has usually ended without closing the stream,
-    /// because its machine lost power. So the stream is dialled again. If the other run answers once more, two
-    /// processes run as the same member, and only the one that answers at the peer's URL can take part.
+    /// If this member's incoming stream comes from another process of the peer, that process has usually ended without
+    /// closing the stream, because its machine lost power. So the incoming stream is dialled again. If the other
+    /// process answers once more, two processes run as the same member, and only the one that answers at the peer's URL
+    /// can take part.
     fn accepts_run(&self, run: &str, now: Duration) -> bool {
         let is_up = self.since.lock().is_some();
         if !is_up || self.run.lock().as_deref().is_none_or(|answering| answering == run) {
@@ -309,9 +312,11 @@ pub struct Peers {
     proposals: Vec<WaitingProposal>,
     /// Whether this member has recorded that a quorum accepted its data directory.
     was_accepted: bool,
-    /// For how many ticks a quorum has accepted this run without a break, and no peer has refused it.
+    /// The number of consecutive ticks in which a quorum has accepted this run of the process, and no peer has refused
+    /// it.
     accepted_ticks: u64,
-    /// After this many ticks, any peer that refuses this run has had time to say so.
+    /// Once `accepted_ticks` reaches this number, any peer that would refuse this run of the process has had time to
+    /// say so.
     lasting_ticks: u64,
 }
 
@@ -423,14 +428,15 @@ impl Peers {
             if verdict.is_accepted && verdict.failure.is_none() { self.accepted_ticks + 1 } else { 0 };
         if self.accepted_ticks == self.lasting_ticks {
             let directory = self.context.directory.clone();
-            // If the file cannot be written, the old runs simply stay in it.
+            // Ignore an error. If the directory's identity file cannot be written, the old runs simply stay in it.
             tasks::spawn(async move { drop(directory.forget_old_runs().await) });
         }
         handle.push_all(verdict.failure.map(DriverInput::Fail));
         if verdict.is_accepted && !self.was_accepted {
             self.was_accepted = true;
             let directory = self.context.directory.clone();
-            // If the file cannot be written now, it is written after the next start.
+            // Ignore an error. If the directory's identity file cannot be written now, it is written after the next
+            // start.
             tasks::spawn(async move { drop(directory.set_accepted().await) });
         }
     }

@@ -97,8 +97,9 @@ pub async fn answer_while_starting<T>(
     }
 }
 
-/// How long a new connection may stay silent when the member is short of connections. etcd keeps a connection that it
-/// dialled for a request, even if another one became free first and took that request.
+/// How long a new connection may stay silent when the member is short of connections. Silent connections come from
+/// etcd: if it dials for a request and another connection becomes free first, it sends the request there and keeps the
+/// new connection unused.
 const CROWDED_SILENCE_MAX: Duration = Duration::from_millis(200);
 
 async fn accept_peers<F>(
@@ -186,7 +187,8 @@ async fn respond(context: &Context, request: Request<Incoming>) -> Response<Answ
 }
 
 /// Whether a browser sent the request. Without this check a web site could act as a member, if its visitor's machine
-/// can reach this port. No member sends these headers, and a script cannot make a browser leave out both.
+/// can reach this port. No member sends `Origin` or `Accept-Language`, and a script cannot make a browser leave out
+/// both.
 fn is_from_browser(headers: &HeaderMap) -> bool {
     headers.contains_key(ORIGIN) || headers.contains_key(ACCEPT_LANGUAGE)
 }
@@ -288,7 +290,8 @@ async fn copy(context: &Context, headers: &HeaderMap) -> Result<Answer, Rejectio
     if membership.get(from).is_none() {
         return Err(if membership.is_removed(from) { gone() } else { unknown_sender() });
     }
-    // This member's data directory may be an older copy, and only the caller may still know that.
+    // Compare identities first, because this member may be running on an older copy of its data directory, and the
+    // caller may be the only one that can still tell.
     if let Some(peer) = context.peer(from) {
         check_identity(context, headers, &peer)?;
     }

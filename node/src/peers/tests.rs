@@ -89,7 +89,8 @@ async fn a_copy_of_this_member_at_the_url_of_a_peer_is_no_reason_to_stop() {
     let peer = Peer::new(MemberId(7), urls(1));
     assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("runs in its place"));
     assert_eq!(*peer.conflict.lock(), None);
-    // The same header from the peer itself means that the copy has taken part.
+    // If the peer itself sends the same identities, they prove that a newer copy of this member's directory has taken
+    // part in the cluster.
     headers.insert("X-Server-From", 7.into());
     assert!(identity::check(&context, &peer, &headers).unwrap_err().contains("a newer copy"));
 }
@@ -124,7 +125,7 @@ impl Net for FirstHangs {
     }
 }
 
-/// Raft asks again because the answer to the first snapshot may have been lost.
+/// Raft asks for a second snapshot because the answer to the first one may have been lost.
 #[tokio::test]
 async fn a_new_snapshot_aborts_the_one_before() {
     let net = Arc::<FirstHangs>::default();
@@ -138,7 +139,8 @@ async fn a_new_snapshot_aborts_the_one_before() {
     snapshot::send(context.clone(), testing::snapshot_message(1), snapshot(1)).await;
     first.await.unwrap();
     assert_eq!(net.0.load(Relaxed), 2);
-    // Raft would take a report of the first snapshot for a report of the second.
+    // Only the second snapshot may be reported, because raft would mistake a report about the first for one about the
+    // second.
     let mut told = std::collections::VecDeque::new();
     context.handle.drain(&mut TaskContext::from_waker(Waker::noop()), &mut told);
     let told = told.make_contiguous();
@@ -164,7 +166,7 @@ async fn a_request_waits_until_the_leader_is_connected() {
     assert!(!is_sent());
     peers.tick(&handle, Term(2));
     assert!(is_sent() && !is_sent());
-    // In the next term the client may have made the request again.
+    // A request that still waits when the next term begins is dropped, because the client may have retried it.
     leader.outgoing.close();
     peers.send(&request, || Term(2));
     let mut stream = Outgoing::attach(&leader);

@@ -183,7 +183,8 @@ pub trait Clock: Send + Sync + 'static {
 pub trait Probe: Send + Sync + 'static {
     fn note(&self, event: NodeEvent);
 
-    /// Whether it needs the events of every entry that a start applies. They take memory in proportion to the log.
+    /// Whether the probe needs the events of every entry that is applied during a start. Those events take memory in
+    /// proportion to the log.
     fn follows_entries(&self) -> bool {
         true
     }
@@ -230,8 +231,9 @@ pub struct ProcessStats {
     pub virtual_bytes_max: u64,
     pub open_files: u64,
     pub files_max: u64,
-    /// The bytes that the machine or container has received. `sent_bytes` counts the other direction.
+    /// The bytes that the machine or container has received.
     pub received_bytes: u64,
+    /// The bytes that the machine or container has sent.
     pub sent_bytes: u64,
     pub cpu_seconds: f64,
     /// The start of the process, in seconds since the Unix epoch.

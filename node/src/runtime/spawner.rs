@@ -19,7 +19,7 @@ where
 {
     fn execute(&self, future: F) {
         let mut future = Box::pin(future);
-        // The task polls the future again, with a waker that works.
+        // A no-op waker is enough for this first poll, because the spawned task polls the future again with a real one.
         if future.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             tasks::spawn(future.map(drop));
         }

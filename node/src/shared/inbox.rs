@@ -35,7 +35,7 @@ use crate::{
 /// A state machine as of some moment. Reading it blocks no other task.
 pub type View = Arc<StateMachine>;
 
-/// A member's newest state.
+/// A member's newest state: either its state machine, or a preview while a long command is being applied.
 pub enum Newest {
     Whole(View),
     Preview(Preview),
@@ -133,8 +133,8 @@ pub struct LeaseState {
 }
 
 impl LeaseState {
-    /// Adjusts the state to the grant whose keys were read. The id may have been granted again since then, so this
-    /// takes that grant's TTL, and reports no more time left than that.
+    /// Makes this state consistent with the lease whose keys were read, and whose TTL is `granted_ttl`. The id may have
+    /// been granted again since that read. So the result has `granted_ttl` as its TTL, and no more time left than that.
     pub fn of_grant(self, granted_ttl: i64) -> LeaseState {
         LeaseState { granted_ttl, ttl_left: self.ttl_left.min(granted_ttl) }
     }
@@ -179,7 +179,8 @@ impl Handle {
         self.push_all([input]);
     }
 
-    /// Adds inputs to the inbox. The driver sleeps only while the inbox is empty, so only the first input must wake it.
+    /// Adds inputs to the inbox. The driver sleeps only while the inbox is empty, so it is woken only if the inbox was
+    /// empty.
     pub fn push_all(&self, new: impl IntoIterator<Item = DriverInput>) {
         let was_empty = {
             let mut inputs = self.inbox.inputs.lock();
@@ -203,7 +204,7 @@ impl Handle {
         self.inbox.inputs.lock().len() >= self.limits.inbox_max
     }
 
-    /// Proposes a command that needs no caller.
+    /// Proposes a command on behalf of the member itself, without a user's credentials.
     pub async fn propose(&self, command: Command, trace: TraceId) -> Result<Answer, RequestError> {
         self.propose_as(Caller::default(), command.encode(), trace).await
     }

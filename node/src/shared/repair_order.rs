@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 pub struct RepairOrder {
     given: Notify,
     failed: Notify,
-    /// Whether repairs are forbidden, because a restart would remove all other members.
+    /// Whether repairs are forbidden. A repair restarts the member, and with `--force-new-cluster` a restart would
+    /// remove all other members.
     is_forbidden: AtomicBool,
     /// The earliest time, by this member's clock, at which a corruption check may order a repair. `None` if only an
     /// operator may.

@@ -97,7 +97,7 @@ impl Overview {
         self.shared.published.load().cluster_version.clone()
     }
 
-    /// The version to which an operator lowers the cluster.
+    /// The target version of the downgrade that is in progress, if there is one.
     pub fn downgrade_target(&self) -> Option<MinorVersion> {
         self.shared.published.load().downgrade?.target
     }
@@ -123,7 +123,8 @@ impl Overview {
         if status.leader != MemberId(0) {
             self.shared.has_known_leader.store(true, Ordering::Relaxed);
         }
-        // Everything else changes only together with the applied index.
+        // It is enough to compare the status, because everything else that is published changes only when the applied
+        // index does.
         if status != self.status() {
             self.shared.published.store(Arc::new(Published::new(status, state)));
         }

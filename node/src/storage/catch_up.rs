@@ -22,13 +22,14 @@ use crate::{config::Config, error::Failure, long_work::background};
 pub struct CatchUp {
     /// See [`Recovered::settle_foreign_entries`].
     pub last_foreign: Option<Index>,
-    /// `None` unless the probe follows every entry, because this grows with the log.
+    /// What was applied, for the probe. It is `None` unless the probe follows every entry, because it grows with the
+    /// log.
     trace: Option<Trace>,
 }
 
 #[derive(Default)]
 struct Trace {
-    /// The event of a recovery with the snapshot that was loaded, and what applying the entries has reported.
+    /// First a `Recovered` event for the snapshot that was loaded, then the events from applying the entries.
     events: Vec<NodeEvent>,
     /// The terms and hashes of the entries that were applied.
     entries: Vec<(Term, u64)>,
@@ -40,7 +41,8 @@ impl CatchUp {
         CatchUp { last_foreign: None, trace: is_followed.then(Trace::default) }
     }
 
-    /// Brings the snapshot up to the position before the first entry. `log` must be at the beginning of the log.
+    /// Applies entries from `log` to the snapshot in `recovered`, until it has reached the index right before the first
+    /// entry that `recovered` keeps in memory. `log` must be positioned at the beginning of the log.
     pub(super) async fn run(
         &mut self,
         config: &Config,
@@ -103,7 +105,8 @@ impl CatchUp {
         }
     }
 
-    /// The events that report the recovery. A probe that follows every entry first learns what the files had.
+    /// The events that report the recovery. For a probe that follows every entry, the first event describes the
+    /// snapshot and the log as they were on disk, and the events from applying the entries follow.
     pub fn events(self, recovered: &Recovered) -> Vec<NodeEvent> {
         let Trace { mut events, entries: mut applied } = self.trace.unwrap_or_default();
         let Some(NodeEvent::Recovered { term, vote, commit, last, entries, .. }) = events.first_mut() else {

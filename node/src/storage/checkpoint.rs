@@ -23,9 +23,11 @@ pub struct Checkpoints {
     /// See [`Config::checkpoint_bytes`] and [`Config::checkpoint_entries`].
     bytes: u64,
     entries: Option<u64>,
-    /// The cluster version in the last checkpoint since the start, if it did not fail.
+    /// The cluster version in the latest checkpoint that this process has begun. `None` if there was none, or if it
+    /// failed.
     cluster_version: Option<Arc<str>>,
-    /// An entry that must not be applied again after a restart, because flags decide what it does.
+    /// The index of an entry whose effect depends on this member's flags. A checkpoint must soon include it, so that a
+    /// restart does not apply it again.
     last_foreign: Option<Index>,
     stage: Stage,
     /// After a failure no checkpoint begins before this time.
@@ -63,8 +65,8 @@ impl Checkpoints {
         if applied == in_use || self.snapshots.is_damaged() {
             return self.snapshots.is_damaged();
         }
-        // `db` is still marked as complete from the last stop. Without this checkpoint a copy of it would pass for a
-        // backup, although it would soon lack newer writes.
+        // `db` is still marked as complete, as it was when the member last stopped. Write a checkpoint to replace it,
+        // because a copy of it would pass for a backup although it will soon lack newer writes.
         if self.snapshots.claims_to_be_complete() {
             return true;
         }
@@ -141,7 +143,7 @@ impl Checkpoints {
     pub fn observe(&mut self, event: &NodeEvent, now: Millis) {
         match event {
             NodeEvent::CheckpointDone { .. } => self.stage = Stage::Idle,
-            // A newer snapshot is in use, or the disk failed.
+            // The checkpoint was not installed, because a newer snapshot is in use or the disk failed.
             NodeEvent::CheckpointFailed { .. } => {
                 self.failed(now);
             }

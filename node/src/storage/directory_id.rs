@@ -41,11 +41,11 @@ use crate::{
     runtime::host::{Disk, File, Open, is_full},
 };
 
-/// The number of runs that a directory remembers. Once it has forgotten some, it believes a peer that names a run it
-/// does not know.
+/// The number of its own runs (starts of the member) that a directory remembers. Once it has forgotten some, it can no
+/// longer tell that it is an older copy, so it accepts any run that a peer remembers for it.
 const RUNS_MAX: usize = 1_000;
-/// The number of further runs that a directory remembers while no quorum accepts it. Beyond that it drops one from the
-/// middle of these, which no peer knows.
+/// How many runs a directory remembers beyond [`RUNS_MAX`] while no quorum accepts it. If there are even more, it drops
+/// one from the middle of these extra runs, because no peer knows that one.
 const UNACCEPTED_RUNS_MAX: usize = 200;
 
 /// A data directory in one of its runs.
@@ -185,7 +185,8 @@ impl DirectoryId {
         let content = id.content.lock().clone();
         match (id.write(&content).await, before) {
             (Ok(()), _) => {}
-            // A member must be able to restart on a full disk. It continues the last run.
+            // A member must be able to restart on a full disk. The new run cannot be recorded then, so the member keeps
+            // the identity of its previous run.
             (Err(error), Some(before)) if is_full(&error) => {
                 id.sync_name().await.map_err(|error| failed("write", &id.path, error))?;
                 *id.content.lock() = before;
@@ -200,13 +201,14 @@ impl DirectoryId {
         Identity { directory: content.directory, run: *content.runs.last().expect("a run has begun") }
     }
 
-    /// How many runs this directory knows. A later run has a higher count than an earlier one, until the directory
-    /// forgets runs. From then on it believes any run anyway.
+    /// The number of runs (starts of the member) that this directory remembers. Each start raises it, so it shows which
+    /// of two runs is the later one. That ends once the directory forgets old runs, but from then on it accepts any run
+    /// that a peer remembers anyway.
     pub fn runs(&self) -> usize {
         self.content.lock().runs.len()
     }
 
-    /// Whether this directory was in that run.
+    /// Whether `run` is one of this directory's runs, which are the starts of its member.
     pub fn knows_run(&self, run: u64) -> bool {
         let content = self.content.lock();
         content.forgot_runs || content.runs.contains(&run)
@@ -229,7 +231,8 @@ impl DirectoryId {
     }
 
     /// Forgets the runs beyond `RUNS_MAX`. To be called only once a quorum has accepted this run for some time.
-    /// Otherwise an older copy that is refused again and again would end up believing every run.
+    /// Otherwise an older copy that is refused and restarted again and again would forget runs too, and could then no
+    /// longer tell that it is an older copy.
     pub async fn forget_old_runs(&self) -> io::Result<()> {
         self.change(|content| {
             let old = content.runs.len().saturating_sub(RUNS_MAX);
@@ -262,8 +265,9 @@ impl DirectoryId {
         }
     }
 
-    /// Records that all members had the same data as this one, at a time when it had applied at least this index. That
-    /// does not confirm a snapshot that was received later.
+    /// Records that a comparison found the same data on all members, when this member had applied at least the index
+    /// `applied`. It has no effect if this member has received a snapshot with a higher index, because that data was
+    /// not compared.
     pub async fn confirm(&self, applied: Index) -> io::Result<()> {
         self.change(|content| content.confirmed |= applied >= *self.copied_until.lock()).await
     }
@@ -327,9 +331,9 @@ impl DirectoryId {
         Ok(true)
     }
 
-    /// The identities in `told` that the file lacks. A new run counts only if the sender reports it for itself, because
-    /// what it says about the runs of others may be out of date. So is a delayed message from an earlier run of the
-    /// sender.
+    /// The identities in `told` that the file lacks. A peer's new run counts only if that peer is the sender, because
+    /// what a sender says about the runs of others may be out of date. It does not count either if the message is a
+    /// delayed one from an earlier run of the sender.
     fn news(&self, told: &Identities, sender: Option<Sender>) -> Identities {
         let current = sender.filter(|sender| {
             sender
@@ -359,8 +363,9 @@ impl DirectoryId {
         self.sync_dir().await
     }
 
-    /// Makes the previous process's rename durable. If its directory sync failed, a new sync helps only after one of
-    /// the rename's two names has changed again.
+    /// Makes the file's name durable, which the previous process gave it by a rename. If that process failed to sync
+    /// the directory, a new sync helps only after the rename's source or target name has changed again. So this creates
+    /// the temporary file before it syncs.
     async fn sync_name(&self) -> io::Result<()> {
         self.create_temporary().await?;
         self.sync_dir().await

@@ -33,8 +33,9 @@ pub async fn create_dir(disk: &dyn Disk, dir: &Path) -> Result<(), Failure> {
         if let Some(parent) = missing.parent()
             && let Err(error) = disk.sync_dir(parent).await
         {
-            // A later sync may succeed without writing the name, so remove the directory and let the next start create
-            // it again. That is pointless without permission to read the parent, because no start could sync it.
+            // Remove the new directory, so that the next start creates it again: a later sync of the parent could
+            // succeed without writing its name. Skip this without permission to read the parent, because then no start
+            // could sync it anyway.
             if error.kind() != io::ErrorKind::PermissionDenied {
                 let _ = disk.remove(missing).await;
             }

@@ -82,8 +82,9 @@ pub struct WriteResult {
     pub obsolete: Vec<(u64, PathBuf)>,
 }
 
-/// Whether the member has a WAL. Fails if the WAL was lost, which shows because the data directory gets its id only
-/// after the WAL exists. Also fails if the id file is damaged, which is checked now because opening the WAL changes it.
+/// Whether the member has a WAL. Fails if the WAL was lost, which is the case if the data directory has an id file but
+/// no WAL, because that file is created only after the WAL. Also fails if the id file is damaged. That is checked now,
+/// before opening the WAL changes anything on disk.
 pub async fn exists(config: &Config, disk: &dyn Disk) -> Result<bool, Failure> {
     if !segments(disk, &config.wal_dir()).await?.is_empty() {
         directory_id::check(disk, &config.data_dir).await?;
@@ -164,7 +165,7 @@ impl Storage {
         // The log comes before the snapshots, because its snapshot record decides which of them counts.
         wal.rewrite_tail().await?;
         snapshots.clean_up(start, &loaded).await?;
-        // A crash may have kept the snapshot, and lost the record that its entries are committed.
+        // The snapshot's entries are committed, but a crash may have lost the WAL record that says so.
         wal.raise_commit(applied);
         recovered.snapshot = Snapshot(Box::new(loaded.state_machine));
         if applied < recovered.before.0 {
@@ -279,8 +280,9 @@ impl WriteResult {
     }
 }
 
-/// Opens the WAL after the newest of the given snapshots that it confirms. If it confirms none but there is a `db`,
-/// reading starts at the last snapshot record. `db` is at least that new, because it is written before the record.
+/// Opens the WAL, starting after the newest snapshot in `found` that the WAL has a record of. If there is no such
+/// snapshot but there is a `db`, reading starts at the WAL's last snapshot record. `db` is at least as new as that
+/// record, because it is written first.
 async fn open_wal(
     config: &Config,
     disk: Arc<dyn Disk>,

@@ -85,8 +85,8 @@ impl RepairTarget {
         let log = open_wal(config, disk.clone(), found, snapshots.has_snapshot().await?).await?;
         snapshots.remove_temporary_files().await?;
         let mut target = RepairTarget { disk, member_dir: member_dir(config), log, snapshots };
-        // Install a received snapshot that the log already follows, because a new one with the same index would
-        // overwrite it.
+        // If the log already starts after a received snapshot that is not installed yet, install it now. Otherwise a
+        // snapshot for the repair with the same index would overwrite its file.
         if target.snapshots.has_received(target.log_start()).await? {
             target.log.wal.rewrite_tail().await?;
             target.replace(target.log_start()).await?;

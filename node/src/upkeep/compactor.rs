@@ -34,7 +34,7 @@ pub async fn run(host: Host, handle: Handle, retention: Retention) {
                 tracing::info!(target: "compactor", %revision, "compacted the store");
                 schedule.done(host.clock.now(), revision);
             }
-            // A client has compacted further.
+            // A client has already compacted to this revision or beyond, so there is nothing to do.
             Err(RequestError::Compacted) => schedule.done(host.clock.now(), revision),
             Err(error) => tracing::warn!(target: "compactor", %revision, %error, "cannot compact the store; retrying"),
         }

@@ -32,7 +32,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that followers get to catch up, because etcd's followers reject a request for a revision that they do not
 /// have yet.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Memory that a member needs beside one and a half times each copy of its data, in bytes.
+/// The memory that a member needs regardless of its data, in bytes. Each copy of the data adds one and a half times its
+/// size.
 const BASE_MEMORY_BYTES: u64 = 256_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -102,7 +103,8 @@ fn megabytes(bytes: u64) -> u64 {
 }
 
 fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_peers: bool) -> Vec<Finding> {
-    // As in `space_alarm.rs`, a leader's snapshot is a second copy.
+    // A member with peers needs room for two copies of the data: its own, and a snapshot from the leader.
+    // `space_alarm.rs` counts the same way.
     let copies = 1 + u64::from(has_peers);
     let needed = |data: u64| copies * (data + data / 2) + BASE_MEMORY_BYTES;
     let mut findings = Vec::new();

@@ -87,7 +87,7 @@ async fn replace_data(config: &Config, host: &Host, target: &mut RepairTarget) -
     let copied = directory.take_copy(index).await;
     copied.map_err(|error| Failure::Disk { action: "write", path: config.data_dir.clone(), error })?;
     let kept = target.install(&download).await?;
-    // The start loads the file again, and must find this memory free.
+    // Wait until the download is freed, because the start loads the file again and needs that memory.
     background::run(move || drop(download)).await;
     tracing::warn!(target: "repair", %source, %index, %revision, old_data = %kept.display(), "repaired this member");
     Ok(())

@@ -21,7 +21,7 @@ use crate::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The memory that the process has used during all of this many checks counts as lasting.
+/// Memory counts as permanently in use if the process has used it at this many consecutive checks.
 const LASTING_CHECKS: usize = 300;
 /// Bytes of memory that the trees of the store need for a record, beyond what the quota counts.
 const TREE_BYTES: u64 = 16;
@@ -79,19 +79,21 @@ impl Dirs {
     }
 }
 
-/// Predicts the memory of a start, and of a snapshot from a leader.
+/// Predicts how much memory the member would need to start, or to load a snapshot from a leader.
 #[derive(Default)]
 struct MemoryNeeds {
-    /// The memory that the process has used beside its data at the last checks. Only the least of it counts, so that a
-    /// burst of requests or a snapshot that is being loaded does not count twice.
+    /// The memory that the process used apart from its data, at each of the last checks. Only the lowest value counts,
+    /// so that a burst of requests, or a snapshot that is just being loaded, is not counted twice.
     beside_data: VecDeque<u64>,
 }
 
 impl MemoryNeeds {
-    /// An eighth of the memory is left for the operator's requests and for buffers.
+    /// Describes a shortage of memory, if the process uses or would need more than seven eighths of its limit. The last
+    /// eighth is left for the operator's requests and for buffers.
     fn shortage(&mut self, memory: &Memory, stored: u64, records: u64, has_peers: bool) -> Option<String> {
         let Memory { used, max, ref limit } = *memory;
-        // jemalloc rounds a block up by less than a quarter. Versions that share a value do not once they are loaded.
+        // Add a quarter, because jemalloc rounds an allocation up by less than that. Versions of keys that share a
+        // value in memory now each get their own copy when they are loaded.
         let data = stored + stored / 4 + records * TREE_BYTES;
         if self.beside_data.len() == LASTING_CHECKS {
             self.beside_data.pop_front();
@@ -122,7 +124,8 @@ mod tests {
 
     const MB: u64 = 1_000_000;
 
-    /// Under a limit of 800 MB, for a process that has begun with `idle` and has values of 10 kB now. All are in MB.
+    /// Checks for a shortage under a limit of 800 MB. The process began with `idle` in use, and now has `used` in use
+    /// and holds `data` in values of 10 kB. All three arguments are in MB.
     fn shortage(idle: u64, used: u64, data: u64, has_peers: bool) -> Option<String> {
         let memory = |used| Memory { used: used * MB, max: 800 * MB, limit: "memory.max".to_owned() };
         let mut needs = MemoryNeeds::default();

@@ -6,8 +6,8 @@ use detcd_os::tls::TlsFlags;
 
 use super::{Result, tls::check_peers, values::Values};
 
-/// etcd's default for `--initial-cluster`. Configuration files that list all settings have it whatever the member's
-/// name is.
+/// etcd's default for `--initial-cluster`. It counts as not set, because configuration files that list all settings
+/// contain it regardless of the member's name.
 const DEFAULT_CLUSTER: &str = "default=http://localhost:2380";
 
 /// Each flag `discovery-X`, and the flag of `etcdctl` with the same meaning.
@@ -34,7 +34,8 @@ pub enum Bootstrap {
         domain: String,
         suffix: String,
     },
-    /// The members meet in a registry. `flags` are the flags with which `etcdctl` would reach the cluster that has it.
+    /// The members find each other through a discovery service, which is another cluster. `flags` are the flags with
+    /// which `etcdctl` would reach that cluster.
     Registry {
         flags: Vec<OsString>,
         token: String,
@@ -94,8 +95,8 @@ pub fn own_entry(config: &Config) -> String {
     Vec::from_iter(config.advertise_peer_urls.iter().map(|url| format!("{}={url}", config.name))).join(",")
 }
 
-/// Sets the initial members, and checks that they can be verified. An error also applies to a member with data, which
-/// could not reach its peers either.
+/// Sets the initial members, and checks that this member could verify their TLS certificates. The error stops even a
+/// member that already has data, because it could not reach its peers either.
 pub fn set_members(config: &mut Config, tls: &TlsFlags, members: Vec<InitialMember>) -> Result<()> {
     config.initial_cluster = members;
     check_peers(config, tls)

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 /// No network has this address (RFC 5737), so only the default route leads there.
 const NOWHERE: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 1);
 
-/// The URLs to advertise, as in etcd's `UpdateDefaultClusterFromName`: if the first of `listen` is at `0.0.0.0` and
-/// `advertised` is only the flag's `default`, the machine's own address is advertised.
+/// The URLs to advertise, as in etcd's `UpdateDefaultClusterFromName`. If the member's first listen URL has the address
+/// `0.0.0.0`, and `advertised` is just the flag's default, the machine's own address is advertised instead.
 pub fn advertised(advertised: Vec<String>, default: &str, listen: &[String]) -> Vec<String> {
     let port = listen.first().and_then(|url| url.split_once("://0.0.0.0:")).map(|(_, port)| port);
     match port.filter(|_| advertised == [default]).and_then(|port| Some((own_address()?, port))) {

@@ -9,7 +9,7 @@ use super::{
     yaml::{self, Node},
 };
 
-/// The sections, each with the beginning of its flags' names.
+/// The sections of the file, each with the prefix that turns its keys into the names of flags.
 const SECTIONS: [(&str, &str); 7] = [
     ("client-transport-security", ""),
     ("peer-transport-security", "peer-"),
@@ -19,7 +19,7 @@ const SECTIONS: [(&str, &str); 7] = [
     ("discovery-secure", "discovery-"),
     ("discovery-auth", "discovery-"),
 ];
-/// The keys that differ from the flags.
+/// The keys of the file whose names differ from those of their flags.
 const RENAMED: [(&str, &str); 8] = [
     ("allowed-cn", "client-cert-allowed-cn"),
     ("allowed-hostname", "client-cert-allowed-hostname"),

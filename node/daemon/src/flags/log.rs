@@ -49,7 +49,8 @@ impl Values {
             return Ok(None);
         }
         let files = outputs.iter().filter(|output| matches!(output, Output::File(_))).count();
-        // etcd also accepts the two standard outputs without any file.
+        // Rotation needs exactly one log file. As in etcd, it is also accepted without any file if the outputs are
+        // stdout and stderr.
         if files > 1 || files == 0 && outputs.len() == 1 {
             return Err(format!("{} needs one file in --log-outputs", self.shown("enable-log-rotation")));
         }

@@ -154,7 +154,8 @@ fn collect(flags: Vec<Setting>, variables: Vec<Setting>) -> Result<Values> {
     Ok(values)
 }
 
-/// The error for an argument that is not a flag. After a switch it may be meant as the value of the switch.
+/// The error for an argument that is not a flag. `last` is the flag before it. If that is a boolean flag, the argument
+/// may have been meant as its value.
 fn not_a_flag(arg: &str, last: Option<&str>) -> String {
     match last.and_then(|last| find(canonical(last))) {
         Some(Flag { name, kind: Kind::Switch, .. }) if ["true", "false"].contains(&arg) => {

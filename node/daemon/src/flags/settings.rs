@@ -222,7 +222,8 @@ impl Values {
         match (mode.as_str(), number, parse_duration(&text)) {
             ("periodic" | "revision", Some(0), _) | ("periodic" | "revision", _, Some(0)) => Ok(None),
             ("periodic", Some(hours), _) => {
-                // Longer times mean the same, and could overflow.
+                // Cap the number of hours, because a larger one could overflow and would make no difference in
+                // practice.
                 let hours = u32::try_from(hours).unwrap_or(u32::MAX);
                 Ok(Some(Retention::Time(Duration::from_secs(3_600 * u64::from(hours)))))
             }

@@ -115,7 +115,9 @@ impl Values {
         let mut cert_auth = self.switch(names.cert_auth)?;
         if side.self_signed.is_some() && (cert_auth || side.trusted_ca.is_some()) {
             let (auto, flags) = (self.shown(names.auto), format!("--{} and --{}", names.trusted_ca, names.cert_auth));
-            // For peers these flags are ignored, as in etcd. For clients, ignoring them would admit every caller.
+            // With a self-signed certificate, the flags for a trusted CA and for certificate authentication cannot
+            // work. For peers they are ignored, as in etcd. For clients they are an error, because ignoring them would
+            // admit every caller.
             if names.kind == CLIENT.kind {
                 return Err(format!("{auto} does not go together with {flags}; give the member a certificate instead"));
             }

@@ -101,7 +101,8 @@ impl Unsupported {
         ["true", "false"].contains(&self.default)
     }
 
-    /// The warning for any value but the default. `shown`: the flag as the operator wrote it.
+    /// The warning that the flag has no effect, unless `value` is its default. `shown` is the flag as the operator
+    /// wrote it.
     pub fn warning(self, shown: &str, value: &str) -> Option<String> {
         (value != self.default).then(|| format!("{shown}={value} has no effect"))
     }

@@ -35,11 +35,12 @@ use parking_lot::Mutex;
 
 use crate::host;
 
-/// The smallest size of a tape. A smaller one would be costly, because each time half of it is full the tape clones the
-/// replica, with all its watches and leases.
+/// The smallest size of the tape, the flight recorder's buffer in memory. A smaller tape would be costly, because each
+/// time half of it is full, the replica is cloned with all its watches and leases.
 pub const BYTES_MIN: u64 = 16 << 20;
 const THREAD: &str = "recorder";
-/// The tape holds the last two and a half to five minutes, unless those have too many bytes.
+/// The tape holds between half of this time and all of it, which is the last two and a half to five minutes. It holds
+/// less if its limit on bytes is reached first.
 const TIME: Duration = Duration::from_secs(300);
 /// The time between two checks for a signal or a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,8 +85,9 @@ impl Recordings {
     }
 
     pub fn wrap(&self, replica: Replica) -> Box<dyn Step> {
-        // Create the directory only now, because the node syncs only those parents of its data directory that it has
-        // created itself.
+        // Create the directory of recordings only now, after the node has created its data directory. Doing it earlier
+        // could create a parent of the data directory, and the node syncs only those parents that it has created
+        // itself.
         if let Err(error) = create_dir(&self.dir) {
             tracing::error!(dir = %self.dir.display(), %error, "cannot create the directory of --flight-recorder-dir");
         }
@@ -105,11 +107,13 @@ impl Recordings {
         let (print, driver, once) = (panic::take_hook(), thread::current().id(), Once::new());
         panic::set_hook(Box::new(move |info| {
             print(info);
-            // The recorder's own thread may hold the lock on the files.
+            // Write no recording if the recorder's own thread has panicked, because that thread may hold the lock on
+            // the files.
             if thread::current().name() == Some(THREAD) {
                 return;
             }
-            // A panic message may quote values, so without values only its location is recorded.
+            // A panic message may quote values of keys. So if recordings must not contain values, only the location of
+            // the panic is recorded.
             let message = match self.has_values {
                 true => info.payload_as_str().unwrap_or_default().to_owned(),
                 false => info.location().map(ToString::to_string).unwrap_or_default(),

@@ -68,7 +68,8 @@ pub fn start(options: &LogOptions) -> Result<(), String> {
     tracing_subscriber::fmt()
         .with_max_level(LevelFilter::from_level(options.level))
         .with_ansi(false)
-        // An internal error would be printed to standard error. If that cannot be written, the print panics.
+        // Turn off the logger's own error messages. They would be printed to standard error, and that panics if
+        // standard error cannot be written.
         .log_internal_errors(false)
         .event_format(LineFormat { json: options.json })
         .with_writer(Mutex::new(outputs))

@@ -6,7 +6,7 @@ use detcd_tools::go;
 
 pub fn log(config: &Config, has_data: bool) {
     let time = |ms| go::duration(Duration::from_millis(ms));
-    // etcd also writes a number of revisions as nanoseconds.
+    // etcd logs the retention as a duration even if it is a number of revisions, with one nanosecond for each revision.
     let retention = match config.retention {
         None => Duration::ZERO,
         Some(Retention::Time(time)) => time,

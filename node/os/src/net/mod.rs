@@ -103,7 +103,7 @@ fn split(url: &str) -> io::Result<(&str, bool)> {
     parse_url(url).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("{url:?} is not a URL")))
 }
 
-/// `address` is the `host:port` of a URL.
+/// Resolves the `host:port` of a URL to a single socket address.
 async fn resolve(address: &str) -> io::Result<SocketAddr> {
     preferred(tcp::resolve(&unescape_zone(address)).await?.into_iter())
 }

@@ -18,10 +18,12 @@ use self::{
 
 /// The number of samples per second of CPU time, as in Go.
 const FREQUENCY: i32 = 100;
-/// A signal may come while these shared libraries hold a lock that the walk of a stack needs, as when a module is
-/// loaded. A static binary has only the vDSO. In both kinds, [`unsampled`] protects the code that walks stacks.
+/// No sample is taken while these shared libraries run, because they may hold a lock that the signal handler needs to
+/// walk the stack, for example while a module is loaded. A static binary has none of them but the vDSO. In static and
+/// dynamic binaries alike, [`unsampled`] protects the code that walks stacks.
 const UNSAMPLED_LIBRARIES: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
-/// A container can write here even if its file system is read-only.
+/// The directory for temporary files if the usual one is not writable. A container can write here even if its file
+/// system is read-only.
 const SPARE_TEMP_DIR: &str = "/dev/shm";
 
 pub async fn take(kind: Profile) -> io::Result<Vec<u8>> {
@@ -43,7 +45,7 @@ fn find_temp_dir() -> io::Result<()> {
         let advice = "set TMPDIR to a directory that this member can write to";
         return Err(io::Error::other(format!("cannot make a temporary file: {error}; {advice}")));
     }
-    // This fails only if another request has just done the same.
+    // This fails only if a concurrent request has just set the same directory.
     let _ = tempfile::env::override_temp_dir(spare);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Keeps the signal of the processor's profile away from code that walks a stack.
+//! Keeps `SIGPROF`, the signal of the CPU profiler, away from code that walks a stack.
 //!
 //! The handler of that signal walks the stack of the thread that it has interrupted. libgcc and the dynamic linker may
 //! take a lock for a walk, so a thread that is interrupted in a walk of its own would wait for itself.

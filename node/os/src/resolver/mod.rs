@@ -18,7 +18,7 @@ const TRY_AGAIN: c_int = 2;
 const NO_DATA: c_int = 4;
 
 unsafe extern "C" {
-    /// It is in `search.c`.
+    /// Sends a query through the system's resolver. It is defined in `search.c`.
     fn detcd_search(name: *const c_char, kind: c_int, answer: *mut u8, room: c_int, error: *mut c_int) -> c_int;
 }
 
@@ -53,7 +53,8 @@ fn reverse_name(address: IpAddr) -> String {
     }
 }
 
-/// Fails if there are none. `read` skips the records of other kinds, such as the aliases that led to these.
+/// Looks up the DNS records of this kind for `name`, and fails if there are none. `read` converts a record. It returns
+/// `None` for records of other kinds, such as aliases that the answer also contains.
 async fn records<T>(name: &str, kind: TYPE, read: fn(RData) -> Option<T>) -> io::Result<Vec<T>> {
     let name = CString::new(name)?;
     let answer = spawn_blocking(move || search(name, kind)).await??;

@@ -161,7 +161,8 @@ impl Listener for Handshakes {
         Box::pin(async move {
             loop {
                 let full = self.in_progress.len() >= self.bounds.in_progress;
-                // A canceled handshake gives its permit back only when its task has ended.
+                // Cancel at most one handshake at a time. A canceled handshake gives its permit back only when its task
+                // has ended, which `tasks` shows.
                 let makes_room = (full || self.listener.is_full())
                     && !self.in_progress.is_empty()
                     && self.tasks.len() == self.in_progress.len();
@@ -183,7 +184,8 @@ impl Listener for Handshakes {
                     }
                     () = sleep_until(share_ends), if makes_room => has_had_its_share = true,
                 }
-                // Another connection may have closed meanwhile.
+                // Check the limits again before canceling a handshake, because another connection may have closed
+                // meanwhile.
                 if has_had_its_share && (full || self.listener.is_full()) {
                     self.cancel_oldest();
                 }
@@ -210,7 +212,7 @@ impl Handshake {
         }
         let connection = self.shake_hands(&stream).await?;
         let acceptor = TlsAcceptor::from(self.config.clone());
-        // The handshake is complete, so the acceptor has nothing left to do.
+        // The handshake is already complete, so the acceptor below only wraps the connection in a stream.
         let stream = stream.into_io(self.moves)?;
         let stream = acceptor.accept_with(stream, |new| *new = connection).await?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
@@ -283,7 +285,7 @@ async fn send_all(connection: &mut ServerConnection, mut stream: &Socket) -> io:
 /// Limits the rate of log lines: a burst, then one line per interval.
 struct LogLimit {
     left: u32,
-    /// The time up to which `left` was refilled.
+    /// The time up to which new lines have been credited to `left`.
     counted: Instant,
     suppressed: u64,
 }

@@ -66,7 +66,8 @@ fn critical_mark(certificate: &[u8], value: &[u8]) -> Option<usize> {
     certificate[..=mark].ends_with(&[1, 1, 0xff]).then_some(mark)
 }
 
-/// A signature algorithm that verifies the originals of the certificates that webpki got.
+/// A signature algorithm for webpki that checks each signature against the original certificate, and not against the
+/// changed copy that webpki was given.
 #[derive(Debug)]
 pub struct OfOriginals<'a> {
     pub algorithm: &'static dyn SignatureVerificationAlgorithm,
@@ -114,12 +115,14 @@ const ANY: Policy<'static> = &[0x55, 0x1d, 0x20, 0];
 struct Statement<'a> {
     is_self_issued: bool,
     policies: BTreeSet<Policy<'a>>,
-    /// Policies of the issuer, and what the certificates below call them.
+    /// The policy mappings. Each pairs a policy of the issuer with the policy that stands for it in the certificates
+    /// below.
     mappings: Vec<(Policy<'a>, Policy<'a>)>,
-    /// The number of further certificates after which a policy is required. The next two fields count in the same way
-    /// until policies can no longer be mapped, and until `ANY` has no effect.
+    /// The number of further certificates after which a policy is required.
     needs_policy: Option<usize>,
+    /// The number of further certificates after which policies can no longer be mapped.
     stops_mapping: Option<usize>,
+    /// The number of further certificates after which `ANY` has no effect.
     stops_any: Option<usize>,
 }
 
@@ -151,7 +154,7 @@ impl<'a> Statement<'a> {
     }
 }
 
-/// The policies that hold for a chain so far, each with the names that the next certificate may have for it.
+/// The policies that hold for a chain so far. Each maps to the policies that count as the same in the next certificate.
 type Valid<'a> = BTreeMap<Policy<'a>, BTreeSet<Policy<'a>>>;
 
 /// The state after the first certificates of a chain. The counters have the same meaning as in [`Statement`].

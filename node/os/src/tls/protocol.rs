@@ -53,7 +53,7 @@ impl Protocol {
         }
         let (mut chosen, mut left_out) = (Vec::new(), Vec::new());
         for name in suites.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-            // Go's older names of two suites end before the hash.
+            // Ignore the suffix `_SHA256`, because Go's older names for two of the suites lack it.
             let is_named = |suite: &&SupportedCipherSuite| {
                 go_name(suite).trim_end_matches("_SHA256") == name.trim_end_matches("_SHA256")
             };

@@ -151,7 +151,7 @@ impl Verifier {
             let chain: Vec<_> = chain.chain([path.end_entity().der()]).collect();
             let parsed = chain.iter().map(parse).collect::<Result<Vec<_>>>();
             lacks.set(!parsed.is_ok_and(|parsed| policies::are_satisfied(&parsed)));
-            // After this error webpki looks for another chain.
+            // Return `UnknownIssuer`, because that error makes webpki look for another chain.
             if lacks.get() { Err(webpki::Error::UnknownIssuer) } else { Ok(()) }
         };
         let (roots, check) = (&authorities.roots, Some(&check_policies as _));
@@ -162,7 +162,7 @@ impl Verifier {
 
     fn has_issued(&self, ca: &CertificateDer<'_>, certificate: &X509Certificate<'_>, now: UnixTime) -> bool {
         let Ok(ca) = parse(ca) else { return false };
-        // Only webpki knows how to apply such constraints.
+        // A CA with name constraints is not accepted here, because only webpki knows how to apply them.
         let has_constraints = !matches!(ca.name_constraints(), Ok(None));
         let algorithms = self.provider.signature_verification_algorithms.all;
         let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);

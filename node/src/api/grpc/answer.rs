@@ -22,9 +22,9 @@ use crate::proto::{
 pub const CHUNK_BYTES: usize = 64 << 10;
 /// Lists of records with more bytes than this are encoded while they are sent.
 const LIST_BYTES: usize = 128;
-/// A message of a stream ends with the record that brings its keys and values to this size.
+/// A message of a streamed range ends once its keys and values have reached this many bytes.
 const STREAMED_BYTES: usize = 512 << 10;
-/// A message of a stream also ends once it has this many records.
+/// A message of a streamed range ends once it has this many records, even if it is below [`STREAMED_BYTES`].
 const STREAMED_RECORDS: usize = 4_096;
 
 /// A protobuf message in which long lists of records are not encoded yet.
@@ -37,7 +37,7 @@ pub struct Answer {
 
 enum Part {
     Bytes(Vec<u8>),
-    /// Fields that another thread has encoded, which may be long.
+    /// Protobuf fields that another thread has already encoded. They may be long.
     Fields(Bytes),
     Records(Records),
 }
@@ -46,7 +46,7 @@ enum Part {
 struct Records {
     field: u32,
     keys_only: bool,
-    /// The length of all records that are left, in bytes.
+    /// The encoded length of the records that remain to be sent, in bytes.
     len: usize,
     /// The length of the longest record.
     longest: usize,
@@ -54,13 +54,13 @@ struct Records {
 }
 
 impl Records {
-    /// What the client gets of a record.
+    /// The fields of a record that the client gets. The value is left out if the client asked for keys only.
     fn fields<'a>(&self, record: &'a Record) -> Fields<'a> {
         let fields = record.fields();
         if self.keys_only { Fields { value: &[], ..fields } } else { fields }
     }
 
-    /// The length of one record with its tag and length.
+    /// The encoded size of one record in bytes, including its protobuf tag and length prefix.
     fn len_of(&self, record: &Record) -> usize {
         let len = self.fields(record).proto_len();
         wire::delimited_len(self.field, len)
@@ -73,7 +73,7 @@ impl Records {
     }
 }
 
-/// The bytes of memory for references to this many records.
+/// The memory that references to this many records take, in bytes.
 pub fn memory_of(records: usize) -> usize {
     records * size_of::<Record>()
 }
@@ -158,8 +158,8 @@ impl Answer {
         answer
     }
 
-    /// Appends the same bytes as [`Answer::op`] would for a put without a previous version, but allocates nothing,
-    /// because a transaction may have 160,000 puts.
+    /// Appends the response to a put that returns no previous version. The bytes are the same as those of
+    /// [`Answer::op`], but this makes no allocation per put, because a transaction may have 160,000 puts.
     fn put_in_txn(&mut self, revision: i64) {
         let header = ResponseHeader { revision, ..ResponseHeader::default() };
         let put_len = wire::delimited_len(PutResponse::HEADER, header.encoded_len());
@@ -201,7 +201,7 @@ impl Answer {
         answer
     }
 
-    /// The end of the message, to append to.
+    /// The buffer at the end of the message, to which further bytes can be appended.
     fn bytes(&mut self) -> &mut Vec<u8> {
         if !matches!(self.parts.back(), Some(Part::Bytes(_))) {
             self.parts.push_back(Part::Bytes(Vec::new()));

@@ -69,8 +69,8 @@ pub async fn answer(api: Arc<Api>, request: Request<Body>) -> Response<Body> {
     }
 }
 
-/// Whether the call may wait twice: for this member's first leader, and then for a quorum. Calls that wait for a lock
-/// are left out, because they have no timeout.
+/// Whether the call may wait twice: for this member's first leader, and then for a quorum. It is false for calls that
+/// wait for a lock or an election, because they have no timeout.
 fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
     let path = request.uri().path();
     !api.overview.has_known_leader()
@@ -79,8 +79,9 @@ fn may_wait_twice(api: &Api, request: &Request<Body>) -> bool {
         && !["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"].contains(&path)
 }
 
-/// Runs the call with one request timeout for both waits. The timeout ends a little after the wait for the first leader
-/// would, so that a call that finds no leader reports that instead.
+/// Runs a call that may wait first for a leader and then for a quorum, with one request timeout for both waits
+/// together. The timeout ends a little later than the wait for a leader does, so that a call that finds no leader fails
+/// with "no leader" and not with a timeout.
 fn in_one_timeout(api: Arc<Api>, request: Request<Body>) -> BoxFuture<'static, Response<Body>> {
     let time = Duration::from_millis(api.overview.limits.request_timeout_ms) + 2 * FIRST_LEADER_CHECK;
     let timeout = api.host.clock.sleep(time);
@@ -174,7 +175,8 @@ pub fn deadline(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// Every error of a service leaves through here: in the headers, or at the end of a stream in the trailers.
+/// Rewrites the error status of a response into the form that grpc-go sends. Every error of a service passes through
+/// here, either in the headers or, at the end of a stream, in the trailers.
 fn as_grpc_go(mut response: Response<Body>, is_unary: bool) -> Response<Body> {
     grpc_go::rewrite_status(response.headers_mut(), is_unary);
     if is_unary {

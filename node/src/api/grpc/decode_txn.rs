@@ -19,7 +19,8 @@ type Checked = Result<Txn, RequestError>;
 
 /// What a first look at a long message finds.
 enum Content {
-    /// The message is long only because of its values, so it must not queue behind the other long ones.
+    /// A transaction with few operations. Its message is long only because of its values, so it must not queue behind
+    /// transactions with many operations.
     FewOperations(Checked),
     OnlyRanges,
     Other,

@@ -1,5 +1,5 @@
-//! Inflates and shortens long or compressed requests before tonic sees them, because tonic would do that work on the
-//! thread that serves the connection.
+//! Decompresses long or compressed requests and strips their useless fields before tonic sees them. tonic would do that
+//! work on the thread that serves the connection.
 //!
 //! A few compressed kilobytes may hold millions of fields that are unknown or repeat an earlier one. Another thread
 //! reads such a message, and tonic gets it without those fields.

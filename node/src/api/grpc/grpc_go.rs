@@ -1,4 +1,5 @@
-//! What etcd's gRPC library answers by itself, and how it writes a status. Some clients compare these bytes.
+//! Imitates grpc-go, etcd's gRPC library: the errors that it returns by itself, and the way it writes a status. Some
+//! clients compare these bytes.
 use std::fmt::Write;
 
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -10,11 +11,12 @@ use crate::metrics::Method;
 const REPAIR: &str = "detcdpb.Repair";
 pub const CONTENT_TYPE: &str = "application/grpc";
 
-/// The error for a call that grpc-go passes to no handler. `method` is that of the request's path.
+/// The error with which grpc-go would reject this request before any handler runs, if it would. `method` is the method
+/// that the request's path names, or `None` if that is unknown.
 pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status> {
     if method.is_none() {
         let path = request.uri().path();
-        // As in `Server.handleStream`.
+        // These error texts are the same as in grpc-go's `Server.handleStream`.
         let text = match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
             Some((REPAIR, _)) => return None,
             Some((service, name)) if Method::has_service(service) => {
@@ -33,7 +35,8 @@ pub fn refusal<B>(request: &Request<B>, method: Option<Method>) -> Option<Status
     Some(Status::unimplemented(format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}")))
 }
 
-/// The content type of the answer, if the request's has a subtype such as `+proto` (`grpcutil.ContentSubtype`).
+/// The content type for the response, if the request's content type has a subtype such as `+proto`. grpc-go finds the
+/// subtype with `grpcutil.ContentSubtype`.
 pub fn with_subtype(asked: &HeaderValue) -> Option<HeaderValue> {
     match asked.as_bytes().get(CONTENT_TYPE.len()..)? {
         [b'+' | b';', subtype @ ..] if !subtype.is_empty() => {
@@ -58,7 +61,8 @@ pub fn rewrite_status(headers: &mut HeaderMap, is_unary: bool) {
     headers.insert(Status::GRPC_MESSAGE, encode(status.message()));
 }
 
-/// grpc-go's error in place of one of tonic or prost about a request's message.
+/// If `status` is tonic's or prost's error for a request that is too large or malformed, returns the error that grpc-go
+/// would give instead.
 fn reword(status: &Status, is_unary: bool) -> Option<Status> {
     let text = status.message();
     let mut numbers = text.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
@@ -71,7 +75,8 @@ fn reword(status: &Status, is_unary: bool) -> Option<Status> {
     Some(Status::internal(format!("grpc: {what}: {reason}")))
 }
 
-/// As `encodeGrpcMessage`. tonic also encodes spaces, quotes and other signs.
+/// Percent-encodes a status message as grpc-go's `encodeGrpcMessage` does. tonic would also encode spaces, quotes and
+/// other punctuation.
 fn encode(message: &str) -> HeaderValue {
     let mut text = String::with_capacity(message.len());
     for (at, byte) in message.bytes().enumerate() {

@@ -29,7 +29,8 @@ const DISCARDED_BYTES: usize = 64 << 10;
 
 /// A compressed message with more bytes than this is inflated on another thread, because it may grow a thousandfold.
 const INFLATED_BYTES_MAX: usize = 256;
-/// A message with more bytes than this is decoded on another thread, because it may have a field in every two bytes.
+/// A message with more bytes than this is decoded on another thread, because it may consist of very many fields of only
+/// two bytes each.
 pub const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// The gRPC prefix for a message of this length. Fails if gRPC does not allow such a long message.
@@ -288,7 +289,7 @@ mod tests {
         };
         let message = [7; 5_000];
         assert_eq!(received(&message, 5_000).unwrap(), message[..]);
-        // A short message must not become a very long one.
+        // A short compressed message must not be inflated beyond the size limit.
         assert_eq!(received(&message, 4_999).unwrap_err().code(), Code::ResourceExhausted);
     }
 }

@@ -105,8 +105,8 @@ impl Api {
         Some(self.header_at(Revision(0)))
     }
 
-    /// Waits until the applied conf changes cannot be lost any more. A client must not see a change any earlier, for
-    /// the same reason that the change is not acknowledged earlier.
+    /// Waits until the applied conf changes cannot be lost any more. A client must not see a change any earlier,
+    /// because it could wipe a removed member while the removal can still be undone.
     async fn wait_for_durable_conf_changes(&self, deadline: &Deadline<'_>) -> Result<(), Status> {
         loop {
             let replica::Status { conf_changes_are_durable, is_removal_unconfirmed, .. } = self.overview.status();

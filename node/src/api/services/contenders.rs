@@ -138,7 +138,7 @@ impl Api {
     ) -> Result<(ResponseHeader, bool, Option<Record>), Status> {
         let (header, outcome) = self.apply(who, Command::Txn(txn), trace).await.map_err(status)?;
         let Outcome::Txn { succeeded, responses } = outcome else { unreachable!("not the outcome of a transaction") };
-        // A range of one key is never deferred.
+        // The result is already there, because reading a single key is never deferred to another thread.
         let record = responses.into_iter().find_map(|response| match response.response {
             Outcome::Range { result, .. } => result.records.into_iter().next(),
             _ => None,
@@ -204,7 +204,8 @@ fn put(key: &Bytes, value: Bytes, lease: LeaseId) -> Op {
 /// A contender's turn. If it is dropped before [`Turn::take`], the contender's key is deleted. Otherwise the contenders
 /// behind it would wait until its lease expires.
 pub struct Turn {
-    /// A revision at which the contender's key was the oldest. `None` if the contender's own key is gone too.
+    /// A revision at which the contender's key was the oldest. `None` if the key was gone by the time that no older key
+    /// was left.
     pub held_at: Option<Revision>,
     leaving: Option<(Api, Credentials, Contender)>,
 }

@@ -117,7 +117,8 @@ impl Api {
             async move {
                 let (api, who) = &*call;
                 let request = request.inspect_err(|error| api.metrics.stream_failed("lease-keepalive", error))?;
-                // A renewal that is there at once has waited for the first leader with its stream.
+                // If the renewal is there as soon as the stream opens, its deadline counts from the start of the call,
+                // because it has already waited with the stream for this member's first leader.
                 let now = api.host.clock.now();
                 let deadline = api.deadline_since(if now < opened + NEGLIGIBLE { called } else { now });
                 api.keep_alive(&deadline, who, LeaseId(request.id)).await

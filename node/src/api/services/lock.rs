@@ -54,8 +54,8 @@ impl Api {
         lease: i64,
         interruption: BoxFuture<'static, RequestError>,
     ) -> Result<(Contender, ResponseHeader), Status> {
-        // As in etcd, check permissions first, so that a client that may not see the other contenders does not get in
-        // their way.
+        // As in etcd, check permissions first, so that a client without permission to read the lock's keys does not put
+        // a key that blocks the other contenders.
         if self.overview.auth().is_enabled() {
             self.gate.linearizable_view(who, Action::Read(&keys_below(name))).await.map_err(status)?;
         }

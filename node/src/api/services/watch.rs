@@ -43,19 +43,19 @@ use crate::{
     runtime::host::{BoxFuture, Sleep},
 };
 
-/// Each time a stream has sent its byte limit divided by this number, it tells the watch hub that it may produce more
-/// events.
+/// A stream reports its progress to the watch hub each time it has sent `watch_stream_bytes_max` divided by this
+/// number. The hub may then produce more events for it.
 const REPORT_DIVISOR: usize = 16;
-/// Events with more bytes are sent in a frame of their own, so that they need not be copied.
+/// Events with more bytes than this are sent in a frame of their own, so that they need not be copied.
 const COPIED_BYTES_MAX: usize = 4 << 10;
-/// Bytes of short messages in one frame.
+/// Short messages are collected into one frame until it has this many bytes.
 const FRAME_BYTES: usize = 16 << 10;
 /// In the fair queue, opening a stream counts as much as sending this many bytes.
 const OPEN_BYTES: usize = 32 << 10;
 /// The initial size of the buffer for a client's requests. It grows when needed, and most streams have only one short
 /// request.
 const REQUEST_BUFFER_BYTES: usize = 256;
-/// Bytes of requests after which a stream lets others run.
+/// After a stream has accepted this many bytes of requests in one poll, it yields to other tasks.
 const ACCEPTED_BYTES_MAX: usize = 64 << 10;
 /// How long a stream waits before it checks again whether the driver's inbox has room.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(5);
@@ -110,15 +110,16 @@ struct WatchStream {
     delivered: usize,
     /// For each request to create a watch that has no response yet: whether the client wants fragments.
     creating: VecDeque<bool>,
-    /// The watches that take the events of a revision in fragments.
+    /// The watches whose clients allow the events of one revision to be split into several responses (fragments).
     fragmented: BTreeSet<WatchId>,
     /// The encoded events collected so far, for each watch that is waiting for the rest of a revision.
     incomplete: BTreeMap<WatchId, Vec<Bytes>>,
-    /// `frames` holds the parts of messages to send next, and `short` collects the short messages that follow them.
-    /// Several messages share a frame, because clients that use hyper accept only a few short frames.
+    /// The parts of messages that are sent next, each as one frame.
     frames: VecDeque<Bytes>,
+    /// The short messages that follow `frames`. Several share one frame, because clients that use hyper accept only a
+    /// few short frames.
     short: Vec<u8>,
-    /// The stream's place among those that have something to send.
+    /// The stream's place in the fair queue, in which streams with something to send take turns.
     place: Place,
     has_ended: bool,
 }
@@ -181,7 +182,8 @@ impl WatchStream {
                 Poll::Pending => return Ok(()),
             }
         }
-        // More requests may be there already. They wait until these are processed.
+        // More requests may have arrived already. Ask to be polled again later, so that the accepted ones are processed
+        // first.
         poll_again::after_io(cx);
         Ok(())
     }
@@ -320,7 +322,8 @@ impl WatchStream {
             let bytes = match self.frames.front() {
                 Some(frame) => frame.len(),
                 None => {
-                    // Report first, because the hub sends the rest of a revision only if the stream has room for it.
+                    // Report the sent bytes before waiting for updates, because the watch hub sends the rest of a
+                    // revision only once it knows that the stream has room.
                     self.report_delivered();
                     ready!(self.watches.updates.poll_bytes(cx)).min(FRAME_BYTES + COPIED_BYTES_MAX)
                 }
@@ -418,7 +421,7 @@ mod tests {
         stream
     }
 
-    /// The next response, and how many requests were passed to the driver before it.
+    /// Polls the stream once. Returns whether the next frame is `Ok`, and how many requests were passed to the driver.
     fn poll(stream: &mut WatchStream) -> (Poll<Option<bool>>, usize) {
         let mut cx = Context::from_waker(Waker::noop());
         let polled = Pin::new(&mut *stream).poll_frame(&mut cx).map(|next| next.map(|next| next.is_ok()));

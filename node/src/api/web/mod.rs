@@ -24,7 +24,7 @@ use crate::net::http2::late_data;
 pub struct Served {
     pub grpc: bool,
     pub http: bool,
-    /// Whether all clients of this port use TLS. False for a port that also serves clients without it.
+    /// Whether all clients of this port use TLS. False for a port that also serves clients without TLS.
     pub has_tls: bool,
 }
 
@@ -83,13 +83,14 @@ pub async fn respond(api: Arc<Api>, served: Served, request: Request<late_data::
     response
 }
 
-/// As Go's `ServeMux`, leads from `//health` to `/health`. Clients ask for that if their endpoint ends with a slash.
+/// Redirects a path with repeated slashes, such as `//health`, to `/health`, as Go's `ServeMux` does. Clients request
+/// such paths if their endpoint ends with a slash.
 fn redirect(uri: &Uri) -> Option<Response<Body>> {
     let mut path = uri.path().contains("//").then(|| uri.path().to_owned())?;
     while path.contains("//") {
         path = path.replace("//", "/");
     }
-    // A browser could take any other path for the name of another site.
+    // Redirect only to known paths, because a browser could take any other path for the address of another site.
     if !gateway::has(&path) && !pages::has(&path) {
         return None;
     }

@@ -147,8 +147,9 @@ enum Check {
     NonLearner,
 }
 
-/// The checks of `/livez`, and those of `/readyz`.
+/// The checks of `/livez`.
 const ALIVE: &[Check] = &[Check::SerializableRead];
+/// The checks of `/readyz`.
 const READY: &[Check] = &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
 impl Check {

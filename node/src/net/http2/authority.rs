@@ -40,8 +40,8 @@ struct Requests {
     decoder: Decoder<'static>,
     /// The encoder for rewritten headers. It exists only if the first authority was invalid.
     encoder: Option<Encoder<'static>>,
-    /// The header block that is being received: the head of its first frame, its frames as they came, and the block
-    /// itself.
+    /// The header block that is being received, as a tuple: the head of its first frame, its frames exactly as they
+    /// arrived, and the block's payload without the framing.
     block: Option<(Head, BytesMut, BytesMut)>,
 }
 
@@ -52,8 +52,8 @@ impl<T> AnyAuthority<T> {
 }
 
 impl Requests {
-    /// Takes pieces of `received`, and moves what they complete to `output`. Returns whether the rest of the connection
-    /// can be passed on as it is.
+    /// Consumes bytes from `received`, and moves each complete frame or header block to `output`. Returns whether the
+    /// rest of the connection can be passed on unchanged.
     fn advance(&mut self, received: &mut &[u8], output: &mut BytesMut) -> io::Result<bool> {
         while let Some(piece) = self.parser.piece(received) {
             if piece.head.is_some_and(|head| head.payload_bytes > PAYLOAD_BYTES_MAX) {

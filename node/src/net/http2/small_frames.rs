@@ -22,8 +22,9 @@ use tokio::{
 use super::frames::{DATA, END_STREAM, HEAD_BYTES, Head, PAYLOAD_BYTES_MAX, Parser};
 use crate::runtime::tasks;
 
-/// The number of frames that h2 gets before the calls get to consume them. h2 allows thousands of small ones.
-/// `serve.rs` uses the same number as its limit for new streams that are already reset.
+/// h2 gets at most this many frames at a time. Then reading pauses, so that the calls can consume them. h2 itself
+/// allows thousands of small frames to wait. `serve.rs` also uses this number as h2's
+/// `max_pending_accept_reset_streams`.
 pub const FRAMES_AT_ONCE: usize = 1_000;
 
 /// Wraps the bytes that a client sends, and joins small frames before h2 reads them.
@@ -41,7 +42,8 @@ impl<T> SmallFrames<T> {
         SmallFrames { io, parser: Parser::default(), passed: 0, pause: None }
     }
 
-    /// Joins frames in `bytes`, which follow those of the last call. Returns their new length.
+    /// Joins adjacent DATA frames of the same stream in place. `bytes` must continue where the bytes of the previous
+    /// call ended. Returns the length of `bytes` after joining.
     fn join(&mut self, bytes: &mut [u8]) -> usize {
         let mut from = 0;
         let mut to = 0;

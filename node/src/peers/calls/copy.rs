@@ -39,7 +39,8 @@ pub async fn answer(context: &Context, headers: &HeaderMap) -> Result<StreamedBo
     if view.applied() < Index(hex(headers, INDEX).unwrap_or_default()) {
         return Err(format!("it has applied only {} entries", view.applied()));
     }
-    // No other member may learn of a conf change from this one before it is durable here.
+    // Refuse while an applied conf change is not yet durable here, because no other member may learn of the change from
+    // this member before that.
     if view.membership.configuration() != context.table.lock().membership.configuration() {
         return Err("its members are just changing".to_owned());
     }

@@ -21,8 +21,8 @@ use crate::{
 pub const PATH: &str = "/members/hashkv";
 /// The largest request, in bytes.
 const QUESTION_BYTES_MAX: usize = 4 << 10;
-/// How long this member waits to reach the revision that it is asked about. Without the wait, a follower could hardly
-/// be compared while clients write.
+/// When a peer asks for the hash at a revision that this member does not have yet, this member waits this long for the
+/// revision. Without the wait, a follower could hardly be compared while clients write.
 const LAG_MAX: Duration = Duration::from_millis(500);
 const LAG_CHECK: Duration = Duration::from_millis(10);
 
@@ -42,7 +42,8 @@ struct Answer {
     hash: u32,
     compact_revision: i64,
     hash_revision: i64,
-    /// Whether the answering member's data directory is confirmed. etcd does not know this field.
+    /// Whether the answering member's data is confirmed, which means that a comparison has found the same data on all
+    /// members. etcd does not know this field.
     is_confirmed: bool,
 }
 
@@ -77,7 +78,8 @@ where
     let Question { revision, is_committed } =
         serde_json::from_slice(&body).map_err(|_| rejected("error unmarshalling request".into()))?;
     let is_missing = is_committed && lacks_for_good(host, handle, Revision(revision)).await;
-    // If the revision is missing, hash what this member has. That shows the asker that the data differs.
+    // If this member permanently lacks the revision, hash up to its current revision instead. That shows the asking
+    // member that the data differs.
     let hash = handle.hash(&*host.threads, Revision(if is_missing { 0 } else { revision })).await;
     let HistoryHash { hash, compacted, revision, .. } = hash.map_err(|error| rejected(error.to_string()))?;
     let answer = Answer {
@@ -85,7 +87,7 @@ where
         hash,
         compact_revision: compacted.0,
         hash_revision: revision.0,
-        // Read this after the hash, because a snapshot may have arrived meanwhile.
+        // Read this after computing the hash, because a snapshot that has arrived meanwhile ends the confirmation.
         is_confirmed: directory.is_confirmed(),
     };
     Ok(serde_json::to_string(&answer).expect("plain data"))

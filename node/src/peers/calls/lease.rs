@@ -46,14 +46,14 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// If requests wait on a connection and nothing arrives for this long, the leader is pinged.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// A connection that was idle for longer than this is not reused, because the leader may have closed it unnoticed
-/// during a partition. This is shorter than the silence after which a member pings a connection that it has accepted.
+/// during a partition. The leader pings a silent connection only after a longer time than this.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The text of etcd's answer if there is no such lease.
 const NOT_FOUND: &str = "lease not found";
 
 /// Asks the leader on behalf of this member's clients. All requests share one connection.
 pub struct LeaseClient {
-    /// How long the answer to a ping may take. It follows the election timeout, because a distant leader needs more
+    /// How long the answer to a ping may take. It depends on the election timeout, because a distant leader needs more
     /// than a second.
     life_sign_max: Duration,
     last: Mutex<LastLeader>,
@@ -64,7 +64,7 @@ struct LastLeader {
     id: MemberId,
     /// The connection to this leader, which the first request opens.
     connection: Arc<SharedConnection>,
-    /// Replaces `connection` once the leader has answered as etcd does.
+    /// The HTTP/1 connections that are used instead of `connection`, once the leader has turned out to run etcd.
     etcd: Option<Arc<EtcdLeader>>,
     asked_at: Duration,
 }

@@ -20,7 +20,7 @@ use crate::{
 
 /// The header with the name in the client's certificate. etcd passes on only tokens.
 const CERTIFICATE_NAME: &str = "X-Detcd-Certificate-Name";
-/// Errors of the leader that only their texts tell apart.
+/// The leader's errors that are recognised by the text of its answer, because they have no HTTP status of their own.
 const TOLD_BY_TEXT: [RequestError; 7] = {
     use RequestError::*;
     [NotEnoughStarted, Timeout, TimeoutLeaderFailed, UserEmpty, UserNotFound, InvalidToken, PermissionDenied]
@@ -60,7 +60,8 @@ pub async fn ask_to_promote(
         StatusCode::OK => serde_json::from_slice(answer.body()).map_err(|_| None),
         StatusCode::NOT_FOUND => Err(Some(RequestError::MemberNotFound)),
         StatusCode::PRECONDITION_FAILED => {
-            // etcd answers both errors with this status. Only their texts differ.
+            // etcd answers with this status both if the member is no learner and if the learner is not ready. Only the
+            // texts differ.
             let text = String::from_utf8_lossy(answer.body());
             let ready = !text.contains(&RequestError::LearnerNotReady.to_string());
             Err(Some(if ready { RequestError::NotLearner } else { RequestError::LearnerNotReady }))

@@ -25,8 +25,8 @@ const ORDER_BYTES_MAX: usize = 4 << 10;
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct Order {
     pub by: OrderedBy,
-    /// The run of the process whose data was compared. A later run ignores the order, because it may already be
-    /// repaired.
+    /// Identifies the run of the member's process whose data was compared. If the member has restarted since, it
+    /// ignores the order, because it may already be repaired.
     pub run: u64,
 }
 
@@ -49,12 +49,14 @@ where
 /// Begins the repair of this member. The error says why it refuses.
 pub async fn obey(host: &Host, handle: &Handle, directory: &DirectoryId, by: OrderedBy) -> Result<(), &'static str> {
     if by == OrderedBy::Check {
-        // Check this here too, because a leader of an earlier release does not check it.
+        // The leader should order a repair only if this member's data is confirmed. Check that here too, because a
+        // leader of an earlier release does not.
         if !directory.is_confirmed() {
             return Err("it may have the only right data, because all members have never had the same as it");
         }
-        // The other members may be older copies, which count as confirmed too. Such copies exchange no raft messages
-        // with this member, so a linearizable read would fail.
+        // Make sure with a linearizable read that a quorum exchanges raft messages with this member. The members that
+        // it was compared with may be running on older copies of their data directories, which also count as confirmed.
+        // The read fails in that case.
         let mut read = handle.read().await;
         while read.as_ref().is_err_and(|error| *error == RequestError::LeaderChanged) {
             read = handle.read().await;

@@ -17,11 +17,11 @@ use crate::{
 };
 
 pub const VERSION_PATH: &str = "/version";
-/// This path answers "true" or "false". Members of earlier releases know neither the path nor log entries about
-/// downgrades.
+/// This path answers "true" or "false". Members of earlier detcd releases do not serve it, and cannot apply log entries
+/// about downgrades.
 pub const DOWNGRADE_PATH: &str = "/downgrade/enabled";
-/// This path has an empty answer, and shows that a member supports users and roles. Members of earlier releases know
-/// neither the path nor those log entries. etcd knows the entries, but not the path.
+/// A member that serves this path, with an empty answer, supports users and roles. Members of earlier detcd releases do
+/// not serve it, and cannot apply log entries about users and roles. etcd can apply them, but does not serve the path.
 pub const USERS_PATH: &str = "/detcd/users";
 const USERS_WAIT: Duration = Duration::from_millis(500);
 

@@ -68,10 +68,12 @@ pub async fn keep_dialling(context: Context, peer: Arc<Peer>) {
     while !peer.gone.load(Relaxed) {
         match receive(&context, &peer, attempt).await {
             Ok(()) => (failing_since, logged) = (None, None),
-            // The peer has applied the removal. Ids of removed members never return.
+            // The peer has applied the removal of this member. That is final, because the id of a removed member is
+            // never reused.
             Err(DialError::Removed) => return context.handle.push(DriverInput::Removed),
             Err(DialError::Duplicate) => {
-                // The other process is the one at the URLs where the cluster looks for this member.
+                // Another process runs as this member, and it answers at this member's peer URLs. So this process must
+                // stop.
                 let membership = context.handle.membership();
                 let urls = membership.get(context.member).map_or_else(String::new, |member| member.peer_urls.join(","));
                 let failure = Failure::Duplicate { member: context.member, urls };
@@ -111,7 +113,8 @@ pub async fn receive(context: &Context, peer: &Peer, attempt: usize) -> Result<(
     let (url, io) = client::dial(&context.host, &urls).await?;
     let (address, _) = parse_url(url).unwrap_or_default();
     peer.incoming.cut.store(false, Relaxed);
-    // The peer may have been removed while this member dialled. The removal cuts the stream only once.
+    // Check whether the peer was removed while this member dialled. A removal sets `cut` only once, and the line above
+    // has just cleared it.
     if peer.gone.load(Relaxed) {
         return Ok(());
     }
@@ -158,8 +161,8 @@ async fn accept(
     response: Response<Incoming>,
     connection: &mut Connection<'_>,
 ) -> Result<Incoming, DialError> {
-    // Check identities first, because a leftover of an older cluster may claim anything, such as that this member was
-    // removed.
+    // Check identities first, because a peer that is left over from an older cluster may claim anything, such as that
+    // this member was removed.
     identity::check(context, connection.peer, response.headers()).map_err(DialError::Conflict)?;
     let status = response.status();
     match status {

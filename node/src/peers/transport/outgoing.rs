@@ -40,8 +40,9 @@ struct Queue {
     /// The connection that may take from the queue; 0 if there is none. A new connection replaces the old one.
     connection: u64,
     connections: u64,
-    /// Whether, since the last tick, the peer took something or a message entered the empty queue. Messages that enter
-    /// a waiting queue do not count, so that a peer which takes nothing is noticed.
+    /// Whether, since the last tick, the peer has taken something from the queue, or a message was added while the
+    /// queue was empty. Adding to a queue that is not empty does not count, so that a peer which takes nothing is
+    /// noticed.
     active: bool,
     quiet_ticks: u64,
 }

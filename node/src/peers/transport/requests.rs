@@ -56,7 +56,8 @@ pub async fn keep_sending(context: Context, peer: Arc<Peer>) {
             // `dial.rs` logs why a peer cannot be reached.
             tracing::debug!(target: "peers", peer = %peer.id, %error, "cannot send raft messages to the peer as requests");
             attempt += 1;
-            // A connection that has worked is replaced at once.
+            // If the failed connection had delivered a message, reconnect at once. Otherwise leave the loop and try
+            // again later.
             if !has_sent {
                 break;
             }

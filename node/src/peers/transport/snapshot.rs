@@ -120,7 +120,7 @@ async fn send_to(context: &Context, peer: &Peer, mut message: Message, snapshot:
     Err(AskError::rejected(answer.status(), answer.body()).into())
 }
 
-/// Value of `moved` after the last piece.
+/// The value that the progress counter `moved` gets once the last piece of the snapshot has been sent.
 const ALL: u64 = u64::MAX;
 /// How often the sender checks whether data still moves.
 const LOOK: Duration = Duration::from_millis(500);

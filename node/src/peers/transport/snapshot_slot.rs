@@ -9,7 +9,7 @@ pub struct SnapshotSlot(Mutex<State>);
 
 #[derive(Default)]
 struct State {
-    /// Snapshots that were let in so far.
+    /// The number of permits that were given out so far.
     count: u64,
     current: Option<Current>,
 }

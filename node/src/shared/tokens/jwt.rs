@@ -12,8 +12,9 @@ use crate::config::JwtKey;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Claims {
     caller: Caller,
-    /// The start of the token's validity, in seconds since the Unix epoch. `expiry` is its end.
+    /// The start of the token's validity, in seconds since the Unix epoch.
     not_before: f64,
+    /// The end of the token's validity, in seconds since the Unix epoch.
     expiry: f64,
 }
 

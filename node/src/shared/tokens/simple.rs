@@ -14,7 +14,8 @@ const CHECKED_AT_ONCE: usize = 4;
 pub struct SimpleTokens {
     /// The TTL of a token. `None` if this member issues another kind of token.
     ttl: Option<Duration>,
-    /// Entries up to this index are applied again after a restart. Their tokens may have expired long ago.
+    /// Log-ins up to this index are being replayed after a restart. They give no valid token, because their tokens may
+    /// have expired long ago.
     old_until: Index,
     known: Mutex<Known>,
 }

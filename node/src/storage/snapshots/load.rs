@@ -27,14 +27,14 @@ use crate::{
 
 /// Bytes of a chunk, which is the unit of reads.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// Chunks to keep in memory for a file of etcd, whose pages are in no order.
+/// The number of chunks to keep in memory while loading a file that etcd wrote, whose pages are in no order.
 const CHUNKS_KEPT: usize = 64;
-/// The same for a file of detcd: its size divided by [`KEPT_DIVISOR`], within these bounds. They add to the memory
-/// that a start needs.
+/// The bounds for the number of chunks to keep in memory while loading a file that detcd wrote. Within them, the kept
+/// chunks amount to the file's size divided by [`KEPT_DIVISOR`]. They add to the memory that a start needs.
 const OWN_CHUNKS_KEPT: RangeInclusive<usize> = 6..=24;
 const KEPT_DIVISOR: u64 = 16;
-/// Chunks that are read at the same time, while the parser goes through the file in order. They are at most a third of
-/// those that are kept, because two batches are under way.
+/// The most chunks that are read ahead in one batch, while the parser goes through the file in order. A batch also has
+/// at most a third of the chunks that are kept in memory, because two batches are under way at a time.
 const CHUNKS_AHEAD: usize = 8;
 
 #[derive(Default)]
@@ -126,8 +126,8 @@ async fn check_sum(
             }
             Some(computed).filter(|_| carried != computed)
         }
-        // This is our writer's older meta. It is used only if the newer one is damaged, because any change by etcd has
-        // a later transaction.
+        // This is the older of the two meta pages that detcd writes. It is in use only if the newer one is damaged,
+        // because any change by etcd would have a higher transaction number.
         transaction if transaction + 1 == bbolt::TRANSACTION => {
             return Err(damaged("its newer meta page is not valid".to_owned()));
         }
@@ -190,7 +190,7 @@ async fn parse(file: &dyn File, file_bytes: u64, path: &Path, sum: &mut FileChec
     let running = builder.written_while_running();
     let state_machine = background::run(move || builder.finish()).await;
     let state_machine = state_machine.map_err(|error| failure(error.into()))?;
-    // `etcdutl snapshot restore --bump-revision` adds a record without a key.
+    // Records without a key do not count as writes, because `etcdutl snapshot restore --bump-revision` adds one.
     let is_written = |from: Revision| state_machine.store.history(from).any(|record| !record.key().is_empty());
     let is_of_running_member = running.is_some_and(|revision| !is_written(Revision(revision.0 + 1)));
     Ok(Parsed { state_machine, is_of_running_member, used_bytes, transaction })
@@ -212,7 +212,7 @@ async fn read_exactly(file: &dyn File, offset: u64, len: usize) -> std::io::Resu
 #[derive(Default)]
 struct FileChecksum {
     checksum: Checksum,
-    /// The end of the chunks that are included or waiting.
+    /// The file offset up to which chunks are included in the checksum, or wait in `waiting` to be included.
     end: u64,
     waiting: Vec<Bytes>,
     /// The checksum that the file carries; zeros if it carries none.
@@ -220,7 +220,8 @@ struct FileChecksum {
 }
 
 impl FileChecksum {
-    /// Adds the chunks that follow in the file, as far as they are in memory and in use.
+    /// Adds the next chunks of the file to the checksum. Stops at the first one that is not in `chunks`, or at
+    /// `used_bytes`.
     fn add_chunks(&mut self, chunks: &BTreeMap<u64, Bytes>, used_bytes: u64) {
         while self.end < used_bytes
             && let Some(chunk) = chunks.get(&self.end)

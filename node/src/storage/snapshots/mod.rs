@@ -82,8 +82,8 @@ struct Shared {
     claims_to_be_complete: AtomicBool,
     /// See [`Snapshots::is_damaged`].
     is_damaged: AtomicBool,
-    /// This lock is held from the first rename until the directory is synced. A sync that fails would otherwise lose
-    /// the names that another task has changed meanwhile, and the next sync would not write them.
+    /// A task holds this lock from its first rename until it has synced the directory. Otherwise its failed sync could
+    /// lose the names that another task has changed meanwhile, and the next sync would not write them.
     renaming: AsyncMutex<()>,
     /// The indexes of snapshots that are being received, or wait to be used or dropped.
     received: Mutex<BTreeSet<Index>>,
@@ -256,8 +256,8 @@ impl Snapshots {
         Index(self.shared.index_in_use.load(Relaxed))
     }
 
-    /// Whether `db` lacks the mark of a running member's checkpoint. That is so if this member wrote it as it stopped,
-    /// or if etcd wrote it.
+    /// Whether `db` can pass for a complete backup, because it is not marked as the checkpoint of a running member.
+    /// That is the case if this member wrote it as it stopped, or if etcd wrote it.
     pub fn claims_to_be_complete(&self) -> bool {
         self.shared.claims_to_be_complete.load(Relaxed)
     }
@@ -338,8 +338,9 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Writes a checkpoint under temporary names, durably. Removes the files if that fails. With a clock, it pauses
-    /// after each chunk for as long as the chunk took. Without one, it is the last checkpoint before the member stops.
+    /// Writes a checkpoint under temporary names, durably. Removes the files if that fails. If `clock` is given, it
+    /// pauses after each chunk for as long as the chunk took. `None` is for the last checkpoint before the member
+    /// stops.
     pub async fn write_checkpoint(&self, snapshot: Snapshot, clock: Option<&dyn Clock>) -> io::Result<Written> {
         let names = ["db", "snap"].map(|kind| self.temporary_name(kind));
         let result = self.write_files(snapshot, &names, clock).await;
@@ -406,8 +407,8 @@ impl Snapshots {
     }
 
     async fn rename_checkpoint(&mut self, Written { record, db, snap, is_last }: &Written) -> io::Result<bool> {
-        // The last checkpoint replaces an earlier one with the same index, because the earlier one does not claim to be
-        // complete.
+        // The last checkpoint before a stop replaces an earlier one with the same index, because the earlier one is
+        // marked as that of a running member, and so does not count as a complete backup.
         let replaces_equal = *is_last || self.is_damaged();
         if record.index < self.index_in_use() || record.index == self.index_in_use() && !replaces_equal {
             return Ok(false);

@@ -93,7 +93,7 @@ impl Download {
 
     pub async fn discard(self, snapshots: &Snapshots) {
         let _ = snapshots.remove(&self.names[0]).await; // The next start removes whatever is left.
-        // The next download must find this memory free.
+        // Wait until the snapshot is freed, so that its memory is available for the next download.
         background::run(move || drop(self.snapshot)).await;
     }
 }

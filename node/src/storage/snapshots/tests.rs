@@ -110,7 +110,7 @@ async fn bit_rot_in_a_received_snapshot_is_detected() {
     let read = async || snapshots.load_in_use(Index(5), None).await.map(|loaded| loaded.state_machine.applied());
     let damaged = read().await;
     assert!(matches!(damaged, Err(Failure::DamagedFile { .. })), "{damaged:?}");
-    // With damage in the newer meta, too, the older one is read.
+    // If the newer meta page is damaged too, the older one is read. That must still be reported as damage.
     db.lock()[40] ^= 1;
     let damaged = read().await;
     assert!(matches!(damaged, Err(Failure::DamagedFile { .. })), "{damaged:?}");
@@ -148,8 +148,8 @@ async fn file_of(mut encoder: SnapshotEncoder) -> Vec<u8> {
     file
 }
 
-/// Earlier releases kept checksums in files beside `db`. A member that stopped while it wrote a checkpoint could leave
-/// the checksum of the other one.
+/// Earlier releases kept checksums in files beside `db`. A member that stopped while it was writing a checkpoint wrote
+/// two snapshots of one index, and could leave only the checksum of the one that did not become `db`.
 #[tokio::test]
 async fn a_file_of_an_earlier_release_needs_the_checksum_of_any_writer_of_its_data() {
     let snapshot = || {

@@ -86,18 +86,20 @@ pub struct Wal {
 pub struct OpenedLog {
     pub wal: Wal,
     pub metadata: Metadata,
-    /// Without its snapshot. Of a long log it has only the end.
+    /// What was recovered from the log, without the snapshot. If the log is long, it has only the last entries.
     pub recovered: Recovered,
     /// The snapshot that the log follows.
     pub start: LogStart,
-    /// The outline of the entries between `start` and `recovered`. `replay.rs` explains it.
+    /// The outline of the entries between `start` and `recovered`: the first entry of each term, and the entries that
+    /// say who the members are (see `replay.rs`).
     outline: Vec<Entry>,
-    /// To read the same segments again.
+    /// A second reader, with which the same segments can be read again.
     pub again: LogReader,
 }
 
 impl OpenedLog {
-    /// The entries after the start and up to `last`, as far as they tell the terms and the members.
+    /// The entries after the log's start and up to `last`. Where the log is not in memory, only its outline is
+    /// returned, which is enough to tell the terms and the members.
     pub fn outline_until(&self, last: Index) -> Vec<Entry> {
         self.outline.iter().chain(&self.recovered.entries).take_while(|entry| entry.index <= last.0).cloned().collect()
     }

@@ -31,7 +31,7 @@ pub struct LogReader {
     dir: PathBuf,
     /// The sequence numbers and first indexes of the segments that are not opened yet.
     segments: std::vec::IntoIter<(u64, Index)>,
-    /// How the last segment is opened.
+    /// The mode in which the last segment is opened. All others are opened for reading.
     last: Open,
     current: Option<OpenSegment>,
     /// See [`Replay::release`].
@@ -47,9 +47,9 @@ struct OpenSegment {
     file: Arc<dyn File>,
     path: PathBuf,
     length: usize,
-    /// From the next frame to the offset up to which the file is needed to read it.
+    /// The range of the file that is needed to read the next frame. It starts at that frame.
     next: Range<usize>,
-    /// What was read of it, if it is the last segment.
+    /// The pieces of the segment that were read so far. They are collected only for the last segment.
     pieces: Vec<Piece>,
 }
 
@@ -117,7 +117,8 @@ impl LogReader {
 impl OpenSegment {
     async fn read(&self) -> Result<Part, Failure> {
         let offset = sector_of(self.next.start);
-        // One more sector has the length of the following record, which may be large too.
+        // Read at least one sector beyond the next frame. That sector has the length of the following record, which may
+        // be large too.
         let end = (offset + PART_BYTES).max(self.next.end + SECTOR_BYTES).min(self.length);
         let read = self.file.read_at(offset as u64, end - offset).await;
         let bytes = Bytes::from(read.map_err(|error| failed("read", &self.path, error))?);

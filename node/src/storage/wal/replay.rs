@@ -13,7 +13,8 @@ use detcd_core::{
     types::{Index, Term},
 };
 
-/// Bytes of memory that an entry takes beside its data: its value here and in the replica, and its frames.
+/// The bytes of memory that an entry takes in addition to its data: for the `Entry` itself, here and in the replica,
+/// and for its WAL frames.
 const ENTRY_BYTES: u64 = 256;
 
 #[derive(Default)]
@@ -29,8 +30,10 @@ pub struct Replay {
     read_any: bool,
 }
 
-/// Invariants: the entries are contiguous. The first one follows `before`, unless entries were released. Then the
-/// outline begins with the one that follows `before`, and there is at least one entry.
+/// The log as it has been replayed so far.
+///
+/// Invariants: `entries` are contiguous, and the first of them follows `before`. Once old entries have been released
+/// from memory, it is the first entry of `outline` that follows `before`, and `entries` is never empty.
 #[derive(Default)]
 struct Log {
     /// The position before the first entry. `None` until a record says where the entries begin.
@@ -42,7 +45,7 @@ struct Log {
 /// Bytes of a segment. All offsets are those in the segment.
 pub struct Part {
     pub bytes: Bytes,
-    /// Where the bytes begin, which is where a sector does.
+    /// The offset at which `bytes` begin. It is always the start of a sector.
     pub offset: usize,
     /// Where the next frame begins.
     pub next: usize,
@@ -123,7 +126,8 @@ impl Replay {
     /// Takes the oldest entries, so that about `kept_bytes` of memory remain. Only entries before the commit index are
     /// released, because no later record can replace them.
     pub fn release(&mut self, kept_bytes: u64) -> Vec<Entry> {
-        // The log may still go back to what it was before a pending record.
+        // Release nothing while a snapshot record is pending, because the log may still be reset to what it was before
+        // that record.
         if self.pending.is_some() {
             return Vec::new();
         }
@@ -138,7 +142,7 @@ impl Replay {
         let count = committed.min(entries.len().saturating_sub(kept));
         let released: Vec<_> = entries.drain(..count).collect();
         for entry in &released {
-            // A slice would keep its whole part in memory.
+            // Copy the data, because a slice of it would keep the whole buffer that it was read into in memory.
             if Start::needs(entry) {
                 outline.push(Entry { data: Bytes::copy_from_slice(&entry.data), ..entry.clone() });
             } else if outline.last().is_none_or(|last| last.term != entry.term) {
@@ -175,7 +179,8 @@ impl Replay {
     }
 
     fn entry(&mut self, entry: Entry) -> Result<(), String> {
-        // etcd leaves such a record in the log and ignores it.
+        // An entry at or below the index of a pending snapshot record shows that the record never took effect. etcd
+        // leaves such a record in the log and ignores it.
         if self.pending.as_ref().is_some_and(|pending| entry.index <= pending.record.index.0) {
             self.drop_pending();
         }

@@ -15,7 +15,7 @@ use crate::{
     storage::disk::failed,
 };
 
-/// Bytes per read of what follows the records.
+/// The size of each read that checks the bytes after a segment's last record.
 const READ_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -34,7 +34,8 @@ pub struct Tail {
     pub file: Arc<dyn File>,
     /// The length of the file.
     length: usize,
-    /// They follow each other from the beginning of the file to the end of its records. There is at least one.
+    /// The pieces of the file, which follow each other from its beginning to the end of its records. There is at least
+    /// one.
     pieces: Vec<Piece>,
     /// The offset at which its records end.
     pub end: usize,
@@ -50,7 +51,8 @@ pub struct Piece {
 
 enum Content {
     InMemory(Bytes),
-    /// It is read again. After a failed fsync the kernel may drop pages at any time, so the hash must be the same.
+    /// The piece is not kept in memory, and is read from the file again when it is needed. It must then still have the
+    /// same hash, because after a failed fsync the kernel may drop pages at any time.
     OnDisk {
         file: Arc<dyn File>,
         len: usize,
@@ -82,7 +84,7 @@ impl Piece {
         Piece { offset, used: bytes.len(), content: Content::InMemory(bytes) }
     }
 
-    /// `bytes` were read from `file` at this offset.
+    /// Makes a piece that keeps only the hash of `bytes`, which were read from `file` at this offset.
     pub fn on_disk(file: &Arc<dyn File>, offset: usize, bytes: &[u8]) -> Piece {
         let content = Content::OnDisk { file: file.clone(), len: bytes.len(), hash: xxh3_64(bytes) };
         Piece { offset, used: bytes.len(), content }
@@ -123,9 +125,9 @@ impl Segment<'_> {
     /// Rewrites an existing segment. After its records only zeros remain. If the disk has no room for a second file,
     /// the old one is repaired in place.
     ///
-    /// The disk must have room for an empty file, which is always created. The sync of the rename that gave the segment
-    /// its name may have failed, and a later sync makes that rename durable only after one of its two names has changed
-    /// again.
+    /// Even a repair in place first creates the empty temporary file, so the disk must have room for that. The reason
+    /// is the rename that gave the segment its name: if the directory sync after it failed, a later sync makes it
+    /// durable only after its source or target name has changed again.
     pub async fn rewrite_tail(&self, tail: &Tail) -> Result<Arc<dyn File>, Failure> {
         let empty = match self.create_temporary().await {
             Err(Failure::Disk { error, .. }) if is_full(&error) => {

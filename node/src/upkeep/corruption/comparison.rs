@@ -29,15 +29,16 @@ pub struct Compared {
     pub is_confirmed: bool,
 }
 
-/// Whether two hashes show that the data differs. Only `own` has an alternative hash.
+/// Whether two hashes show that the data differs. `other` may match either the hash or the alternative hash of `own`.
+/// An alternative hash of `other` is not considered.
 pub fn differ(own: HistoryHash, other: HistoryHash) -> bool {
     own.compacted == other.compacted && own.hash != other.hash && own.alternative != Some(other.hash)
 }
 
 impl Comparison {
     /// Sorts the members whose hashes can be compared into groups with the same data. If there are several groups, the
-    /// one with a quorum of the voters is right. `is_ahead` picks out members that have revisions which the first
-    /// member ought to have too.
+    /// group with a quorum of the voters has the right data. `is_ahead` says whether a member has revisions that the
+    /// member `first` lacks, although it ought to have them.
     pub fn new(
         membership: &Membership,
         (first, own): (MemberId, PeerHash),
@@ -45,8 +46,8 @@ impl Comparison {
         is_ahead: impl Fn(PeerHash) -> bool,
     ) -> Comparison {
         let group_of = |answer: PeerHash| {
-            // A detcd member answers with a lower revision if it permanently lacks a committed one. It has then
-            // rejected compactions too, so its compacted revision is not compared.
+            // A detcd member answers with a lower revision if it permanently lacks a committed one. Such a member has
+            // also rejected compactions, so its compacted revision is not compared.
             if answer.run.is_some() && answer.hash.revision < own.hash.revision {
                 return Some((false, answer.hash.hash));
             }
@@ -102,9 +103,9 @@ impl Comparison {
         membership.voters().filter(|voter| voter.id != member && self.is_same(voter.id)).count() >= quorum(membership)
     }
 
-    /// Whether this member's data is wrong beyond doubt: it once matched that of all members, and a quorum of
-    /// independent witnesses now has other data. A single voter does not count as such a quorum. In any other case the
-    /// member may have the last correct data.
+    /// Whether the data of `member` is wrong beyond doubt: it is confirmed (it once matched the data of all members),
+    /// and a quorum of voters whose data is confirmed too now agrees on other data. A single voter does not count as
+    /// such a quorum. In any other case the member may have the last correct data.
     pub fn convicts(&self, membership: &Membership, member: MemberId) -> bool {
         let is = |id, standing| self.members.get(&id).is_some_and(|it| it.is_confirmed && it.standing == standing);
         let witnesses = membership.voters().filter(|voter| is(voter.id, Standing::Same)).count();

@@ -303,9 +303,10 @@ async fn ask_to_compare(
     (member.id, answer)
 }
 
-/// Whether to ask the peer again, for its current hash. Asked about the revision of a compaction, a member answers with
-/// the hash from before that compaction, whereas its current hash is the one after it. But if no keys are left, etcd's
-/// current hash is wrong until it has removed the old rows.
+/// Whether to ask the peer again, this time for the hash at its current revision. This is needed if the store was
+/// compacted at the very revision that is compared: asked for that revision, a member returns the hash from before the
+/// compaction, whereas its current hash is the one after it. An etcd member is not asked again if no keys are left,
+/// because its current hash is then wrong until it has removed the old rows.
 fn needs_present_hash(own: HistoryHash, answer: PeerHash) -> bool {
     let may_be_wrong = answer.run.is_none() && own.alternative.is_some();
     own.compacted == own.revision && answer.hash.compacted < own.compacted && !may_be_wrong

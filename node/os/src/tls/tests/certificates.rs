@@ -22,7 +22,7 @@ fn with_identity(flags: &TlsFlags, identity: IdentityFiles) -> Tls {
     Tls::load(&flags).unwrap()
 }
 
-/// Both sides of a connection verify the other one, and both have such a certificate.
+/// Client and server both present the certificate under test, so that it is verified in both directions.
 #[tokio::test]
 async fn certificates_that_go_accepts_and_webpki_rejects_are_accepted() {
     let (ours, theirs) = (TestCa::new("ours"), TestCa::new("theirs"));
@@ -172,7 +172,8 @@ async fn only_certificates_with_an_allowed_name_are_accepted() {
         params.distinguished_name.push(DnType::CommonName, "member");
     });
     let flags = ca.member("m1", &["127.0.0.1"]);
-    // The same check applies to the peers to which a member connects, so this client has no list.
+    // The connecting member gets no list of allowed names, because it would apply that list to the server's certificate
+    // too.
     let connects = async |restrictions: RestrictionFlags| {
         let mut flags = flags.clone();
         flags.peer.restrictions = restrictions;

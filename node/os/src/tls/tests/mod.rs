@@ -330,7 +330,7 @@ async fn idle_handshakes_do_not_keep_others_out() {
     connect(load(), address).await.unwrap();
     closed(idle.swap_remove(0)).await;
 
-    // The same holds if they have taken all permits for connections.
+    // The oldest handshakes are also canceled if idle ones have taken all permits for connections.
     let bounds = Bounds { in_progress: 100, share: Duration::from_millis(20), time: 2 * TEST_TIMEOUT };
     let address = echo(&load(), ConnectionKind::Peer, bounds).await;
     let _idle = idle_connections(50, address).await;

@@ -51,7 +51,7 @@ fn member(root: Extensions<'_>, intermediate: Extensions<'_>, own: Extensions<'_
     (ca, flags)
 }
 
-/// Both sides of a connection verify the other one.
+/// Client and server both present the certificates under test, so that they are verified in both directions.
 #[tokio::test]
 async fn critical_extensions_are_accepted_if_go_accepts_them() {
     let check =

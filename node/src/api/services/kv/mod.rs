@@ -45,7 +45,7 @@ use crate::{
 
 /// Interval between two checks whether a compaction has removed everything.
 const CLEANED_CHECK: Duration = Duration::from_millis(10);
-/// Answers up to this length need not reserve memory (see `unsent.rs`).
+/// Answers of up to this many bytes are sent without first reserving memory for them (see `unsent.rs`).
 const SHORT_BYTES: usize = 4 << 10;
 
 /// The caller's credentials, the request's trace tag, and its message.
@@ -192,7 +192,7 @@ impl Api {
         }
         rare::reached(Rare::RangeReadAside);
         let returned = query.returned(&view);
-        // While a view lives, writes must copy what they share with it. So no read keeps one while it waits.
+        // Drop the view before waiting, because while a view exists, writes must copy the data that they share with it.
         drop(view);
         Box::pin(async move {
             let (room, permit) = self.begin_long_read(returned).await?;
@@ -260,7 +260,7 @@ fn applied_without_answer(status: Status) -> Status {
     Status::aborted(format!("the write was applied, but it has no answer: {}", status.message()))
 }
 
-/// Pairs an outcome with the most records that its answer may have.
+/// Pairs an outcome with an upper bound for the number of records in its answer.
 fn with_records(outcome: Outcome) -> (Outcome, usize) {
     let records = records_in(&outcome, DeferredRange::returned);
     (outcome, records)

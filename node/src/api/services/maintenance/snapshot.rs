@@ -21,7 +21,7 @@ struct Sending {
     remaining: u64,
     /// The part of the last chunk that is not sent yet.
     chunk: Bytes,
-    /// The hash of the chunks so far. `None` after the last message.
+    /// Receives the SHA-256 state of the chunks so far from the thread that hashes them. `None` after the last message.
     hashing: Option<Receiver<Sha256>>,
     version: String,
 }

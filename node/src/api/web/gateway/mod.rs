@@ -24,7 +24,7 @@ use tonic::{Code, Status, body::Body};
 use self::answers::Answers;
 use crate::api::{Api, grpc::grpc_go, json};
 
-/// The path of each method behind `/v3/`, and the method.
+/// The routing table: each URL path after `/v3/`, with the gRPC method that it calls.
 pub const ROUTES: &[(&str, &str)] = &[
     ("kv/range", "etcdserverpb.KV/Range"),
     ("kv/put", "etcdserverpb.KV/Put"),
@@ -151,7 +151,8 @@ fn succeeded(api: &Api, texts: impl Stream<Item = Bytes> + Send + 'static, part_
     response
 }
 
-/// As grpc-gateway's `handleForwardResponseStreamError` for a stream, and else its `DefaultHTTPErrorHandler`.
+/// The HTTP response for a failed call. It follows grpc-gateway's `handleForwardResponseStreamError` for a stream, and
+/// its `DefaultHTTPErrorHandler` otherwise.
 fn failed(status: &Status, is_stream: bool) -> Response<Body> {
     let text = if is_stream { error_line(status) } else { error(status).to_string() };
     let mut response = response(http_status(status.code()), Body::new(Full::new(Bytes::from(text))));

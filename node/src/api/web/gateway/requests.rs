@@ -16,8 +16,8 @@ use crate::api::{
     json::ObjectEnd,
 };
 
-/// After this many bytes of a request, the next object is converted on another thread, so that the connection's thread
-/// can serve other clients.
+/// Each time this many bytes of a request's JSON have been converted, one object is converted on another thread. That
+/// lets the connection's thread serve other clients in between.
 const CONVERTED_BYTES_MAX: usize = 8 << 10;
 
 /// The JSON objects in the body of a request, as messages of a gRPC call.
@@ -32,7 +32,8 @@ pub struct Requests<B> {
     kind: MessageDescriptor,
     /// Whether the call takes a stream of messages. If not, it takes one, which is empty if the body is.
     is_stream: bool,
-    /// The bytes of requests since the last handover to a decoder thread: see [`CONVERTED_BYTES_MAX`].
+    /// The bytes of JSON that were converted since a decoder thread last converted an object: see
+    /// [`CONVERTED_BYTES_MAX`].
     converted: usize,
 }
 

@@ -1,6 +1,7 @@
 //! The gateway over a WebSocket: each message of the client is a request, and each line of the answer is a message.
 //!
-//! The library only reads. As in etcd, a message of any length is one frame, and the library would need a copy of it.
+//! The WebSocket library is used only for reading. As in etcd, a message of any length is sent as one frame, and the
+//! library would have to copy the whole message to write it.
 use std::{convert::Infallible, io, pin::pin, sync::Arc};
 
 use bytes::Bytes;
@@ -51,7 +52,7 @@ use crate::{
 
 /// The read buffer is small, because requests are short and a member may have thousands of these connections.
 const READ_BUFFER_BYTES: usize = 4 << 10;
-/// If more pings wait for their pongs, the oldest get none (RFC 6455, 5.5.3).
+/// The most pings that may wait for their pongs. Beyond that, the oldest pings get no pong (RFC 6455, 5.5.3).
 const PINGS_MAX: usize = 16;
 
 /// Keeps the WebSocket of a connection until hyper has sent the answer to its handshake.
@@ -66,7 +67,8 @@ impl Accepted {
 
 pub struct WebSocket {
     upgrade: OnUpgrade,
-    /// `None` for an unknown path. As in etcd, the client gets that error as a message.
+    /// The gRPC method to call, or `None` if the path is unknown. As in etcd, the client then gets the error as a
+    /// WebSocket message.
     method: Option<MethodDescriptor>,
     headers: HeaderMap,
 }
@@ -100,7 +102,8 @@ pub fn accept<B>(api: &Api, mut request: Request<B>) -> Response<Body> {
     if let Some(token) = cookie(&headers).or_else(|| bearer(&headers)) {
         headers.insert(AUTHORIZATION, token);
     } else if headers.contains_key(SEC_WEBSOCKET_PROTOCOL) {
-        // As in wsproxy's `transformSubProtocolHeader`, other protocols stand for an empty token.
+        // As in wsproxy's `transformSubProtocolHeader`, a subprotocol header without a `Bearer` token counts as an
+        // empty token.
         headers.entry(AUTHORIZATION).or_insert(HeaderValue::from_static(""));
     }
     *api.websocket.0.lock() = Some(WebSocket { upgrade, method, headers });
@@ -113,7 +116,8 @@ fn refuse(status: StatusCode) -> Response<Body> {
     response
 }
 
-/// A script in a browser can set no header. So it names the two protocols `Bearer` and its token, or sets a cookie.
+/// Reads a token from the list of subprotocols, `Bearer, TOKEN`. A script in a browser cannot set headers on a
+/// WebSocket, so it passes its token this way or in a cookie.
 fn bearer(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(SEC_WEBSOCKET_PROTOCOL)?.to_str().ok()?.split_once("Bearer,")?.1.trim().parse().ok()
 }
@@ -221,7 +225,7 @@ impl Writer {
         let mut head = Vec::new();
         let header = FrameHeader { opcode, is_final: true, ..FrameHeader::default() };
         header.format(payload.len() as u64, &mut head).map_err(io::Error::other)?;
-        // A part counts as unsent until the socket has it.
+        // Wrap each part with `unsent.part`, so that it counts as unsent until it has been written to the socket.
         io.write_all(&self.unsent.part(head.into())).await?;
         while !payload.is_empty() {
             io.write_all(&self.unsent.part(payload.split_to(payload.len().min(LONG_BYTES)))).await?;
@@ -229,7 +233,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Never returns, because the end of the connection also ends the reading.
+    /// Answers each ping with a pong. It never returns, not even when a write fails, because the code that reads from
+    /// the client notices the end of the connection.
     async fn answer_pings(&self, mut pings: broadcast::Receiver<Bytes>) {
         loop {
             match pings.recv().await {
