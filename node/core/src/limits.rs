@@ -139,7 +139,7 @@ pub const GRPC_OVERHEAD_BYTES: usize = 512 << 10;
 /// The largest message to the services Cluster, Maintenance and Health, in bytes. A larger one fails with
 /// ResourceExhausted. It has room for hundreds of URLs.
 pub const KEYLESS_MESSAGE_BYTES_MAX: usize = 16 << 10;
-/// The largest request that members can pass on, in bytes. It replaces a greater limit that an operator chooses.
+/// The largest request that members can send to each other, in bytes. A larger `--max-request-bytes` is capped at this.
 pub const CHOSEN_REQUEST_BYTES_MAX: usize = 64 << 20;
 /// The most compares, and the most operations in each branch, that a transaction may have (etcd's default). A
 /// transaction with more fails with "too many operations".
@@ -157,21 +157,22 @@ pub const PENDING_PROPOSALS_MAX: usize = 20_000;
 pub const PENDING_PROPOSALS_BYTES_MAX: usize = 64 << 20;
 /// The number of linearizable reads that may wait in one member. One more fails with "too many requests".
 pub const PENDING_READS_MAX: usize = 100_000;
-/// The number of requests that may wait for the driver. One more fails with "too many requests". Messages of peers also
-/// wait there, but their streams limit them.
+/// The number of requests that may wait in the driver's inbox. One more fails with "too many requests". Messages from
+/// peers wait there too, but their number is limited by the peer streams instead.
 pub const INBOX_MAX: usize = 100_000;
-/// A range that reads at most this many records is served on the thread of its connection. Another thread reads a
-/// longer one.
+/// A range that reads at most this many records is served on the thread of its connection. A range that reads more is
+/// served on another thread.
 pub const INLINE_RANGE_KEYS_MAX: usize = 5_000;
-/// The number of long ranges that other threads read at the same time. The daemon allows one for each CPU, or this many
-/// if the number of CPUs is unknown. Further ranges wait, because more threads would only compete for the CPUs.
+/// The number of long range reads that may run at the same time on other threads, if the number of CPUs is unknown.
+/// Otherwise the daemon allows one per CPU. Additional reads wait, because more threads would only compete for the
+/// CPUs.
 pub const LONG_READS_DEFAULT: usize = 4;
 
-/// Bytes of memory that each connection has for answers which its client has not taken yet. Further answers need room
-/// that all connections share.
+/// Bytes of memory that each connection has for answers which its client has not read yet. Answers beyond that must fit
+/// into the budget that all connections share, [`UNSENT_BYTES_MAX`].
 pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 4 << 20;
-/// Bytes of memory for unsent answers that all connections share. If no room becomes free in time, a read fails with
-/// "too many large answers".
+/// Bytes of memory that all connections share for answers which clients have not read yet. A read that does not get its
+/// share in time fails with "too many large answers".
 pub const UNSENT_BYTES_MAX: usize = 256 << 20;
 /// The interval, in milliseconds, at which the node checks whether a client took a part of its answers. If it did not,
 /// the connection is closed.
@@ -182,9 +183,9 @@ pub const ANSWER_TIMEOUT_MS: u64 = 60_000;
 pub const QUOTA_BYTES: u64 = 2 << 30;
 /// The longest TTL of a lease, in seconds (etcd's value). A request for a longer one fails with "too large lease TTL".
 pub const LEASE_TTL_MAX: i64 = 9_000_000_000;
-/// The number of lease renewals from one stream that a member works on at the same time. Further ones wait.
+/// The number of lease renewals from one stream that a member works on at the same time. Additional renewals wait.
 pub const LEASE_RENEWALS_AT_ONCE: usize = 100;
-/// The most expired leases whose revocation is being replicated at one time. Further ones wait.
+/// The most expired leases whose revocation is being replicated at one time. Other expired leases wait for their turn.
 pub const LEASE_REVOCATIONS_MAX: usize = 500;
 /// The time between two checkpoints of a lease, if lease checkpoints are on (etcd's value).
 pub const LEASE_CHECKPOINT_MS: u64 = 300_000;
@@ -199,21 +200,21 @@ pub const HEARTBEAT_MS: u64 = 100;
 pub const ELECTION_MS: u64 = 1_000;
 /// Bytes of entries in one append message. Only a single entry may exceed it.
 pub const APPEND_BYTES_MAX: u64 = 1 << 20;
-/// The number of read index requests that a new leader keeps until its first commit. Further ones are dropped and sent
-/// again.
+/// The number of read index requests that a new leader keeps until its first commit. Additional requests are dropped,
+/// and their senders retry.
 pub const PENDING_READ_INDEX_MAX: usize = 256;
 /// The number of append messages that one follower has not acknowledged yet. At this number the leader waits for an
 /// acknowledgement.
 pub const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Bytes of entries that are proposed and not committed. Beyond this limit the leader defers further proposals.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
-/// The most work that one step does. Work counts the records read, twice the records written, and the outputs; a put
-/// costs five. At the limit the step ends and the next one continues, so that heartbeats never wait for long. A single
-/// command that costs more is applied on another thread.
+/// The most work that one step of the replica does. Reading a record or emitting an output counts as 1, and writing a
+/// record as 2; a put costs 5 in total. A step that reaches the limit ends and leaves the rest to the next step, so
+/// that heartbeats never wait for long. A single command that exceeds the limit is applied on another thread.
 pub const STEP_WORK_MAX: usize = 1_500;
-/// A write with more work than this is a long write, and a member proposes only one of them at a time. Further ones
-/// wait for half of the request timeout, and then fail with "too many requests". The leader also appends them one at a
-/// time, so at most one is ahead of another client's write in the log.
+/// A write with more work than this (see [`STEP_WORK_MAX`]) is a long write. A member proposes long writes one at a
+/// time. A long write that does not get its turn within half of the request timeout fails with "too many requests". The
+/// leader also appends long writes one at a time, so another client's write has at most one ahead of it in the log.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
 /// The longest pause that the leader makes between two long writes, in ticks.
 pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
@@ -222,20 +223,21 @@ pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
 pub const SLOW_OPERATIONS_PER_MS: usize = 200;
 /// A write with more bytes than this counts as large.
 pub const SMALL_WRITE_BYTES_MAX: usize = 256 << 10;
-/// Bytes of large writes that a member may have proposed and not yet answered. A single write may exceed it. Further
-/// ones wait as long writes do (see [`PARALLEL_WRITE_WORK_MAX`]).
+/// Bytes of large writes that a member may have proposed and not yet answered. A single write may exceed the limit. A
+/// large write that does not fit waits for its turn, with the same timeout as a long write (see
+/// [`PARALLEL_WRITE_WORK_MAX`]).
 pub const LARGE_WRITES_BYTES_MAX: usize = 2 << 20;
 /// Bytes of memory of the long and large writes that wait in one member. One more fails with "too many requests".
 pub const WAITING_WRITES_BYTES_MAX: usize = 128 << 20;
-/// The most records in the answer to one transaction. With more, the transaction fails, or its answer says only that it
-/// was applied.
+/// The most records in the answer to one transaction. If the answer would have more, a read-only transaction fails, and
+/// a transaction that writes gets an error which says that it was applied.
 pub const ANSWER_RECORDS_MAX: usize = UNSENT_BYTES_MAX / size_of::<usize>();
-/// The most records that a range inside a replicated command reads while the command is applied. A longer range is read
-/// afterwards.
+/// The most records that a range request inside a replicated command, such as a transaction, may read while the command
+/// is being applied. A range with more records is read afterwards.
 pub const APPLIED_RANGE_WORK_MAX: usize = 4;
 /// The work of writing one record, where reading one record counts as 1.
 pub const WRITE_WORK: usize = 2;
-/// This many bytes of an entry count as much work as reading one record.
+/// The number of bytes in an entry that count as one unit of work, the same as reading one record.
 pub const WORK_BYTES: usize = 512;
 /// The number of batches of messages and entries (raft-rs calls them readies) that one step takes from raft. The next
 /// step takes the rest. There are more than a few only after a restart with a long log.
@@ -244,7 +246,7 @@ pub const READIES_MAX: usize = 8;
 /// conf change is not applied, or while too many bytes are uncommitted. Beyond this limit the newest are dropped and
 /// their requests time out.
 pub const DEFERRED_PROPOSALS_MAX: usize = 1_000;
-/// Bytes of the entries in deferred proposals. Beyond this limit the newest messages are dropped.
+/// Bytes of the entries in deferred proposals. Beyond this limit the newest proposals are dropped.
 pub const DEFERRED_PROPOSALS_BYTES_MAX: u64 = 64 << 20;
 /// Bytes of entries that wait for a follower's disk. Beyond this limit the follower drops append messages, and the
 /// leader sends them again.
@@ -261,15 +263,16 @@ pub const ENTRY_BYTES_MAX: usize = 65 << 20;
 /// Bytes of applied entries that stay in memory for slow followers. Older entries are compacted, and a follower that
 /// needs them receives a snapshot.
 pub const LOG_TAIL_BYTES: u64 = 8 << 20;
-/// The log's tail in memory is also limited to the size of the store divided by this number, because a small snapshot
-/// is cheap to send.
+/// The applied entries in memory (see [`LOG_TAIL_BYTES`]) are also limited to the size of the store divided by this
+/// number. A small store needs few of them, because its snapshot is cheap to send.
 pub const LOG_TAIL_SNAPSHOT_DIVISOR: u64 = 32;
 /// The limit that [`LOG_TAIL_SNAPSHOT_DIVISOR`] sets is never lower than this, in bytes.
 pub const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
 /// A leader keeps up to this many times the usual log tail while a live follower needs older entries. For a store of 16
 /// to 256 MiB, that is half of the store's size.
 pub const LOG_TAIL_LEADER_FACTOR: u64 = 16;
-/// Bytes of committed entries that a start keeps in memory. It applies older ones while it reads the log.
+/// Bytes of committed entries that a starting member keeps in memory. Older entries are applied while the member is
+/// still reading its log.
 pub const RECOVERED_TAIL_BYTES: u64 = 2 << 20;
 /// Bytes of all entries in memory. Beyond this limit writes fail with "too many requests". A member gets that far if a
 /// command takes very long to apply, because all entries after it stay in memory.
@@ -289,8 +292,8 @@ pub const CHECKPOINT_BYTES: u64 = 256 << 20;
 /// A checkpoint is due only if the log since the last one is larger than the store divided by this number. So a busy
 /// node does not write snapshots all the time, and the log that a restart reads stays in proportion to the snapshot.
 pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
-/// The number of committed entries that are not applied yet, beyond which no checkpoint begins. After a restart a
-/// member first applies its log, because an early snapshot would soon be obsolete.
+/// No checkpoint begins while more than this many committed entries wait to be applied. So a restarted member first
+/// applies its log; a checkpoint made before that would soon be obsolete.
 pub const CHECKPOINT_BACKLOG_MAX: u64 = 16 << 10;
 /// The time after a failed checkpoint until the next attempt, in milliseconds.
 pub const CHECKPOINT_RETRY_MS: u64 = 10_000;
@@ -312,8 +315,8 @@ pub const PROMOTABLE_LOG_PERCENT: u64 = 90;
 /// The time that a conf change may wait for consensus, in milliseconds. After that the request fails with "request
 /// timed out".
 pub const CONF_CHANGE_TIMEOUT_MS: u64 = 30_000;
-/// The time that a removed member keeps running, in milliseconds, if it does not know whether another member has seen
-/// the removal committed. Until then the others may need its vote.
+/// The longest time, in milliseconds, that a removed member keeps running while it waits for proof that another member
+/// knows the removal is committed. Until the others know that, they may need its vote.
 pub const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
 /// The time that a joining member asks its peers for the membership, in milliseconds. After that the member fails to
 /// start.
@@ -323,19 +326,20 @@ pub const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
 
 // # Watches
 
-/// Undelivered bytes of events on one watch stream. Beyond this limit the stream's watches read the history at the pace
-/// of the client.
+/// Bytes of undelivered events on one watch stream. Beyond this limit the stream's watches stop getting events as they
+/// happen, and instead read them from the store's history as fast as the client takes them.
 pub const WATCH_STREAM_BYTES_MAX: usize = 4 << 20;
 /// The number of watch updates that wait on one stream. Beyond this limit the node reads no further requests from that
 /// stream.
 pub const WATCH_UPDATES_MAX: usize = 1_000;
-/// The most watch updates that one step emits for one change, and as many again for watches that are behind. Later
-/// steps emit the rest. Otherwise other requests would wait while thousands of streams send the change.
+/// The most watch updates that one step emits for one change. Watches that are behind have a separate limit of the same
+/// size. Later steps emit the remaining updates. Without the limit, other requests would wait while a change is sent on
+/// thousands of streams.
 pub const WATCH_UPDATES_PER_STEP_MAX: usize = 25;
-/// The number of requests of one watch stream that the node reads before it sends updates again.
+/// The most requests that the node reads in a row from one watch stream, before it returns to sending updates.
 pub const WATCH_REQUESTS_IN_FLIGHT_MAX: usize = 100;
-/// The most records and events that are read from the history at a time for watches that are behind. The limit is four
-/// times as high within one revision. The events of an even larger revision arrive in several parts.
+/// The most records and events in one slice of history that is read for watches that are behind. To finish a revision,
+/// a slice may grow to four times this number. The events of an even larger revision arrive in several parts.
 pub const WATCH_SLICE_RECORDS_MAX: usize = 1_000;
 /// The limit of [`WATCH_SLICE_RECORDS_MAX`], but measured in bytes of events.
 pub const WATCH_SLICE_BYTES_MAX: usize = 1 << 20;
@@ -352,42 +356,47 @@ pub const KEEP_ALIVE_TIMEOUT_MS: u64 = 20_000;
 /// The time that a new connection has to send its preface, and a request its headers, in milliseconds. After that the
 /// connection is closed.
 pub const REQUEST_HEAD_TIMEOUT_MS: u64 = 30_000;
-/// Bytes of requests that a connection may receive before its calls take them. After them the client waits. One call
-/// may have 1 MiB of them, so a few slow calls do not hold up the others. h2 also allows small frames in proportion to
-/// it.
+/// The HTTP/2 flow-control window of a connection, in bytes: how much request data it may receive before its calls
+/// consume the data. When the window is used up, the client waits. One call can use at most 1 MiB of it, so a few slow
+/// calls do not hold up the others. h2's limit on small frames also grows with this window.
 pub const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// The cost of bcrypt for new passwords (etcd's value). Each step doubles the time of a log-in.
 pub const BCRYPT_COST: u32 = 10;
 /// The time after which an unused simple token expires, and after which any JWT does, in milliseconds (etcd's value).
 pub const TOKEN_TTL_MS: u64 = 300_000;
-/// The number of simple tokens that a member knows. Beyond this limit the oldest is forgotten, and its client logs in
-/// again.
+/// The most simple tokens that a member remembers. Beyond this limit it forgets the oldest token, whose client must log
+/// in again.
 pub const SIMPLE_TOKENS_MAX: usize = 1 << 18;
-/// File descriptors that a member keeps for its own files (etcd's value). Connections of clients may use what
-/// these and the peers leave, or half of all descriptors if that is more.
+/// File descriptors that a member reserves for its own files (etcd's value). Client connections may use all descriptors
+/// that are reserved neither for files nor for peers, and always at least half of all descriptors.
 pub const FILE_DESCRIPTORS_RESERVED: u64 = 150;
-/// Connections that a listener may have beyond the limit that it shares with others. They count among the reserved
-/// descriptors. So the port for metrics still answers probes while clients use all their connections.
+/// The number of connections that each listener may have in addition to the limit that listeners share. Their file
+/// descriptors come out of [`FILE_DESCRIPTORS_RESERVED`]. This keeps the metrics port answering probes while clients
+/// have used up the shared limit.
 pub const LISTENER_OWN_CONNECTIONS: usize = 4;
-/// The number of connections that peers may have with a member, or an eighth of its file descriptors if that is less. A
-/// follower that runs etcd needs one for each renewal that it forwards. Further ones wait until another is closed. Once
-/// half of them are in use, each new one is closed after its first answer.
+/// The most connections that a member accepts from its peers. They are also limited to an eighth of its file
+/// descriptors. The number is high because a follower that runs etcd needs a connection for each lease renewal that it
+/// forwards. At the limit, a new connection waits until another is closed. Once half of the limit is in use, each new
+/// connection is closed after its first answer.
 pub const PEER_CONNECTIONS_MAX: u64 = 16 << 10;
 /// The time without data after which the stream of a peer is closed and opened again, in milliseconds (etcd's value).
 pub const PEER_READ_TIMEOUT_MS: u64 = 5_000;
-/// The number of peers that a member dials before its log lists them as members. Further ones are ignored. A new member
-/// may send its first message before this member has the entry that added it.
+/// The most peers that a member dials although its log does not list them as members yet. Additional unlisted peers are
+/// ignored. Such peers exist because a new member may send its first message before this member has the entry that
+/// added it.
 pub const REMOTES_MAX: usize = 64;
-/// How long a conflict between data directories must last before this member stops because of it, in milliseconds. In
-/// the meantime a quorum of other peers may accept this member.
+/// How long a conflict with a peer about a data directory must last before this member stops because of it, in
+/// milliseconds. The delay gives a quorum of other peers time to accept this member. See `Conflict` in
+/// `node/src/peers/identity.rs`.
 pub const DIRECTORY_CONFLICT_MS: u64 = 1_000;
-/// The time without a stream to a peer after which messages for it are sent as requests, in milliseconds.
+/// If a member has had no stream to a peer for this many milliseconds, it sends its raft messages to that peer as
+/// separate HTTP requests.
 pub const PEER_WITHOUT_STREAM_MS: u64 = 1_000;
 /// The shortest time between two attempts to reach a peer, in milliseconds.
 pub const PEER_REDIAL_MS: u64 = 100;
 /// The largest raft message of a peer, in bytes. A larger one closes the stream.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 128 << 20;
-/// Bytes that a connection to a peer reads at once. The peer waits until they are processed.
+/// The most bytes that are read from a peer's connection at once. Nothing more is read until they are processed.
 pub const PEER_READ_BUFFER_BYTES: usize = 64 << 10;
 /// Bytes of messages that wait for one peer. Beyond this limit messages are dropped and raft learns that the peer is
 /// unreachable.

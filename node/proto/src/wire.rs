@@ -112,7 +112,8 @@ pub fn repeated(mut message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> 
     })
 }
 
-/// Whether `message` begins with the key of this delimited field, whole or not. The field's number is below 16.
+/// Whether `message` begins with the key of this delimited field. The rest of the field may be missing. The field's
+/// number must be below 16.
 pub fn begins_with(message: &[u8], field: u32) -> bool {
     message.first() == Some(&short_key(field, WireType::LengthDelimited))
 }
@@ -123,7 +124,7 @@ fn short_key(field: u32, kind: WireType) -> u8 {
     (field as u8) << 3 | kind as u8
 }
 
-/// How the field with this key differs from what this module would write.
+/// The way in which a field's encoding differs from what this module would write. Each variant holds the field's key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Inexact {
     /// The field's value or length is 0, is damaged, or has more bytes than it needs.

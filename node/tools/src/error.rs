@@ -1,5 +1,5 @@
-//! Why a command failed. Scripts read the last line and the exit code, so both are etcd's. A line before it says what
-//! to do.
+//! The error with which a command fails. The last line of its output and its exit code are the same as etcd's, because
+//! scripts read them. An additional line before the last one tells the user what to do.
 use std::{
     fmt::Display,
     io::{self, Write},

@@ -9,7 +9,8 @@ use std::{
 
 use crate::error::{Error, Result};
 
-/// A job is certain to have locked its part file this long after creating it.
+/// The time within which a process is assumed to lock a part file that it has created. An empty, unlocked part file
+/// counts as abandoned only after this time.
 const LOCK_TIME: Duration = Duration::from_secs(10);
 
 pub fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -43,11 +44,12 @@ impl Part {
     /// Creates the part file for `whole`, and removes the parts of that name that killed jobs have left.
     pub fn create(whole: &Path) -> Result<Part> {
         remove_left_parts(whole);
-        // Count on from the process id, because jobs in containers may all have the same one.
+        // Start at the process id and take the first free number, because processes in different containers may have
+        // the same id.
         let mut paths = (std::process::id()..).map(|number| with_suffix(whole, &format!(".{number}.part")));
         let path = paths.find(|path| !path.exists()).expect("a directory has not all numbers");
         let file = create(&path)?;
-        // Where the file system has no locks, no part is ever removed.
+        // Ignore a failure to lock. On a file system without locks, no other process removes this part file anyway.
         let _ = file.lock();
         Ok(Part { file, path })
     }
@@ -70,7 +72,8 @@ fn remove_left_parts(whole: &Path) {
         let number =
             own.as_encoded_bytes().strip_prefix(name).and_then(|rest| rest.strip_prefix(b".")?.strip_suffix(b".part"));
         let is_part = number.is_some_and(|number| !number.is_empty() && number.iter().all(u8::is_ascii_digit));
-        // A job locks its part before the first byte. An empty one may be about to be locked.
+        // Keep a part file that is empty and new, because its creator may be about to lock it. A file with content was
+        // locked before its first byte was written.
         let is_begun = |metadata: fs::Metadata| {
             metadata.len() > 0 || metadata.modified().is_ok_and(|at| at.elapsed().is_ok_and(|age| age > LOCK_TIME))
         };

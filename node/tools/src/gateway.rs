@@ -96,7 +96,7 @@ async fn start(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Resolves an address. As for a member, IPv4 is preferred.
+/// Resolves an address. IPv4 is preferred, as it is when a member resolves an address.
 async fn resolve(address: &str) -> io::Result<SocketAddr> {
     tcp::resolve(address)
         .await?

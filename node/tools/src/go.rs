@@ -36,7 +36,8 @@ pub fn quote(bytes: &[u8]) -> String {
 }
 
 fn is_printable(c: char) -> bool {
-    // Rust has the same rule, but it also escapes an accent at the beginning of a text.
+    // Rust's `escape_debug` has the same idea of printable as Go, except that it also escapes a combining accent at the
+    // beginning of a text. The leading `a` prevents that.
     c.is_ascii_graphic() || c == ' ' || !c.is_ascii() && format!("a{c}").escape_debug().count() == 2
 }
 
@@ -103,7 +104,8 @@ pub fn parse_list(text: &str) -> Vec<String> {
         match char {
             '"' if is_quoted && chars.next_if_eq(&'"').is_some() => field.push('"'),
             '"' if is_quoted || field.trim().is_empty() => is_quoted = !is_quoted,
-            // Split even inside quotes. No URL has a comma, so a whole list may be quoted too.
+            // Split at a comma even inside quotes, so that a whole list may be quoted too. This is safe because no URL
+            // has a comma.
             ',' => fields.push(std::mem::take(&mut field)),
             _ => field.push(char),
         }

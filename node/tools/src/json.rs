@@ -58,7 +58,7 @@ pub fn list(items: impl IntoIterator<Item = String>) -> String {
     format!("[{}]", items.into_iter().collect::<Vec<_>>().join(","))
 }
 
-/// Encodes a list, or `null` if it is empty. That matches lists that are `nil` in Go while they are empty.
+/// Encodes a list, or `null` if it is empty. Use it where etcd's Go code leaves an empty list `nil`.
 pub fn list_or_null(items: impl IntoIterator<Item = String>) -> String {
     Some(list(items)).filter(|list| list != "[]").unwrap_or_else(|| "null".into())
 }

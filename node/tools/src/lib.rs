@@ -1,7 +1,7 @@
 //! etcd's client `etcdctl` and its tool for files `etcdutl`, with the same commands, flags, output and exit codes.
 //!
-//! The program is one of them if its file has that name, or if its first argument is `ctl` or `util`. `detcd gateway`
-//! is here, too.
+//! The program acts as one of these tools if its executable has the tool's name, or if its first argument is `ctl` or
+//! `util`. This crate also implements `detcd gateway`.
 mod command;
 mod completion;
 mod ctl;

@@ -38,8 +38,8 @@ fn wrap(text: &str) -> Vec<String> {
     let words: Vec<_> = text.split([' ', '\n']).collect();
     let limit = words.iter().map(|word| width(word)).fold(COLUMN_WIDTH, usize::max);
     let length = |from: usize, to: usize| words[from..to].iter().map(|word| width(word) + 1).sum::<usize>() - 1;
-    // For each word, the best layout of a line that begins with it: the cost of that line and all later ones, and the
-    // word that begins the next line.
+    // `best[i]` is the best layout for the text from word `i` on: its total cost, and the index of the word that begins
+    // its second line.
     let mut best = vec![(0, words.len()); words.len()];
     for from in (0..words.len()).rev().filter(|from| length(*from, words.len()) > limit) {
         let cost = |to: usize| {

@@ -1,10 +1,10 @@
 //! Leaves out acknowledgements that tell a leader nothing.
 //!
-//! A leader announces each new commit index by an append without entries. The answers would be a quarter of the
-//! messages of a single put.
+//! A leader announces each new commit index with an append that has no entries. If followers answered these appends,
+//! the answers would make up a quarter of all messages for a single put.
 //!
-//! If the earlier acknowledgement was lost, the leader repeats its append after the next heartbeat. The repeated append
-//! commits nothing, so it is answered.
+//! If the follower's earlier acknowledgement of the entries was lost, the leader repeats its append after the next
+//! heartbeat. The repeated append does not advance the follower's commit index, so the follower answers it.
 use raft::eraftpb::{Message, MessageType};
 
 use super::Consensus;

@@ -30,8 +30,8 @@ pub struct Persist {
     pub hard_state: Option<HardState>,
     /// These entries replace everything in the log from the index of the first one on.
     pub entries: Vec<Entry>,
-    /// The snapshot record, which is written before the entries. It makes the received snapshot at this index the
-    /// member's own, and the log continues after it.
+    /// The WAL record of a snapshot that was received from the leader. It is written before the entries. With this
+    /// record the member adopts the snapshot, and its log continues after the snapshot's index.
     pub snapshot: Option<SnapshotRecord>,
     /// Whether the replica waits until this batch is durable.
     pub sync: bool,

@@ -13,15 +13,15 @@ pub struct ElectionTimer {
     seed: u64,
     /// The shortest election timeout, in ticks.
     min_timeout: usize,
-    /// Counts the timeouts drawn: one for each visible change of role or term, and one for each election. raft-rs's own
-    /// draws do not count.
+    /// The number of election timeouts drawn so far: one for each observed change of role or term, and one for each
+    /// election. The timeouts that raft-rs draws itself are not counted.
     draws: u64,
     last_term_and_role: (u64, StateRole),
-    /// Whether this member was a candidate in this term and is a follower now. That is how a split vote ends if the
-    /// number of voters is even.
+    /// Whether this member was a candidate in the current term and has become a follower again. With an even number of
+    /// voters, a split vote ends this way.
     has_lost: bool,
-    /// Whether a member that lost an election keeps a candidate's timeout. False only in the replay of a recording from
-    /// an earlier release.
+    /// Whether a member that lost an election keeps the timeout that it had as a candidate, which depends on its rank
+    /// among the voters. False only when a flight recording from an earlier release is replayed.
     ranks_losers: bool,
 }
 

@@ -112,13 +112,13 @@ impl Log {
         self.conf_state = metadata.get_conf_state().clone();
     }
 
-    /// The index up to which to compact, so that at most `bytes_max` remain. Entries after `last`, and those that are
-    /// not applied, always remain. If there is nothing to compact, the result is not above the index before the first
-    /// entry.
+    /// Returns the index up to which the log must be compacted so that at most `bytes_max` bytes remain. Entries after
+    /// `last` and unapplied entries always remain. If there is nothing to compact, the result is lower than the index
+    /// of the first entry.
     pub fn compactable_to(&self, bytes_max: u64, last: u64) -> u64 {
         let (mut bytes, mut index) = (self.bytes, self.before.0.min(self.applied.0));
-        // This runs often, so the loop must not visit the entries that stay. There may be many, because a follower may
-        // need them, or because they are not applied yet after a restart.
+        // This runs often, so the loop visits only the entries that are to be compacted. Many others may remain in the
+        // log, because a follower needs them, or because they are not applied yet after a restart.
         let count = self.applied.0.min(last).saturating_sub(self.before.0) as usize;
         for slot in self.entries.iter().take(count) {
             if bytes <= bytes_max {
@@ -220,7 +220,7 @@ impl Storage for Log {
         Ok(self.last())
     }
 
-    /// Returns only the metadata, because the data of a snapshot does not pass through raft-rs.
+    /// Returns a snapshot with metadata only, because the data of a snapshot does not pass through raft-rs.
     fn snapshot(&self, _: u64, _: u64) -> Result<Snapshot> {
         if self.applied.0 == 0 {
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));

@@ -42,7 +42,8 @@ impl Consensus {
     /// Tells raft of a conf change that was applied. `None` stands for an invalid one, which changes nothing.
     pub fn apply_conf_change(&mut self, index: Index, change: Option<&ConfChange>) {
         if change == Some(&ConfChange::Remove(MemberId(self.raft.id))) {
-            // A follower learned from its leader that the removal is committed, so the leader knows it, too.
+            // This member is being removed. If it learned of the commit as a follower, from its leader, then at least
+            // one other member is known to have the commit.
             let leader_knows = self.role() != Role::Leader && index > self.own_commit;
             self.removal_unconfirmed = (!leader_knows).then_some(index);
         }
@@ -69,16 +70,16 @@ impl Consensus {
         self.step_down_if_removed();
     }
 
-    /// Records a leader's commit index. To be called whenever it may have committed entries, because it may lose its
-    /// role before it applies them.
+    /// Updates `own_commit` if this member leads. Call it whenever the leader may have committed entries, because it
+    /// may lose its leadership before it applies them.
     pub(super) fn note_own_commit(&mut self) {
         if self.role() == Role::Leader {
             self.own_commit = self.committed();
         }
     }
 
-    /// Records that a later leader knows that this member's removal is committed. That leader has the commit on its
-    /// disk.
+    /// Clears `removal_unconfirmed` if the message comes from a leader that knows this member's removal to be
+    /// committed. A leader that sends this commit index has it on its disk.
     pub(super) fn confirm_removal(&mut self, message: &eraftpb::Message) {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_from_leader && message.term >= self.raft.term {

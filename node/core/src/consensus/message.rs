@@ -158,8 +158,8 @@ impl Message {
     }
 }
 
-/// The most bytes that a message may have apart from the data of its entries. Each such byte may take 50 bytes of
-/// memory once it is decoded.
+/// The size limit for an encoded message, in bytes, not counting the data of its entries. The limit is needed because
+/// each of the counted bytes may take 50 bytes of memory once it is decoded.
 const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;
 
 /// Whether an encoded message stays within [`STRUCTURE_BYTES_MAX`]. The check allocates nothing.
@@ -170,7 +170,8 @@ fn has_little_structure(message: &[u8]) -> bool {
     message.len() - data_bytes <= STRUCTURE_BYTES_MAX
 }
 
-/// Collects what protobuf writes. Protobuf passes a large field without copying it, so its bytes can be shared.
+/// Collects an encoded message as a list of parts. The protobuf library passes a large field to its output without
+/// copying it, so the part for such a field can share the entry's bytes.
 struct Parts<'a> {
     entries: &'a [eraftpb::Entry],
     parts: Vec<Bytes>,

@@ -9,8 +9,8 @@
 //!   before its own disk has it, because an append does not promise that.
 //! - The leader makes the commit of a conf change durable before it tells another member of it, because a member that
 //!   learns of its removal may be shut down and wiped.
-//! - The log on disk holds at most one conf change that the disk does not record as committed. With two, this member's
-//!   quorums might not overlap with those of the others.
+//! - The log on disk holds at most one conf change beyond the commit index on disk. If it held two, this member's
+//!   quorums might not overlap with those of the other members.
 //! - Heartbeat responses and forwarded requests depend on the durable term and vote only. They are sent while entries
 //!   are still being written.
 //! - Election timeouts depend only on the seed, the member, the term and the number of elections.
@@ -127,18 +127,21 @@ pub struct Consensus {
     held: VecDeque<HeldReady>,
     /// Batches with `sync` that are not durable yet, oldest first.
     pending_syncs: VecDeque<PendingSync>,
-    /// Bytes of all entries that were written since the start, and how many of them are durable.
+    /// Bytes of all entries that were written since the start.
     written_bytes: u64,
+    /// The part of `written_bytes` that is durable.
     durable_bytes: u64,
-    /// The newest batch that was written, and the newest one that is durable.
+    /// The newest batch that was written.
     last_batch: PersistId,
+    /// The newest batch that is durable.
     durable_batch: PersistId,
     /// The hard state as last written.
     written_state: HardState,
-    /// The term and vote as last written with a sync, and the batch that makes them durable.
+    /// The term and vote as last written with a sync.
     written_vote: (Term, MemberId),
+    /// The batch that makes `written_vote` durable.
     vote_batch: PersistId,
-    /// The batch that durably records the commit of the newest committed conf change.
+    /// The batch that syncs the commit of the most recently committed conf change.
     conf_change_batch: PersistId,
     /// The batch that makes the last received snapshot durable. `None` once it is durable.
     snapshot_batch: Option<PersistId>,
@@ -163,11 +166,11 @@ pub struct Consensus {
     /// The last term in which this leader tried to transfer leadership before its own removal.
     transferred_in_term: Option<u64>,
 
-    /// The members that this leader heard from in the previous election timeout. raft-rs starts a new list after each
-    /// timeout.
+    /// The members that this leader heard from during the previous election timeout. They are saved here because
+    /// raft-rs resets its own list of active members after each timeout.
     previously_active: BTreeSet<u64>,
-    /// The highest commit index that this member had at its start or as leader. It is possible that no other member
-    /// knows it.
+    /// The highest commit index that this member found on disk at its start, or reached as leader. The other members
+    /// may not know that these entries are committed.
     own_commit: Index,
     /// The index of this member's own removal, until another member has shown that it knows the removal is committed.
     removal_unconfirmed: Option<Index>,
@@ -309,7 +312,8 @@ impl Consensus {
         voters.contains(self.raft.id) && self.raft.prs().is_singleton()
     }
 
-    /// Whether the whole log is durable, including entries that no ready has brought yet.
+    /// Whether the whole log is durable. Entries that are still inside raft-rs, waiting for the next ready, count as
+    /// not durable.
     fn log_is_durable(&self) -> bool {
         let log = &self.raft.raft_log;
         self.pending_syncs.is_empty() && log.persisted == log.last_index()
@@ -320,7 +324,7 @@ impl Consensus {
         self.ticks += 1;
         self.remember_active_members();
         if self.snapshot_batch.is_some() {
-            // No election starts while a snapshot is being written: see the head of this module.
+            // Start no election while a received snapshot is being written, because raft-rs could not read the log.
         } else if self.is_sole_voter() && self.role() != Role::Leader {
             // A sole voter need not wait for an election timeout. But raft-rs panics if it wins an election while some
             // of its entries are not durable.
@@ -412,7 +416,7 @@ impl Consensus {
             }
             // Snapshots arrive through `step_snapshot`. raft-rs must not see a message whose snapshot is missing.
             MessageType::MsgSnapshot => return Ok(()),
-            // This message starts an election, which is not possible now: see `tick`.
+            // `MsgTimeoutNow` starts an election. Ignore it in the cases in which `tick` starts none either.
             MessageType::MsgTimeoutNow
                 if self.snapshot_batch.is_some() || (self.is_sole_voter() && !self.log_is_durable()) =>
             {
@@ -464,8 +468,9 @@ impl Consensus {
         })
     }
 
-    /// Handles a snapshot message whose snapshot was received. Returns whether this member needs the snapshot. If so,
-    /// the next ready writes a batch with its record, and once that is durable the snapshot replaces the state machine.
+    /// Handles a snapshot message after the snapshot itself was received. Returns whether this member needs the
+    /// snapshot. If it does, the next ready writes the snapshot's WAL record, and the snapshot replaces the state
+    /// machine once that record is durable.
     pub fn step_snapshot(&mut self, message: Message) -> bool {
         let message = message.0;
         let index = message.get_snapshot().get_metadata().index;
@@ -477,9 +482,10 @@ impl Consensus {
         self.raft.snap().is_some_and(|snapshot| snapshot.get_metadata().index == index)
     }
 
-    /// Whether this follower is being sent a snapshot, although it has already committed the entries that the snapshot
-    /// covers. The follower says so in its heartbeat responses, even if the answer to the snapshot was lost. What it
-    /// said earlier does not count, because it may have crashed before the snapshot was durable.
+    /// Whether raft-rs is still waiting for a snapshot to reach this follower, although the follower has committed all
+    /// entries that the snapshot covers. `commit` comes from the follower's heartbeat response, which arrives even if
+    /// the answer to the snapshot was lost. An older commit index would not do, because the follower may have crashed
+    /// before the snapshot was durable.
     fn waits_for_snapshot_up_to(&self, follower: MemberId, commit: Index) -> bool {
         let progress = self.raft.prs().get(follower.0);
         progress
@@ -504,7 +510,8 @@ impl Consensus {
     /// A quorum has the entry, but the disk of this member may still be writing it. So a leader's slow disk delays no
     /// answer as long as its followers are fast.
     pub fn next_committed(&self, applied: Index) -> Option<Entry> {
-        // Use the commit index of the last ready, because the WAL writes that belong to it have already been started.
+        // `noted_commit` is the commit index as of the last ready. Use it because the WAL writes of that ready have
+        // already been started.
         if applied < self.noted_commit { self.raft.store().entry(applied.0 + 1) } else { None }
     }
 
@@ -527,8 +534,8 @@ impl Consensus {
         self.report_applied();
     }
 
-    /// Tells raft-rs what is applied. It only accepts entries that are durable on this member, so the rest is reported
-    /// later.
+    /// Tells raft-rs the applied index. raft-rs accepts only entries that are durable on this member, so applied
+    /// entries that are still being written are reported by a later call.
     fn report_applied(&mut self) {
         let log = &self.raft.raft_log;
         let index = log.store.applied.0.min(log.persisted).min(log.committed);
@@ -571,8 +578,8 @@ impl Consensus {
         } else {
             u64::MAX
         };
-        // Entries must stay until raft-rs knows that they are applied and `make_room` has counted them, because both
-        // read them.
+        // Keep each entry until raft-rs knows that it is applied, and `make_room` has subtracted its size from the
+        // uncommitted bytes. Both still read the entry until then.
         let reported = if self.newly_settled().is_some() { 0 } else { raft.raft_log.applied };
         let index = log.compactable_to(tail_bytes, last.min(reported));
         let index = index.max(log.compactable_to(tail_bytes_max, reported));

@@ -1,12 +1,12 @@
 //! Recognises stale answers to pre-votes.
 //!
-//! A member that is cut off asks for the same term again and again. raft-rs would count a grant from any of these
-//! rounds. The member would then begin an election long after the voter has found a leader, and that leader would lose
-//! its role. So a pre-vote carries the time of the request in its context, and the answer echoes it. etcd does not echo
-//! it, so its answers always count.
+//! A member that is cut off requests pre-votes for the same term again and again, and raft-rs would count a grant from
+//! any of these rounds. With a delayed grant, the member would begin an election long after the voter has found a
+//! leader, and would depose that leader. So a pre-vote request carries its time in its context, and the answer echoes
+//! the time. An etcd member does not echo it, so its answers always count.
 //!
-//! Time is counted in ticks. So an answer that waited while this process was paused still counts, and may cost one
-//! election.
+//! Time is counted in ticks, which stop while the process is paused. So an answer that was delayed by such a pause
+//! still counts, and may cause one needless election.
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
 

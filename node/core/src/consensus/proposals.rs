@@ -31,7 +31,7 @@ enum Action {
     /// Send the batch to the leader.
     Forward,
     Defer,
-    /// Defer it until leadership was transferred to this member.
+    /// Transfer leadership to the given member first, and defer the batch until then.
     TransferFirst(MemberId),
 }
 
@@ -67,7 +67,8 @@ impl Consensus {
         if self.role() == Role::Leader && self.uncommitted.term == self.raft.term { self.uncommitted.bytes } else { 0 }
     }
 
-    /// The last entry that [`Consensus::make_room`] would cease to count, if there is one.
+    /// The last entry that is both committed and durable, if [`Consensus::make_room`] has yet to subtract it from the
+    /// uncommitted bytes. Otherwise `None`.
     pub(super) fn newly_settled(&self) -> Option<u64> {
         let settled = self.raft.raft_log.committed.min(self.raft.raft_log.persisted);
         (self.uncommitted_bytes() > 0 && settled > self.uncommitted.after).then_some(settled)
@@ -90,7 +91,7 @@ impl Consensus {
     pub fn propose(&mut self, mut entries: Vec<Entry>) {
         self.retry_deferred();
         while !entries.is_empty() {
-            // The usual case is one batch, which moves on without a copy.
+            // Usually all entries fit into one batch, and then nothing is copied.
             let rest = entries.split_off(batch_len(&entries, self.limits.append_bytes_max));
             self.append_or_defer(std::mem::replace(&mut entries, rest));
         }
@@ -145,7 +146,8 @@ impl Consensus {
         if raft.has_pending_conf() {
             return Action::Defer;
         }
-        // The leader tries one transfer per term. If that fails, it appends its own removal.
+        // A leader that is to be removed first tries to transfer leadership, once per term. If the transfer fails, the
+        // leader appends its own removal.
         let removes_leader = removed_member(&batch[0]) == Some(raft.id);
         match self.transfer_target() {
             Some(target) if removes_leader && self.transferred_in_term != Some(raft.term) => {

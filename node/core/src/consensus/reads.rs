@@ -1,15 +1,16 @@
 //! Linearizable reads with raft's ReadIndex. A leader never uses the same request context twice.
 //!
-//! A follower sends a context with its request, and the leader repeats it in heartbeats. Answers with that context from
-//! a quorum confirm the leader for this request and for all earlier ones. The same context may arrive again after it
-//! was confirmed, in a duplicated message or because a member of etcd retries with the same context. raft-rs would
-//! treat it as a new request. Late answers to the first round would then confirm reads that arrived since, although the
-//! leader may be deposed (etcd issue 20418). So a leader puts a sequence number before each context, and removes it
-//! from the response.
+//! A follower sends a context with its request, and the leader repeats the context in its heartbeats. When a quorum has
+//! answered with this context, the leader is confirmed for this request and for all earlier ones.
 //!
-//! A follower's request includes its term. That proves as much as its answer to a heartbeat would: the follower had not
-//! voted in a later term when its reads arrived. If the two members are a quorum, the leader answers at once. etcd
-//! neither sets nor reads the field that holds this term.
+//! A context may arrive again after it was confirmed, in a duplicated message or because an etcd member retries with
+//! the same context. raft-rs would treat it as a new request. Late answers to the first round of heartbeats would then
+//! confirm reads that arrived in the meantime, although the leader may have been deposed (etcd issue 20418). So a
+//! leader puts a sequence number before each context, and removes the number from the response.
+//!
+//! A follower's request includes the follower's term. The term proves what an answer to a heartbeat would prove: that
+//! the follower had not voted in a later term when its reads arrived. So if this follower and the leader form a quorum,
+//! the leader answers at once. etcd neither sets nor reads the field that holds the term.
 use std::mem::take;
 
 use bytes::Buf;
@@ -37,7 +38,8 @@ impl Consensus {
     /// Handles a follower's request for a read index.
     pub(super) fn step_read_index(&mut self, message: eraftpb::Message) {
         if self.role() != Role::Leader {
-            // raft-rs would forward it in the sender's name, which the leader rejects. The sender retries.
+            // Drop the request; its sender will retry. raft-rs would forward it in the sender's name, and the leader
+            // would reject that.
         } else if self.committed_in_term() {
             self.confirm_leadership(message);
         } else if self.pending_read_index.len() < self.limits.pending_read_index_max {
@@ -51,7 +53,7 @@ impl Consensus {
     /// Handles the requests that arrived before this leader's first commit.
     pub(super) fn step_pending_read_index(&mut self) {
         if self.role() != Role::Leader {
-            self.pending_read_index.clear(); // The senders will retry.
+            self.pending_read_index.clear(); // Drop the requests; their senders will retry.
         } else if self.committed_in_term() {
             take(&mut self.pending_read_index).into_iter().for_each(|message| self.confirm_leadership(message));
         }
@@ -77,8 +79,8 @@ impl Consensus {
         }
     }
 
-    /// Puts this member's term into the `log_term` of its read index request. It cannot go into `term`, because an etcd
-    /// member would panic if it had to forward such a request.
+    /// Puts this member's term into the `log_term` field of a read index request. The `term` field cannot be used,
+    /// because an etcd member panics if it has to forward a request in which `term` is set.
     pub(super) fn name_term(&self, message: &mut eraftpb::Message) {
         if message.msg_type == MessageType::MsgReadIndex {
             message.log_term = self.raft.term;

@@ -24,8 +24,9 @@ use crate::{
 pub(super) struct HeldReady {
     /// The batch that the messages wait for.
     until: PersistId,
-    /// The index of the ready's snapshot, and the index and term of its last entry.
+    /// The index of the ready's snapshot, if it has one.
     snapshot: Option<u64>,
+    /// The index and term of the ready's last entry, if it has entries.
     last_entry: Option<(u64, u64)>,
     messages: Vec<eraftpb::Message>,
 }
@@ -137,7 +138,8 @@ impl Consensus {
         }
         let until = self.pending_syncs.back().map_or(PersistId(0), |sync| sync.id);
         self.held.push_back(HeldReady { until, snapshot, last_entry, messages });
-        // A snapshot that must not be sent now is reported as lost. The follower's next answer makes raft-rs retry.
+        // If messages must wait for a sync, drop the snapshot messages and report them to raft-rs as lost. raft-rs
+        // tries again when the follower next answers.
         let (snapshots, unsent) = if sends_first { (snapshots, Vec::new()) } else { (Vec::new(), snapshots) };
         for message in unsent {
             rare::reached(Rare::SnapshotWithheld);
@@ -167,8 +169,8 @@ impl Consensus {
         self.raft.store().has_conf_change(self.written_state.commit.0, self.committed().0)
     }
 
-    /// Separates snapshot messages from the others, and updates them to the current applied index. raft-rs wrote them a
-    /// little earlier.
+    /// Separates snapshot messages from the other messages, and updates their metadata to the current applied index.
+    /// raft-rs created them a little earlier, when that index may have been lower.
     fn split_snapshots(&self, messages: Vec<eraftpb::Message>) -> (Vec<Message>, Vec<eraftpb::Message>) {
         let is_snapshot = |message: &eraftpb::Message| message.msg_type == MessageType::MsgSnapshot;
         let (mut snapshots, messages): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_snapshot);
@@ -195,7 +197,8 @@ impl Consensus {
         let old = std::mem::replace(&mut log.hard_state, new.clone());
         let must_sync = !entries.is_empty() || snapshot.is_some() || (old.term, old.vote) != (new.term, new.vote);
         let commits_conf_change = self.commits_conf_change();
-        // A snapshot needs the commit index, too. Otherwise the log on disk would begin after the commit index.
+        // A batch with a snapshot always writes the hard state, too. Otherwise the commit index on disk would lie
+        // before the beginning of the log.
         let writes_state = old != new || snapshot.is_some() || commits_conf_change;
         if entries.is_empty() && !writes_state {
             return;
@@ -223,8 +226,8 @@ impl Consensus {
         }
     }
 
-    /// Finds the first conf change in `entries` that may be written only after the disk records the previous one as
-    /// committed.
+    /// Finds the position at which `entries` must be split into two batches: the first conf change that must not be
+    /// written until the commit of the previous conf change is on disk.
     ///
     /// A torn write must not leave a log with two conf changes that may be uncommitted. The member would start with a
     /// configuration two changes old, whose quorums need not overlap with those of the other members.
@@ -253,7 +256,8 @@ impl Consensus {
         if batch.sync {
             let (since_tick, written_bytes) = (self.ticks, self.written_bytes);
             self.pending_syncs.push_back(PendingSync { id: batch.id, since_tick, written_bytes });
-            // Earlier batches without `sync` become durable with this one, so it also covers their term and vote.
+            // This sync also makes the earlier batches without `sync` durable, including any term and vote that they
+            // wrote.
             let HardState { term, vote, .. } = self.written_state;
             if (term, vote) != self.written_vote {
                 (self.written_vote, self.vote_batch) = ((term, vote), batch.id);

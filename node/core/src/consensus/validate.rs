@@ -52,7 +52,7 @@ impl Consensus {
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
                 matches!(&*message.entries, [entry] if entry.data.len() <= limits::READ_CONTEXT_BYTES_MAX)
             }
-            // A leader transfer is requested from the leader itself, not through a peer.
+            // Operators request a leader transfer from the leader directly, so no peer has a reason to forward one.
             MessageType::MsgTransferLeader => false,
             _ => true,
         }
@@ -78,8 +78,8 @@ fn has_valid_entries(message: &Message) -> bool {
 
 /// Whether the entries are contiguous, follow the position that the message names, and have terms that never decrease.
 ///
-/// Without this check raft-rs would acknowledge entries that it never received. raft-rs also takes 0 for the term of an
-/// entry that it does not have, so only the position before the first entry may have term 0.
+/// Without this check raft-rs would acknowledge entries that it never received. Only index 0 may have term 0, because
+/// raft-rs uses term 0 for any entry that it does not have.
 fn is_valid_append(message: &Message) -> bool {
     let mut term = message.log_term;
     let mut follows = |(entry, offset): (&Entry, u64)| {

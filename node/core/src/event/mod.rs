@@ -33,9 +33,10 @@ pub struct Members {
 /// largest variant.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum NodeEvent {
-    /// The node recovered its state from disk and is about to take part in the cluster. The log holds the entries after
-    /// `before` up to `last`; `entries` has the term and the hash of each, as `Appended` does. The state machine has
-    /// applied the entries up to `applied`; `revision`, `digest` and `members` are its state there.
+    /// The node recovered its state from disk and is about to take part in the cluster. Its log holds the entries from
+    /// `before + 1` to `last`, and `entries` lists the term and the hash of each one, as in `Appended`. Its state
+    /// machine has applied the log up to `applied`, and `revision`, `digest` and `members` describe the state machine
+    /// at that index.
     Recovered {
         term: Term,
         vote: MemberId,
@@ -48,10 +49,10 @@ pub enum NodeEvent {
         digest: Digest,
         members: Box<Members>,
     },
-    /// Before a repair, the node received the hash of the data of member `from` up to this revision.
+    /// While preparing a repair of its own data, the node learned the hash of member `from`'s data up to `revision`.
     HashReceived { from: MemberId, revision: Revision, hash: u32 },
-    /// Before recovery, the node replaces its snapshot with a peer's snapshot at this position. If the log lacks that
-    /// entry, the log restarts there.
+    /// The node is being repaired: before it recovers, it replaces its own snapshot with a peer's snapshot at this
+    /// index and term. If its log lacks that entry, the log restarts there.
     Repairing { index: Index, term: Term },
     /// The member's role, term or known leader changed. `leader` is 0 if no leader is known.
     RoleChanged { role: Role, term: Term, leader: MemberId },
@@ -135,8 +136,8 @@ pub enum NodeEvent {
     Serving,
     /// The node stopped for the given reason.
     Stopped { reason: String },
-    /// The preview of a long command includes an entry that the state machine has not applied yet. From now on, clients
-    /// see the entry as applied.
+    /// While a long command is being applied, this entry was applied to the command's preview (see `long_work`). From
+    /// now on clients see the entry as applied, although the state machine has not applied it yet.
     Previewed { index: Index, term: Term, request: RequestId, revision: Revision },
 }
 

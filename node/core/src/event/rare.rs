@@ -16,7 +16,7 @@ macro_rules! rare {
 }
 
 rare! {
-    /// A step ended at its limit of work, and left committed entries for the next one.
+    /// A step reached its work limit, and left committed entries for the next step to apply.
     StepLeavesWork,
     /// A command that takes long was applied on another thread.
     CommandAppliedAside,
@@ -24,7 +24,7 @@ rare! {
     PreviewEndsEarly,
     /// A read needs data that the preview of a long command does not have.
     ReadWaitsForRecords,
-    /// A long or large write waits until its member's earlier ones are answered.
+    /// A long or large write waits until the member has answered its earlier long or large writes.
     LongWriteWaits,
     /// A proposal waits, because there is no leader or the leader accepts none now.
     ProposalDeferred,
@@ -46,11 +46,11 @@ rare! {
     TransferBeforeRemoval,
     /// A watch fell behind, because too much waits on its stream.
     WatchFellBehind,
-    /// A group of watches fell behind, because one step cannot send a change to that many.
+    /// A group of watches fell behind, because a change had to go to more watches than one step can serve.
     WatchGroupLeftBehind,
-    /// A watch that is behind reads its history in several steps.
+    /// A watch that is behind reads the store's history in several steps.
     WatchHistorySliced,
-    /// A watch stream takes no more requests, because too many updates wait.
+    /// The node stops reading requests from a watch stream, because too many updates are waiting to be sent on it.
     WatchRequestsWait,
     /// A message to a peer was dropped.
     PeerMessageDropped,
@@ -60,16 +60,16 @@ rare! {
     RangeReadAside,
     /// A read index request was dropped, because too many wait for the leader's first commit.
     ReadIndexDropped,
-    /// A message of a peer was dropped, because it or one of its entries is too large, or of a kind that etcd never
-    /// writes.
+    /// A message from a peer was dropped, because the message or one of its entries is too large or is of a kind that
+    /// etcd never writes.
     PeerMessageRefused,
     /// A message to a peer was dropped, because too many bytes wait for that peer.
     PeerQueueFull,
-    /// The stream to a peer was closed, because the peer took nothing.
+    /// The stream to a peer was closed, because the peer had stopped reading from it.
     PeerStreamStuck,
     /// A peer's request about a lease was refused, because too many requests wait.
     PeerRequestRefused,
-    /// A peer that the log does not list is not dialled, because there are too many such peers.
+    /// A peer that is not a member according to the log was not dialled, because there are too many such peers already.
     RemoteIgnored,
 }
 

@@ -27,8 +27,8 @@ use crate::{
     types::{Digest, Index, Revision, Term},
 };
 
-/// The format that this version writes. It also reads formats 3 and 2, which lack the fields marked with a later
-/// format, and format 1, which in addition has no `Reach` and no previews.
+/// The format of the recordings that this version writes. This version also reads formats 1 to 3. Each lacks the fields
+/// that are marked as added in a later format, and format 1 also has no `Reach` and no previews.
 pub const FORMAT: u64 = 4;
 const FIRST_WORDS: &str = "detcd recording";
 
@@ -53,8 +53,8 @@ pub enum Cause {
     Request,
     /// The member stopped with this error.
     Failure(String),
-    /// The process panicked, in the step of the last input or elsewhere. If values are left out, the message holds only
-    /// the location in the source.
+    /// The process panicked. `is_in_step` tells whether that happened while the replica handled the last input. If the
+    /// recording omits the values of keys, `message` holds only the location in the source.
     Panic { message: String, is_in_step: bool },
 }
 
@@ -85,7 +85,7 @@ impl Mark {
 enum Item {
     /// The time of the following inputs.
     Time(Duration),
-    /// The state after the last input, if it has changed.
+    /// A summary of the replica's state after the preceding input. It is recorded only if it has changed.
     Mark(Mark),
     /// The long command that ends at this index was applied. A replay applies it again.
     Applied(Index),

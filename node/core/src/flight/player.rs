@@ -78,7 +78,7 @@ impl<'a> Player<'a> {
         &self.replica
     }
 
-    /// The state in which the member was after the last input whose step has ended.
+    /// A summary of the recorded member's state after the most recent input that it finished handling.
     pub fn mark(&self) -> Mark {
         self.mark
     }

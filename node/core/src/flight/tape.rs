@@ -13,13 +13,14 @@ use crate::{
     replica::{Input, Output, Replica, Snapshot},
 };
 
-/// Inputs are kept in buffers of this size, which an [`Excerpt`] shares. The buffers are reused, because allocating
-/// memory costs more than everything else that the tape does.
+/// The size of the buffers in which encoded inputs are kept. An [`Excerpt`] shares these buffers with the tape. They
+/// are reused, because allocating memory costs more than everything else that the tape does.
 const CHUNK_BYTES: usize = 64 << 10;
 /// The most memory that the tape reserves in advance, because a member with a larger bound may never need it all.
 const RESERVED_BYTES_MAX: usize = 128 << 20;
 
-/// How much history the tape holds. Once it has seen enough inputs, it keeps at least half of one of these bounds.
+/// Limits on the history that the tape holds, by size and by time. After a discard of old inputs, the tape still holds
+/// at least half of the size limit or half of the time limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// The size of the encoded inputs.
@@ -32,7 +33,8 @@ pub struct Tape {
     mask: Option<Mask>,
     older: Option<Segment>,
     newer: Segment,
-    /// The newest bytes of `newer`, which have not been moved into a buffer yet.
+    /// The most recently encoded inputs. They belong to the segment `newer`, but have not been moved into one of its
+    /// buffers yet.
     chunk: Vec<u8>,
     /// Buffers that no segment is using.
     spare: Vec<Vec<u8>>,
@@ -41,7 +43,8 @@ pub struct Tape {
     /// The number of long commands that the replica has started and whose results have not come back. No new segment
     /// begins while there is one, because a replay could not apply it.
     long_commands: usize,
-    /// Whether the next input begins an iteration of the driver.
+    /// Whether the next input is the first in an iteration of the driver's loop. Each iteration ends with
+    /// `Input::InboxEmpty`.
     is_between_iterations: bool,
     is_in_step: bool,
 }
@@ -165,7 +168,7 @@ impl Tape {
         self.keep(self.chunk.len());
     }
 
-    /// Moves this many bytes from the chunk to the newer segment.
+    /// Moves the first `bytes` bytes of `self.chunk` into buffers of the newer segment.
     fn keep(&mut self, bytes: usize) {
         for piece in self.chunk[..bytes].chunks(CHUNK_BYTES) {
             let mut buffer = self.spare.pop_if(|_| piece.len() == CHUNK_BYTES).unwrap_or_default();
@@ -177,7 +180,8 @@ impl Tape {
 
     /// Recycles the full buffers of a discarded segment, unless an excerpt shares them.
     fn take_buffers(&mut self, dropped: &mut Segment) {
-        // Take at most half of the bound. A segment can be longer than that if it could not end in time.
+        // Recycle no more than half of the tape's size limit. A segment can be larger than that if the tape could not
+        // start a new one in time.
         for part in dropped.parts.iter_mut().take(self.bounds.bytes / 2 / CHUNK_BYTES) {
             if let Part::Items(items) = part {
                 self.spare.extend(Arc::get_mut(items).filter(|items| items.len() == CHUNK_BYTES).map(take));

@@ -17,8 +17,9 @@
 //! - A length of 0 is never written, so zeros are never mistaken for a frame.
 //! - A reader never skips a damaged frame. It reports whether the damage looks like a torn write: after a power loss,
 //!   one of the frame's 512-byte sectors is all zero. Other damage does not look like that.
-//! - No checksum covers the length of a frame. But the record itself says how long its data is. If the record is valid
-//!   by that length, the frame is not torn, even if its length field is wrong.
+//! - No checksum covers a frame's length field. But the record inside the frame states the length of its own data. If
+//!   the record is valid when read with that length, the frame does not count as torn, even if its length field is
+//!   wrong.
 //!
 //! This module does not know about files and fsync. It works on bytes in memory.
 use bytes::Bytes;
@@ -40,7 +41,7 @@ use crate::{
 pub const SECTOR_BYTES: usize = 512;
 const LENGTH_BYTES: usize = 8;
 const LENGTH_MASK: u64 = (1 << 56) - 1;
-/// Bytes of a record's fields before its data, which are six varints, and of its padding, at most.
+/// The most bytes that a record takes in addition to its data: six varints before the data, and the padding after it.
 const FRAME_REST_BYTES_MAX: usize = 6 * 10 + 7;
 
 /// The state of raft that must be durable, besides the entries.
@@ -140,7 +141,8 @@ impl Writer {
         let mut rest = &mut space[..];
         before_data.encode(&mut rest).expect("three numbers fit");
         if size > 0 {
-            // The data is the last field, here and in a record.
+            // Only the field's prefix is encoded here. The data can follow separately, because it is the last field of
+            // both the entry and the record.
             wire::put_prefix(raftpb::Entry::DATA, size, &mut rest);
         }
         let unused = rest.len();
@@ -212,14 +214,14 @@ impl<'a> Reader<'a> {
         Reader { segment, offset: 0, crc }
     }
 
-    /// For a part of a segment that begins with a sector, and whose next frame is at `offset`. All offsets are then
-    /// those in the part.
+    /// Creates a reader for a part of a segment. `part` must begin at a sector boundary, and `offset` is where its next
+    /// frame begins. All offsets are relative to the beginning of `part`.
     pub fn at(part: &'a Bytes, offset: usize, crc: Option<u32>) -> Reader<'a> {
         Reader { segment: part, offset, crc }
     }
 
-    /// The offset up to which the next [`Reader::read`] may look. If a part ends before it and the segment does not,
-    /// neither an end nor damage counts.
+    /// The offset up to which the next [`Reader::read`] may look. If the reader has only a part of the segment, and the
+    /// part is cut off before this offset, the caller must ignore a reported end or damage and read a longer part.
     pub fn extent(&self) -> usize {
         let (field, record) = self.segment[self.offset..].split_first_chunk().unwrap_or((&[0; LENGTH_BYTES], &[]));
         let lengths = [Some(u64::from_le_bytes(*field) & LENGTH_MASK), own_length(record)];
@@ -247,8 +249,8 @@ impl<'a> Reader<'a> {
         };
         let field = u64::from_le_bytes(*length);
         if field == 0 {
-            // If the length is the last field in its sector, a torn write may have lost that sector and kept the next
-            // one.
+            // A valid record after a length of 0 is damage, unless the length ends its sector: a torn write may have
+            // lost that sector and kept the next one.
             let ends_sector = (self.offset + LENGTH_BYTES).is_multiple_of(SECTOR_BYTES);
             return match self.begins_with_valid_record(&rest[LENGTH_BYTES..]) && !ends_sector {
                 true => Err(self.damage(LENGTH_BYTES, "a valid record follows a length of 0".into())),
@@ -265,7 +267,8 @@ impl<'a> Reader<'a> {
         let Some(frame) = rest.get(..size) else {
             let (have, need) = (rest.len(), size);
             let reason = format!("a record of {need} bytes begins only {have} bytes before the end of the segment");
-            // The missing sectors count as zero: the write that would have extended the file was interrupted.
+            // Treat the sectors beyond the end of the file as zero, as if a crash had interrupted the write that
+            // extends the file.
             let torn = !self.begins_with_valid_record(&rest[LENGTH_BYTES..]);
             return Err(Damage { torn, ..self.damage(have, reason) });
         };
@@ -519,7 +522,7 @@ mod tests {
         writer.begin(&mut bytes, Metadata { member: MemberId(1), cluster: ClusterId(1) }, None);
         static ZEROS: [u8; 2_000] = [0; 2_000];
         static LARGE: [u8; 3_000] = [0xaa; 3_000];
-        // The sizes of the records cover all remainders of 8 and a power of two.
+        // These record sizes cover every remainder modulo 8, and include a power of two.
         (1..20).for_each(|size| writer.entry(&mut bytes, &entry(size, &LARGE[..size as usize])));
         writer.entry(&mut bytes, &entry(20, &LARGE));
         writer.entry(&mut bytes, &entry(21, &ZEROS));
@@ -538,7 +541,8 @@ mod tests {
                 bad[bit / 8] ^= 1 << (bit % 8);
                 let (records, end) = read_all(&bad);
                 let Err(damage) = end else {
-                    // The bit adds a padding size without the flag that makes it valid.
+                    // The flipped bit only set a padding size, which is ignored because the flag for padding is not
+                    // set.
                     assert_eq!((records.len(), bit % 64 / 8), (starts.len(), 7));
                     continue;
                 };

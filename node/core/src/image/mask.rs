@@ -1,8 +1,9 @@
 //! Leaves secrets out of an image. No image contains tokens or passwords. With a [`Mask`], values and password hashes
 //! are left out too.
 //!
-//! Other bytes of the same length take their place, so a replay reaches every limit at the same moment. Equal values
-//! stay equal, so most compares give the same result. Compares for a greater or smaller value may not.
+//! A secret is replaced by other bytes of the same length, so a replay reaches every size limit at the same moment as
+//! the original. Equal values stay equal, so most compares give the same result. A compare for "greater" or "less" may
+//! give a different one.
 use prost::Message;
 use sha1::{Digest, Sha1};
 
@@ -29,7 +30,7 @@ enum Part {
     AddUser,
     ChangePassword,
     Value,
-    /// A password, or the secret of a token. A backup has neither.
+    /// A password, or the secret part of a token. Even a backup contains neither of them.
     Credential,
     PasswordHash,
 }

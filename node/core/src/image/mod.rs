@@ -109,12 +109,14 @@ impl<'a> Reader<'a> {
         Reader::of_format(bytes, u64::MAX)
     }
 
-    /// Creates a reader for an image in this format, which lacks the fields of later formats.
+    /// Creates a reader for an image that was written in the given format. Fields that later formats added are not
+    /// read.
     pub fn of_format(bytes: &'a [u8], format: u64) -> Reader<'a> {
         Reader { rest: bytes, depth: 0, format }
     }
 
-    /// Reads a field that was added in `format`. For an image of an earlier format it returns `before`.
+    /// Reads a field that was added in `format`. If the image has an earlier format, returns the default `before`
+    /// instead.
     pub fn load_since<T: Image>(&mut self, format: u64, before: T) -> Result<T, ImageError> {
         if self.format < format { Ok(before) } else { self.load() }
     }
@@ -136,7 +138,7 @@ impl<'a> Reader<'a> {
         self.rest.split_off(..len).ok_or(ImageError("bytes are cut off"))
     }
 
-    /// Reads a list. It grows with each item that is read, so a damaged length allocates nothing.
+    /// Reads a list. No memory is reserved in advance, so a damaged length cannot cause a large allocation.
     pub fn list<T: Image, L: FromIterator<T>>(&mut self) -> Result<L, ImageError> {
         (0..self.number()?).map(|_| self.load()).collect()
     }
@@ -152,7 +154,8 @@ pub fn to_bytes(value: &impl Image) -> Vec<u8> {
 /// Implements [`Image`] for a struct, or for an enum whose variants have these numbers. It does not compile if a field
 /// is missing.
 ///
-/// `since 3 { field: value }` adds fields that came with format 3, each with its value in earlier images.
+/// `since 3 { field: value }` lists the fields that were added in format 3. `value` is what the field gets when an
+/// older image is loaded.
 #[macro_export]
 macro_rules! image {
     (enum $name:ident { $($tag:literal => $variant:ident $(($($at:ident),*))? $({ $($field:ident),* })?),* $(,)? }) => {
@@ -211,7 +214,8 @@ macro_rules! image {
     };
 }
 
-/// Implements [`Image`] for a type that is not a struct of images, by two functions.
+/// Implements [`Image`] from two closures, one that saves and one that loads. Use it for a type that cannot simply be
+/// saved field by field.
 macro_rules! image_by {
     ($(<$($generic:ident $(: $bound:ident)?),*>)? for $type:ty, |$value:pat_param, $out:ident| $save:expr, |$bytes:ident| $load:expr) => {
         impl$(<$($generic: $crate::image::Image $(+ $bound)?),*>)? $crate::image::Image for $type {

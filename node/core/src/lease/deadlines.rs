@@ -4,8 +4,8 @@
 //! A lease lives for at least its TTL after each renewal:
 //! - A new leader does not know when leases were renewed. So it restarts every lease, from its last checkpoint if it
 //!   has one. It adds one election timeout, because the old leader may have renewed leases until then.
-//! - Time is only read once a tick. A deadline that is set between two ticks assumes the latest time at which the next
-//!   one may come.
+//! - The clock is read only once per tick. So when a lease is renewed between two ticks, its TTL counts from the latest
+//!   time at which the next tick may come.
 //! - A pause of the process does not count, because clients could not renew their leases during it. Each lease has the
 //!   same time left afterwards.
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +29,7 @@ pub enum LeaseTime {
 
 #[derive(Debug, Clone)]
 pub struct Deadlines {
-    /// A longer gap between two ticks means that the process was paused.
+    /// The longest normal gap between two ticks. A longer one means that the process was paused.
     tick_gap_max_ms: u64,
     /// The time between two checkpoints of a lease. `None` if checkpoints are off.
     checkpoint_ms: Option<u64>,
@@ -51,7 +51,8 @@ struct Leading {
     deadlines: BTreeMap<LeaseId, u64>,
     /// The entries of `deadlines`, ordered by deadline.
     queue: BTreeSet<(u64, LeaseId)>,
-    /// Expired leases, each with the request that revokes it. That request is in the log, and was not applied yet.
+    /// Expired leases, each with the id of the request that revokes it. These requests are in the log but not applied
+    /// yet.
     being_revoked: BTreeMap<LeaseId, RequestId>,
     /// When the next round of checkpoints is due, and where to resume the current round.
     checkpoints: (u64, Next),
@@ -150,11 +151,12 @@ impl Deadlines {
         }
     }
 
-    /// To be called after each entry that may have granted or revoked the lease, with the request of that entry.
-    /// `granted` tells whether it granted the lease.
+    /// To be called after each applied entry that may have granted or revoked the lease `id`. `request` is the entry's
+    /// request id, and `granted` tells whether the entry granted the lease.
     pub fn applied(&mut self, id: LeaseId, request: RequestId, granted: bool, leases: &Leases) {
         let Some(leading) = &mut self.leading else { return };
-        // Other entries about the lease may come between its expiry and its revocation. It stays expired meanwhile.
+        // Other entries about an expired lease may be applied before its revocation. The lease stays expired until the
+        // revocation itself is applied.
         let is_revocation = leading.being_revoked.get(&id) == Some(&request);
         if is_revocation {
             leading.being_revoked.remove(&id);
@@ -173,8 +175,8 @@ impl Deadlines {
         first.is_some_and(|(deadline, _)| *deadline <= self.now)
     }
 
-    /// Takes up to `max` leases that have expired. The caller revokes each with the request that it gets from
-    /// `next_request`. Leases in `spared` are skipped, and expire again at the next tick.
+    /// Takes up to `max` expired leases, each paired with a new request id from `next_request`. The caller must revoke
+    /// each lease under that id. Leases in `spared` are skipped, and are considered again at the next tick.
     pub fn take_expired(
         &mut self,
         max: usize,
@@ -199,8 +201,9 @@ impl Deadlines {
         taken
     }
 
-    /// If checkpoints are due, returns how many seconds leases have left. Looks at up to `max` leases, and goes on with
-    /// the others in the next call. As in etcd, a lease that ends before the next checkpoint needs none.
+    /// If lease checkpoints are due, returns leases with the seconds that each has left. One call looks at up to `max`
+    /// leases, and the next call continues with the others. As in etcd, a lease that will expire before the next round
+    /// of checkpoints is left out.
     pub fn take_checkpoints(&mut self, leases: &Leases, max: usize) -> Vec<(LeaseId, i64)> {
         let (Some(leading), Some(interval)) = (&mut self.leading, self.checkpoint_ms) else { return Vec::new() };
         let (due, next) = leading.checkpoints;
@@ -359,8 +362,8 @@ mod tests {
         assert_eq!(leader.deadlines.left(LeaseId(1), &leader.leases), Some(LeaseTime::Expired));
     }
 
-    /// A checkpoint is rounded up, and includes the extension that a new leader adds. Without a cap, each leader would
-    /// make the lease longer.
+    /// The time in a checkpoint is rounded up, and includes the extension that a new leader adds. If it were not capped
+    /// at the TTL, each change of leader would make the lease longer.
     #[test]
     fn a_checkpoint_gives_no_lease_more_than_its_time_to_live() {
         let with = |remaining| lifetime_ms(&Lease { ttl: 5, remaining, ..Lease::default() });

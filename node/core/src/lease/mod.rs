@@ -43,7 +43,7 @@ image_by!(for OrdSet<Key>, |keys, out| out.list(keys.len(), keys), |bytes| bytes
 #[derive(Debug, Clone, Default)]
 pub struct Leases {
     by_id: OrdMap<LeaseId, Lease>,
-    /// The shortest TTL for a grant whose entry names none, in seconds.
+    /// The minimum TTL, in seconds, for grants whose log entry does not state a minimum.
     ttl_min: i64,
 }
 
@@ -85,12 +85,14 @@ impl Leases {
         if id == LeaseId(0) || self.by_id.contains_key(&id) { Ok(()) } else { Err(RequestError::LeaseNotFound) }
     }
 
-    /// Sets this member's own [`ttl_min`], which holds for the grants that etcd or an earlier release has written.
+    /// Sets this member's own [`ttl_min`]. It applies to grants that etcd or an earlier release wrote to the log,
+    /// because those state no minimum TTL.
     pub fn set_ttl_min(&mut self, ttl_min: i64) {
         self.ttl_min = ttl_min;
     }
 
-    /// Creates a lease. Returns its TTL, which is `ttl_min` if `ttl` is shorter.
+    /// Creates a lease and returns its TTL. A `ttl` below the minimum is raised to it. The minimum is `ttl_min`, or
+    /// this member's own if that is `None`.
     pub fn grant(&mut self, id: LeaseId, ttl: i64, ttl_min: Option<i64>) -> Result<i64, RequestError> {
         if id == LeaseId(0) {
             // etcd refuses 0 here too. Its server replaces 0 by a new id before it replicates the grant.
@@ -124,15 +126,16 @@ impl Leases {
         self.by_id.remove(&id).map(|lease| lease.keys).ok_or(RequestError::LeaseNotFound)
     }
 
-    /// Attaches `key` to a lease, if that lease exists. Outside a preview, the key must not be attached to a lease yet.
+    /// Attaches `key` to a lease, if that lease exists. The key must not be attached to a lease yet, except in the
+    /// preview of a long command.
     pub(crate) fn attach(&mut self, key: &[u8], to: LeaseId) {
         if let Some(lease) = self.by_id.get_mut(&to) {
             lease.keys.insert(Key::from(key));
         }
     }
 
-    /// Detaches each key from the lease that it is paired with. The keys must be in ascending order. In data that etcd
-    /// wrote, a key may name a lease without being attached to it.
+    /// Detaches each key from the lease that it is paired with. The keys must be in ascending order. A key that is not
+    /// attached to its lease is ignored; such keys occur in data that etcd wrote.
     pub fn detach<'a>(&mut self, keys: impl Iterator<Item = (LeaseId, &'a [u8])>) {
         let mut keys: Vec<_> = keys.filter(|(id, _)| *id != LeaseId(0)).collect();
         keys.sort_by_key(|(id, _)| *id);
@@ -193,7 +196,7 @@ mod tests {
         for (at, id) in ids.iter().enumerate() {
             assert_eq!(after(Some(*id)), ids[at + 1..]);
         }
-        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // This lease does not exist.
+        assert_eq!(after(Some(LeaseId(6))), ids[2..]); // There is no lease 6.
         assert_eq!(after(Some(LeaseId(-9))), ids[4..]);
         assert!(ids.is_sorted_by_key(|id| id.0.to_be_bytes()));
     }

@@ -4,9 +4,9 @@
 //! is back, the state machine applies no further entries, and clients are answered from a preview.
 //! Heartbeats, votes and appends go on.
 //!
-//! Handing work to the other thread and back takes time too. So that thread also applies the commands that were
-//! committed after the long one, as many as fit into a step. The more commands have piled up, the more are handed over
-//! together, so a member catches up however slow the handover is.
+//! Handing work to the other thread and back takes time too. So the other thread also applies the commands that were
+//! committed after the long one, up to the work limit of one step. The more commands have piled up, the more are handed
+//! over together, so a member catches up no matter how slow the handover is.
 //!
 //! The result is the same as if the replica had applied the commands itself. A member that crashes in between applies
 //! them again after the restart.
@@ -37,15 +37,15 @@ pub(crate) struct CommittedCommand {
     pub content: Content,
     /// Whether a client of this member waits for the result.
     pub serving: bool,
-    /// The work on records alone: see [`Content::work`].
+    /// The work of reading and writing records, without the work for the entry's bytes. See [`Content::work`].
     pub record_work: usize,
     /// `record_work` plus the work for the bytes of the entry.
     pub work: usize,
 }
 
 impl CommittedCommand {
-    /// Reads a normal entry, and estimates its work on `state`. `is_waiting` tells whether a client of this member
-    /// waits for a request.
+    /// Decodes a normal entry, and estimates the work of applying it to `state`. `is_waiting` tells whether a client of
+    /// this member waits for a given request.
     pub fn read(
         entry: Entry,
         state: &StateMachine,
@@ -73,8 +73,8 @@ pub(crate) enum Content {
 }
 
 impl Content {
-    /// Decodes a command. A transaction stays encoded if the number of its operations alone makes it long under every
-    /// limit.
+    /// Decodes a command. A transaction is left encoded if it has so many operations that it is a long command whatever
+    /// limits are configured.
     pub fn read(data: Bytes) -> Result<Content, CommandError> {
         match LargeTxn::of(&data) {
             Some(txn) if estimate::of_operations(txn.operations) > PARALLEL_WRITE_WORK_MAX => Ok(Content::Encoded(txn)),
@@ -138,8 +138,8 @@ impl LongCommand {
     ) -> LongCommand {
         let mut long = LongCommand { state_machine: Snapshot(Box::new(state.clone())), commands: vec![first] };
         let mut work = 0;
-        // This uses the default limit, not the configured one. With a small limit each command would be handed over
-        // alone, and the member might never catch up.
+        // Use the default work limit here, not the configured one. A small configured limit would make each command go
+        // to the other thread alone, and the member might never catch up.
         while let Some(next) = after(long.last())
             && !next.is_compaction()
             && work + next.work < STEP_WORK_MAX
@@ -162,8 +162,8 @@ impl LongCommand {
         }
     }
 
-    /// Makes the preview of the first command, if it can have one. This evaluates the command's compares and sorts its
-    /// keys, so it also belongs on another thread.
+    /// Makes the preview of the first command, if that kind of command has previews. Call it on another thread, as with
+    /// `apply`, because it evaluates the command's compares and sorts its keys.
     pub fn preview(&mut self) -> Option<PreviewedLongCommand> {
         let last = self.last();
         let CommittedCommand { term, content, .. } = &mut self.commands[0];
@@ -185,8 +185,8 @@ impl LongCommand {
             let command = content.into_decoded();
             let leases = command.leases();
             let mut applied = state_machine.0.apply(index, term, command, serving);
-            // Watches read the changes from the store's history. This thread drops the list, because that may take
-            // long.
+            // Drop the list of changes on this thread, because freeing it may take long. Watches do not need it: they
+            // read the changes from the store's history.
             applied.changes = Vec::new();
             (index, term, leases, applied)
         };

@@ -22,8 +22,8 @@ pub(super) fn of_bytes(bytes: usize) -> usize {
 }
 
 impl Command {
-    /// Estimates the work without a state machine, for a caller that would first have to ask for one. Returns `None` if
-    /// only [`StateMachine::work`] can tell whether the work exceeds `limit`.
+    /// Estimates the work from the command alone, which saves the caller from fetching a state machine. Returns `None`
+    /// if it depends on the stored data whether the work exceeds `limit`; then use [`StateMachine::work`].
     pub fn work_without_state(&self, limit: usize) -> Option<usize> {
         let work = of_operations(self.operations());
         (work > limit || !self.depends_on_data()).then_some(work)
@@ -54,12 +54,12 @@ impl Txn {
 }
 
 impl StateMachine {
-    /// An upper bound for the work of a command. A result above [`PARALLEL_WRITE_WORK_MAX`] only means that the command
-    /// is long. For `serving`, see [`StateMachine::apply`].
+    /// An upper bound for the work of a command. A result above [`PARALLEL_WRITE_WORK_MAX`] is not exact, and only says
+    /// that the command is long. `serving` tells whether this member answers the client: see [`StateMachine::apply`].
     pub fn work(&self, command: &Command, serving: bool) -> usize {
         match self.record_work(command, serving) {
             work @ ..=PARALLEL_WRITE_WORK_MAX => work + of_bytes(self.deleted_bytes(command)),
-            // The command is long whatever it deletes.
+            // The command already counts as long, so the size of the keys that it deletes does not matter.
             work => work,
         }
     }
@@ -83,7 +83,8 @@ impl StateMachine {
         }
         let mut records = ranges.into_iter().flat_map(|range| self.store.live(range));
         let bytes = records.by_ref().take(PARALLEL_WRITE_WORK_MAX).map(|record| long_bytes(record.key())).sum();
-        // All branches together may have many more keys than the one that runs.
+        // If there are too many keys to look at, assume the whole store. That can happen for a short command, because
+        // the ranges come from all branches of a transaction, not only from the one that runs.
         if records.next().is_some() { self.store.bytes() as usize } else { bytes }
     }
 
@@ -123,8 +124,8 @@ impl StateMachine {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }
 
-    /// The work of the compares over ranges. They read each key once, and as much of its value as the longest operand
-    /// has.
+    /// The work of the compares over ranges. Together they read each key once. They read no more of each value than the
+    /// length of the longest value that they compare with.
     fn compare_work(&self, txn: &Txn) -> usize {
         let compares = txn.range_compares();
         let operand_bytes = compares.iter().map(|compare| match &compare.target {
@@ -136,7 +137,8 @@ impl StateMachine {
         keys.min(self.store.live_keys()) * (1 + of_bytes(bytes))
     }
 
-    /// A transaction runs one of its branches, so the larger one counts. A range counts up to `read_max`.
+    /// The work of a transaction's compares and of its more expensive branch, since only one branch runs. Each range
+    /// request adds at most `read_max`.
     fn branch_work(&self, txn: &Txn, read_max: usize) -> usize {
         let of = |ops: &[Op]| ops.iter().map(|op| self.op_work(op, read_max)).sum::<usize>();
         let compares = txn.compare.len();
@@ -156,8 +158,8 @@ impl StateMachine {
         if read_max == 0 { 0 } else { self.store.range_cost(&range.range, &range.options).min(read_max) }
     }
 
-    /// The work of a put. A value that the put keeps counts too, because it is hashed into the digest even though the
-    /// request does not contain it.
+    /// The work of a put. With `ignore_value` the size of the key's existing value counts too, because that value is
+    /// hashed into the digest even though the request does not contain it.
     fn put_work(&self, put: &Put) -> usize {
         let kept = if put.ignore_value { self.store.get(&put.key) } else { None };
         WRITE_WORK + kept.map_or(0, |record| of_bytes(record.value().len()))
@@ -176,7 +178,8 @@ fn several_keys(delete: &Delete) -> Option<&KeyRange> {
     Some(&delete.range).filter(|range| range.end != RangeEnd::Single)
 }
 
-/// The bytes of a key that cost extra work. The work of a record already covers a short key.
+/// The number of bytes by which a key is longer than [`WORK_BYTES`]. Only these cost extra work, because the work of a
+/// record already covers a short key.
 fn long_bytes(key: &[u8]) -> usize {
     key.len().saturating_sub(WORK_BYTES)
 }

@@ -23,8 +23,8 @@ impl Frontier {
         Frontier { index: state.applied(), revision: state.store.revision(), bytes }
     }
 
-    /// Makes a watch that starts "now" start after the frontier. It must not get events that clients already see as
-    /// past but that the state machine has yet to apply.
+    /// Makes a watch without a start revision start after the frontier's revision. Otherwise it would get the events
+    /// that the state machine has yet to apply, although clients already see those changes as past.
     pub fn adjust_request(self, request: &mut Request) {
         if let Request::Create(create) = request
             && create.start == Revision(0)
@@ -33,8 +33,8 @@ impl Frontier {
         }
     }
 
-    /// Adjusts an update while the state machine is behind the frontier. All watches are then behind too, so they get
-    /// the newest revision in their headers, and no progress notifications.
+    /// Adjusts a watch update while the state machine is behind the frontier. The header gets the frontier's revision.
+    /// A progress notification for an older revision is dropped, because all watches are behind what clients have seen.
     pub fn adjust_update(self, update: WatchUpdate) -> Option<WatchUpdate> {
         let is_outdated = matches!(update.payload, Payload::Progress) && update.revision < self.revision;
         (!is_outdated).then_some(WatchUpdate { revision: self.revision, ..update })

@@ -1,12 +1,13 @@
-//! The leader appends one long write at a time, so that a write of another client waits for one at most.
+//! The leader appends one long write at a time, so that another client's write waits for at most one long write.
 //!
-//! Each member proposes only one long write at a time, so few wait here. If applying one took a tick or more, the
-//! leader then pauses for as long, up to a limit. It also never goes faster than a slow member can apply, or that
-//! member would fall further and further behind.
+//! The queue stays short, because each member proposes only one long write at a time. If a long write took a tick or
+//! more to apply, the leader pauses for the same time again, up to a limit, before it appends the next one. It also
+//! never appends them faster than a slow member can apply them, because that member would fall further and further
+//! behind.
 //!
-//! Writes that wait here are treated like deferred proposals: they are dropped if there are too many or they are too
-//! old, and they are forwarded to the next leader. The new leader appends them at once, because their members would
-//! soon consider them lost.
+//! Queued writes are treated like deferred proposals. They are dropped if there are too many or if they are too old,
+//! and a leader that loses its role forwards them to the next leader. The new leader appends them without queueing,
+//! because the members that proposed them would soon consider them lost.
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
@@ -84,7 +85,7 @@ impl LeaderQueue {
         let Some(write) = self.in_flight.as_mut().filter(|write| write.index <= consensus.committed()) else { return };
         let took = now - *write.committed_at.get_or_insert(now);
         if applied >= write.index {
-            // The current tick has begun already, so it does not count.
+            // Add one tick to the pause, because part of the current tick has already passed.
             let pause = if took == 0 { 0 } else { (took + 1).min(LONG_WRITE_PAUSE_TICKS_MAX) };
             self.pause_until = self.pause_until.max(now + pause);
             self.in_flight = None;

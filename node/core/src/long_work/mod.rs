@@ -6,7 +6,7 @@
 //! | `estimate.rs` | the work of a command, by which the gate, the leader and each member decide whether it is long |
 //! | `leader_queue.rs` | the leader appends one long write at a time |
 //! | `command.rs` | another thread applies a long command to a clone of the state machine |
-//! | `preview/` | meanwhile, answers the calls that need none of its keys |
+//! | `preview/` | while a long command is being applied, answers the calls that need none of its keys |
 //! | `frontier.rs` | the index and revision that these answers have reached |
 //!
 //! Invariant: nothing here changes what a command does. Every member applies it with `StateMachine::apply`.

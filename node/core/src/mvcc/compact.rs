@@ -13,8 +13,9 @@ const HASHED_FIRST: &[u8] = b"key";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct HistoryHash {
     pub hash: u32,
-    /// Another hash that a member with the same data may report. If no key is left at `revision`, etcd hashes different
-    /// rows when it compacts there than when it is asked for the hash.
+    /// A second hash that a member with the same data may report. It is set only if no key exists at `revision`. In
+    /// that case the hash that etcd computes during a compaction at `revision` differs from the one that it computes on
+    /// request.
     pub alternative: Option<u32>,
     /// The compacted revision. Up to it, only the rows that the compaction kept were hashed.
     pub compacted: Revision,
@@ -50,12 +51,13 @@ impl Store {
         self.cleaned < self.compacted
     }
 
-    /// Continues to remove the records that no read at the compacted revision or later can see. Of each key, only the
-    /// newest version up to that revision stays. If it is a tombstone from before that revision, it goes too. A
-    /// tombstone at the compacted revision itself stays, so that a watch that starts there sees the deletion.
+    /// Continues to remove the records that no read at the compacted revision or later can see. Among a key's versions
+    /// up to the compacted revision, only the newest stays. If the newest is a tombstone from before the compacted
+    /// revision, it is removed too. A tombstone at exactly the compacted revision stays, so that a watch that starts
+    /// there sees the deletion.
     ///
-    /// Looks at up to `max` records, which must be at least 1. A long key counts as several. Reads return the same at
-    /// every stage.
+    /// One call looks at up to `max` records, and `max` must be at least 1. A record with a long key counts as several.
+    /// Reads give the same results no matter how far the removal has come.
     ///
     /// The cost of a compaction depends on the number of changes since the last one, not on the size of the store,
     /// because only these changes can make a record obsolete.
@@ -99,8 +101,8 @@ impl Store {
         }
     }
 
-    /// Hashes the history up to `revision`; 0 is the current one. Of the records up to the last compaction, it includes
-    /// only those that would remain after a compaction at `revision`.
+    /// Hashes the history up to `revision`, where 0 means the current revision. A record from the last compaction's
+    /// revision or earlier is included only if it would survive a compaction at `revision`.
     pub fn hash(&self, revision: Revision) -> Result<HistoryHash, RequestError> {
         self.check_revision(revision)?;
         let revision = if revision.0 == 0 { self.revision } else { revision };
@@ -129,7 +131,8 @@ impl Store {
     /// tombstones at its own revision.
     fn hash_rows(&self, compacted: Revision, last: Revision, keeps_tombstones: bool) -> u32 {
         let first = Position::start_of(Revision(compacted.0 + 1));
-        // Finds the positions up to the last compaction that were replaced by a record in the given range.
+        // Takes the records between `from` and `to`, and returns the positions of the versions that they replaced, as
+        // far as those are at or before the last compaction.
         let replaced = |from, to| -> BTreeSet<_> {
             let records = self.log.range(Bound::Included(from), to);
             records.map(|record| record.previous()).filter(|old| *old < first).collect()
@@ -138,7 +141,7 @@ impl Store {
         let obsolete = replaced(first, up_to(last));
         let keeps_one =
             || keeps_tombstones && self.history(last).next().is_some_and(|record| record.modified() == last);
-        // etcd includes all records if a compaction would leave none.
+        // As in etcd, obsolete records are hashed too if a compaction at `last` would leave no record at all.
         let include_all = obsolete.is_empty() || !(self.any_live_at(last) || keeps_one());
         let is_included = |record: &&Record| {
             let position = record.position();
@@ -153,9 +156,10 @@ impl Store {
         })
     }
 
-    /// Whether any key exists at `revision`. It searches backwards for a record whose key was not deleted after it.
+    /// Whether any key exists at `revision`. It searches the history backwards from there, for a put whose key was not
+    /// deleted afterwards.
     ///
-    /// etcd does not count a key that the transaction at `revision` has deleted and created again.
+    /// As in etcd, a key does not count if the transaction at `revision` deleted it and created it again.
     fn any_live_at(&self, revision: Revision) -> bool {
         let last = self.history(revision).take_while(|record| record.modified() == revision);
         let mut deleted: BTreeSet<_> = last.filter(|record| record.is_tombstone()).map(Record::key).collect();

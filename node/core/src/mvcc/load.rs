@@ -5,7 +5,7 @@
 //! versions of each key next to each other, and then links them. Sorting is as cheap as looking up each key. It also
 //! yields the keys in the order in which a B-tree is built fastest, and no choice of keys makes it slow.
 //!
-//! The rows must satisfy this:
+//! The rows must satisfy this rule:
 //! - After the last compaction the history of a key must be complete: each version continues the one before it. etcd
 //!   compacts in the background and may stop halfway, so there may be older rows that the compaction should have
 //!   removed. The loader leaves them out.
@@ -21,8 +21,8 @@ const SMALL_SORT_MAX: usize = 16;
 pub const LOADER_BYTES: u64 = (size_of::<Record>() + size_of::<SortEntry>()) as u64;
 /// The number of bytes of a key that are compared at once.
 const CHUNK_BYTES: usize = 16;
-/// The length of a common prefix, in bytes, from which rows are sorted by comparing whole keys. It limits the
-/// recursion.
+/// Rows whose keys share a prefix of at least this many bytes are sorted by comparing whole keys. This limits the depth
+/// of the recursive sort.
 const PREFIX_MAX: usize = 1 << 11;
 
 #[derive(Debug, Default)]
@@ -58,12 +58,12 @@ impl Loader {
         Ok(())
     }
 
-    /// Returns the store that had these rows after a compaction at `compacted`, or
+    /// Builds the store from the collected rows. `compacted` is the revision of its last compaction, or
     /// [`NEVER_COMPACTED`](super::NEVER_COMPACTED).
     pub fn finish(self, compacted: Revision) -> Result<Store, InvalidRow> {
         let Loader { records, bytes } = self;
         let last = records.last().map_or(1, |record| record.position().main);
-        // These are made only now, because a list that grows needs twice its memory.
+        // Create the sort entries only now that their number is known, because a growing `Vec` needs twice the memory.
         let entry = |(at, record): (usize, &Record)| SortEntry {
             chunk: chunk(record.key(), 0),
             at: at as u32,
@@ -112,8 +112,9 @@ struct SortEntry {
 }
 
 impl Linker {
-    /// Sorts records by key and links the versions of each key. All keys are equal up to byte `depth`, and the entries
-    /// have the chunks at `depth`. The sort is stable, so the versions of a key stay in the order of history.
+    /// Sorts records by key and links the versions of each key. The first `depth` bytes of all keys must be equal, and
+    /// each entry's `chunk` must hold its key's bytes from `depth` on. The sort is stable, so the versions of a key
+    /// stay in the order of history.
     fn sort_and_link(&mut self, entries: &mut [SortEntry], depth: usize) -> Result<(), InvalidRow> {
         if entries.len() <= SMALL_SORT_MAX || depth >= PREFIX_MAX {
             entries.sort_by(|a, b| self.key(a).cmp(self.key(b)));
@@ -190,7 +191,8 @@ impl Version {
         Revision(self.position.main)
     }
 
-    /// Checks that this version continues the one before it. It must be newer than the last compaction.
+    /// Checks that this version is a valid successor of `before`. Call it only for a version that is newer than the
+    /// last compaction.
     fn check_link(&self, before: Option<Version>) -> Result<(), &'static str> {
         let existing = before.filter(|before| before.number > 0);
         if self.number == 0 {
@@ -394,7 +396,8 @@ mod tests {
 
     type State = (Vec<Record>, Vec<Position>, [i64; 2], u64, BTreeMap<i64, u32>);
 
-    /// Everything that a reader can observe. A link counts only if it leads to a record.
+    /// Everything that a reader can observe of a store. A record's link to its previous version is left out if the
+    /// store no longer has that version.
     fn state(store: &Store) -> State {
         let visible = |record: &Record| {
             let previous = if store.holds(record.previous()) { record.previous() } else { Position::default() };

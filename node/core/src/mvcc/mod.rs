@@ -138,10 +138,10 @@ impl Store {
         self.keys.get(key).filter(|record| !record.is_tombstone())
     }
 
-    /// The version of the key before the transaction that wrote `record`. `None` if it was compacted, was a tombstone
-    /// or never existed. Also `None` if `record` creates the key anew, although the transaction had to delete it first.
+    /// The version of the key before the transaction that wrote `record`. `None` if that version was compacted, was a
+    /// tombstone or never existed. Also `None` if the transaction deleted the key and `record` created it again.
     pub fn before(&self, record: &Record) -> Option<&Record> {
-        // The result is the version at the previous revision, which must not be compacted.
+        // The result is the key's version at the revision before the record's, so that revision must not be compacted.
         if record.modified() <= self.compacted || record.created() == record.modified() {
             return None;
         }

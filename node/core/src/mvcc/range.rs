@@ -194,11 +194,12 @@ impl Store {
         let is_single = range.end == RangeEnd::Single;
         if !options.is_current() {
             let keys = self.keys_at_most(range);
-            // `version_at` takes up to two steps for each later version. About half of the versions may be tombstones,
-            // which `count_live` leaves out, so the factor is 4.
+            // `version_at` takes up to two steps for each version after the requested revision. `count_live` leaves out
+            // tombstones, which may be about half of these versions, so multiply its count by 4.
             let later = Bound::Excluded(Position { main: options.revision.0, sub: u32::MAX });
             let cost = keys + 4 * self.log.count_live(later, Bound::Unbounded);
-            // `version_at` also ends after two steps for each version of the key since its creation.
+            // For a single key there is a second bound: `version_at` takes at most two steps for each version since the
+            // key was created.
             let newest = self.get(&range.start).filter(|newest| is_single && newest.created() <= options.revision);
             return newest.map_or(cost, |newest| cost.min(2 * newest.version() as usize));
         }
@@ -249,7 +250,8 @@ impl Store {
     }
 }
 
-/// Calls `one` for the record of a single key, or `several` with the end bound for those of a range.
+/// The records of a range. If the range is a single key they come from `one`, and otherwise from `several`, which gets
+/// the range's end bound.
 fn records<'a, I: Iterator<Item = &'a Record>>(
     range: &'a KeyRange,
     one: impl FnOnce() -> Option<&'a Record>,
@@ -265,8 +267,8 @@ fn records<'a, I: Iterator<Item = &'a Record>>(
 }
 
 impl RangeOptions {
-    /// Whether the newest versions are read. A read at the store's own revision differs from that: in a transaction it
-    /// does not see the transaction's writes.
+    /// Whether the request reads the newest versions, because it names no revision. Naming the store's current revision
+    /// is not the same: inside a transaction, such a read does not see the transaction's own writes.
     fn is_current(&self) -> bool {
         self.revision.0 <= 0
     }
@@ -275,8 +277,9 @@ impl RangeOptions {
         usize::try_from(self.limit).unwrap_or(0)
     }
 
-    /// How many of the first records the result needs. `None` if it needs all, because they are sorted or filtered. One
-    /// record more than the limit shows that there are more.
+    /// How many records from the beginning of the range are needed to build the result. That is the limit plus one,
+    /// because the extra record shows whether there are more. `None` if all are needed, for example to sort or filter
+    /// them.
     fn kept(&self) -> Option<usize> {
         if self.count_only {
             return Some(0);
@@ -311,9 +314,9 @@ impl RangeOptions {
     }
 }
 
-/// Sorts the records, which are in ascending order of keys. If a sort target is given without an order, etcd sorts only
-/// the records that it has read: without filters, the first `limit` + 1. Clients can see this, so it is the same here.
-/// See `executeRange` in `server/etcdserver/txn/txn.go`.
+/// Sorts records that are in ascending order of keys as `options` asks. If a request has a sort target but no sort
+/// order, etcd sorts only the records that it has read, which without filters are the first `limit` + 1. Clients can
+/// observe this, so detcd does the same. See `executeRange` in `server/etcdserver/txn/txn.go`.
 fn sort(records: &mut [Record], options: &RangeOptions) {
     let compare = |a: &Record, b: &Record| -> Ordering {
         match options.target {

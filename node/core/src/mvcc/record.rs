@@ -7,8 +7,8 @@
 //! The last three numbers are varints. The revision of creation is stored as the distance to the record's own revision.
 //! So these numbers take three bytes in most records. A record shares no memory with the request that wrote it.
 //!
-//! A put may keep the value of its key, so a small transaction can write gigabytes. To avoid the copies, such a record
-//! refers to the record that owns the value.
+//! A put with `ignore_value` keeps the old value of its key, so a small transaction could copy gigabytes. To avoid
+//! these copies, the record of such a put refers to the record that owns the value.
 use std::fmt;
 
 use bytes::Bytes;
@@ -24,7 +24,8 @@ pub struct Record(ThinArc<Head, u8>);
 
 enum Head {
     OwnValue(Place),
-    /// The value belongs to this other record. The pair is boxed so that it does not make the head larger.
+    /// This record shares the value of the `Record` in the pair. The pair is boxed so that it does not make the head of
+    /// every record larger.
     KeptValue(Box<(Place, Record)>),
 }
 
@@ -93,7 +94,8 @@ impl Record {
         Fields { key, value, position, created, version, lease: LeaseId(lease), previous }
     }
 
-    /// This is not inlined, so that [`Record::fields`] can be.
+    /// The value of a record that other records share. This function is kept out of line, so that [`Record::fields`],
+    /// which calls it, can be inlined.
     #[cold]
     #[inline(never)]
     fn owned_value(&self) -> &[u8] {

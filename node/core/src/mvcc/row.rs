@@ -235,7 +235,7 @@ mod tests {
         check(b"\0\0\0\0\0\0\0\x05-\0\0\0\0\0\0\0\x02", None);
         check(b"\0\0\0\0\0\0\0\0_\0\0\0\0\0\0\0\x02", None);
         check(b"\xff\0\0\0\0\0\0\0_\0\0\0\0\0\0\0\x02", None);
-        // This key counts more changes than a transaction can have.
+        // The sub-revision in this key is larger than any transaction can reach.
         check(b"\0\0\0\0\0\0\0\x05_\0\0\0\x01\0\0\0\0", None);
         check(b"\0\0\0\0\0\0\0\x05_\0\0\0\0\0\0\0", None);
         check(b"", None);

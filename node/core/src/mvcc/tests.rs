@@ -160,7 +160,7 @@ fn limits_sorting_and_filters_combine_as_in_etcd() {
     check(&store, RangeOptions { order: Order::Descending, limit: 1, ..options.clone() }, "c", 3, true);
     let by_value = RangeOptions { target: SortTarget::Value, ..options.clone() };
     check(&store, RangeOptions { order: Order::Ascending, limit: 2, ..by_value.clone() }, "bc", 3, true);
-    // Without an order, etcd sorts after it applied the limit, which keeps one record more than asked for.
+    // Without a sort order, etcd first cuts the range to `limit` + 1 records, and sorts only those.
     check(&store, RangeOptions { limit: 1, ..by_value }, "b", 3, true);
     check(&store, RangeOptions { modified_min: 3, ..options.clone() }, "bc", 3, false);
     check(&store, RangeOptions { created_max: 2, limit: 1, ..options.clone() }, "a", 3, false);
@@ -253,8 +253,8 @@ fn a_tombstone_at_the_compacted_revision_stays_until_the_next_compaction() {
     assert_eq!(store.compact(Revision(7)), Err(RequestError::FutureRevision));
 }
 
-/// The hash computed in a simple way: over all rows up to `revision`, and of those up to the compacted revision only
-/// the ones that a compaction at `revision` would keep.
+/// A simple reference implementation of the hash. It covers all rows up to `revision`, except that a row at or before
+/// the compacted revision counts only if a compaction at `revision` would keep it.
 fn model_hash(store: &Store, revision: Revision) -> u32 {
     let rows: Vec<_> = store.history(Revision(0)).filter(|row| row.modified() <= revision).collect();
     let newest =
@@ -309,7 +309,7 @@ fn the_version_before_a_transaction_is_not_one_of_its_own_changes() {
         writer.finish().iter().map(|record| store.before(record).map(|old| old.value().to_vec())).collect();
     let old = || Some(b"old".to_vec());
     assert_eq!(before, [old(), None, old(), None, None]);
-    // If the key was deleted before, there is no version.
+    // A key that was deleted by an earlier transaction has no previous version.
     let mut writer = store.write();
     writer.delete(&one(key(1)));
     writer.finish();
@@ -320,12 +320,13 @@ fn the_version_before_a_transaction_is_not_one_of_its_own_changes() {
 }
 
 proptest! {
-    /// It makes no difference whether the compaction has already removed that version.
+    /// The result must be the same whether or not the compaction has already removed the previous version from memory.
     #[test]
     fn the_version_before_a_change_is_that_of_the_revision_before_unless_that_is_compacted(changes in changes()) {
         let (mut store, model) = run(&changes);
         for compacted in model.compacted.max(1)..=store.revision().0 {
-            let _ = store.compact(Revision(compacted)); // The first of these compactions may already have been made.
+            // Ignore the error, because `run` may already have compacted at the first of these revisions.
+            let _ = store.compact(Revision(compacted));
             for record in store.history(Revision(compacted)) {
                 let revision = record.modified().0;
                 let is_known = revision > compacted && record.created() != record.modified();

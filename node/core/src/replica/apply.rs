@@ -83,8 +83,9 @@ impl Replica {
         Ok(work)
     }
 
-    /// Answers the client of a command that was applied, if it is a client of this member. `term_before` is the term of
-    /// the entry before, and `leases` are those that the command is about.
+    /// Does what follows the application of a command, including the answer to its client if that is a client of this
+    /// member. `term_before` is the term of the previous entry, and `leases` are the leases that the command grants,
+    /// revokes or checkpoints.
     pub(super) fn entry_applied(
         &mut self,
         index: Index,
@@ -153,8 +154,8 @@ impl Replica {
     }
 }
 
-/// Applies a committed entry before the replica exists, so no client, watch or peer waits for it. What a compaction
-/// makes obsolete is freed at once.
+/// Applies a committed entry during startup, before the replica exists, so no client, watch or peer waits for it. If
+/// the entry is a compaction, the obsolete records are freed at once.
 pub fn apply_recovered(
     state: &mut StateMachine,
     entry: Entry,

@@ -57,8 +57,8 @@ pub fn encode_within(change: ConfChange, request: RequestId, learners_max: Optio
     entry
 }
 
-/// Gives this member's limit to etcd's addition of a learner, so that another `--max-learners` does not change the
-/// decision later. Returns whether the entry was such an addition.
+/// If the entry adds a learner and states no limit on learners, as in entries from etcd, writes `limit` into it. Then a
+/// later change of `--max-learners` cannot change whether the entry is valid. Returns whether the entry was changed.
 pub fn add_missing_limit(entry: &mut Entry, limit: usize) -> bool {
     let Some((request, member)) = addition_without_limit(entry) else { return false };
     entry.data = encode_within(ConfChange::Add(member), request, Some(limit)).data;

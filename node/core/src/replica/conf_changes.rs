@@ -93,8 +93,8 @@ impl Replica {
         let is_safe = if id == self.config.id || peers.connected.contains(&id) {
             self.healthy_voters(peers) > quorum
         } else {
-            // A member that is down is not part of the quorum. But it may only just have lost its connection, and its
-            // removal must not depend on its own vote. So the other members must be a quorum.
+            // The member to be removed seems to be down. But it may only just have lost its connection, and its removal
+            // must not depend on its own vote. So require that the other connected members form a quorum.
             self.voters_in(&peers.connected) >= quorum
         };
         if is_safe { Ok(()) } else { Err(RequestError::UnhealthyCluster) }

@@ -5,7 +5,8 @@
 //! proposes, so every member decides alike, whatever its flags are. etcd and earlier releases write no value, and each
 //! of their members decides by its flags of that moment (`ValidateConfigurationChange`, `lessor.Grant`).
 //!
-//! Such an entry must not be decided a second time, because flags may have changed since.
+//! The outcome of an entry without such a value must not be decided a second time, because the flags may have changed
+//! since the first time.
 use prost::Message;
 use raft::eraftpb::{Entry, EntryType};
 
@@ -16,13 +17,16 @@ use crate::{
 };
 
 impl Recovered {
-    /// Keeps other members from deciding such entries by their own flags.
+    /// Keeps other members from using their own flags to decide an entry whose outcome depends on flags. There are two
+    /// cases:
     ///
-    /// - If the snapshot includes the entry, the log in memory begins after it. A member that needs it gets a snapshot.
-    /// - Otherwise no decision is known, and the addition of a learner gets this member's limit, as it does when it
-    ///   arrives from a leader.
+    /// - The snapshot includes the entry. Then the log in memory is cut to begin after the entry, so a member that
+    ///   needs the entry gets a snapshot instead.
+    /// - The snapshot does not include the entry, so its outcome is unknown. If it adds a learner, this member's
+    ///   `learners_max` is written into it, just as when such an entry arrives from a leader.
     ///
-    /// Returns the last entry that got a limit. Its copy on disk has none, so a checkpoint must soon include it.
+    /// Returns the index of the last entry into which `learners_max` was written. The entry on disk still lacks the
+    /// limit, so a checkpoint that includes the entry must follow soon.
     pub fn settle_foreign_entries(&mut self, learners_max: usize) -> Option<Index> {
         let applied = self.snapshot.0.applied();
         let applied_count = self.entries.partition_point(|entry| entry.index <= applied.0);

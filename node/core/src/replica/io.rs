@@ -27,8 +27,8 @@
 //!   outputs decides about the file. [`Output::Persist`] with a [`Persist::snapshot`] of this index makes it the
 //!   member's own snapshot. [`Output::DropSnapshot`] means that it is not needed. Until then, reject other snapshots of
 //!   the same index.
-//! - **Previews.** A driver need not make any. If it does, no reader may get a state from before the last
-//!   [`Output::Preview`].
+//! - **Previews.** A driver does not have to make previews of long commands. If it does, it must not give a reader a
+//!   state that is older than the last [`Output::Preview`].
 //! - **End.** After [`Output::Halt`], [`Output::Removed`] or [`Output::Stopped`] never step the replica again.
 use std::sync::Arc;
 
@@ -79,7 +79,7 @@ pub enum Input {
     Transfer { ticket: Ticket, to: MemberId },
     /// A snapshot from the leader arrived and is durable. `message` is the raft message that came with it.
     Snapshot { message: Message, snapshot: Snapshot },
-    /// The transfer of a snapshot to this member ended.
+    /// Sending a snapshot to the member `to` has ended, successfully if `delivered` is set.
     SnapshotSent { to: MemberId, delivered: bool },
     /// A client requests a linearizable read.
     Read { ticket: Ticket },
@@ -94,8 +94,8 @@ pub enum Input {
     Lease(LeaseRequest),
     /// A request from a client's watch stream.
     Watch { stream: StreamId, request: watch::Request },
-    /// There are no more inputs for now. The replica handles most of the previous inputs only here, so that one batch
-    /// covers all of them.
+    /// There are no more inputs for now. The replica postpones most of the work for other inputs until this one, so
+    /// that a single batch of disk writes covers all of them.
     InboxEmpty,
     /// The node shuts down. A leader first transfers leadership. [`Output::Stopped`] follows within two election
     /// timeouts.
@@ -158,8 +158,8 @@ pub enum Output {
     Note(NodeEvent),
     /// This member cannot continue.
     Halt(Halt),
-    /// This member was removed from the cluster for good, and the others no longer need it. Before this output it kept
-    /// running until another member showed that it knows of the removal, but for at most
+    /// This member was removed from the cluster for good, and the others no longer need it. A removed member gives this
+    /// output once another member has shown that it knows of the removal, or at the latest after
     /// [`REMOVED_MEMBER_LINGER_MS`](crate::limits::REMOVED_MEMBER_LINGER_MS).
     Removed,
     /// This member has stopped, as [`Input::Stop`] requested.
@@ -215,8 +215,9 @@ pub struct Status {
     pub written: WriteCounts,
     /// Whether this member is a learner, as far as it has applied the log.
     pub is_learner: bool,
-    /// Whether the disk records all applied conf changes as committed. Until it does, no other node may learn of them
-    /// from this member, because a removed member could be wiped while its removal can still be undone.
+    /// Whether the disk records all applied conf changes as committed. While this is false, the member must not tell
+    /// other nodes about these changes. Otherwise a removed member could be wiped while its removal can still be
+    /// undone.
     pub conf_changes_are_durable: bool,
     /// Whether this member was removed, and no other member has yet shown that it knows the removal is committed.
     pub is_removal_unconfirmed: bool,

@@ -8,12 +8,12 @@
 //!   Otherwise it could renew a lease whose revocation is already in the log.
 //! - Revocations enter the log only through the leader that found the leases expired. They are never forwarded.
 //!
-//! A revocation or a checkpoint names its lease only by id. So the leader writes neither while its log has entries that
-//! may give that id to a new lease.
+//! A revocation or a checkpoint names its lease only by id, and ids can be reused. So the leader writes neither of them
+//! for an id that an unapplied entry in its log may give to a new lease.
 //!
-//! A request waits until this member has applied what was committed when the request came. So it sees every grant and
-//! revocation that was acknowledged before. An old leader that does not know of its successor may miss those of the
-//! last election timeout.
+//! A request about a lease waits until this member has applied everything that was committed when the request arrived.
+//! So the request sees every grant and revocation that was acknowledged before it. The exception is a deposed leader
+//! that does not know of its successor yet: it may miss the grants and revocations of the last election timeout.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     ops::RangeInclusive,
@@ -37,27 +37,28 @@ use crate::{
     types::{Index, LeaseId, Millis, RequestId, Term, Ticket},
 };
 
-/// The most leadership confirmation rounds that may be outstanding. The leader starts two per election timeout, and
-/// stops waiting for the answers to older ones.
+/// The most unanswered rounds in which the leader asks a quorum to confirm its leadership. The leader starts two rounds
+/// per election timeout. Beyond this limit it stops waiting for the oldest round.
 const ROUNDS_MAX: usize = 16;
 
 /// What only the leader knows about leases.
 #[derive(Clone)]
 pub(super) struct LeaseLeader {
     deadlines: Deadlines,
-    /// The term in which this member leads, as far as `deadlines` knows.
+    /// The term in which this member leads, or `None` if it does not lead, as of the last time that `deadlines` was
+    /// updated.
     term: Option<Term>,
     /// The last time at which this member is certain to have been leader.
     confirmed: Option<Millis>,
     /// The outstanding read index rounds that will confirm the leadership again, oldest first, each with its start
     /// time.
     rounds: VecDeque<(u64, Millis)>,
-    /// The leases in this leader's last checkpoint, each with the request that wrote it. They are removed when it is
-    /// applied.
+    /// The leases in this leader's last lease checkpoint, each with the id of the request that wrote the checkpoint. A
+    /// lease is removed from this map when that request is applied.
     in_checkpoint: BTreeMap<LeaseId, RequestId>,
     /// Requests that wait for an index to be applied, in order of that index.
     unapplied: VecDeque<(Index, Waiting)>,
-    /// Requests that wait for a round, or for an entry about their lease.
+    /// Requests that wait until a quorum confirms the leadership, or until a log entry about their lease is applied.
     waiting: BTreeMap<(LeaseId, Ticket), Waiting>,
     /// Whether a request waits for an entry that could not be proposed yet.
     waits_for_room: bool,
@@ -163,7 +164,8 @@ impl Replica {
         let left_ms = match time {
             LeaseTime::Left(left_ms) => left_ms,
             LeaseTime::Missing => return Some(Err(RequestError::LeaseNotFound)),
-            // The lease may live on if this member loses its leadership before the revocation is committed.
+            // Wait for the revocation. If this member loses its leadership before the revocation is committed, the
+            // lease may live on.
             LeaseTime::Expired => return None,
         };
         let lease = leases.get(id).expect("it has time left");
@@ -172,7 +174,8 @@ impl Replica {
             return Some(Ok(Response::LeaseTime { ttl, left_ms }));
         }
         if self.lease_leader.in_checkpoint.contains_key(&id) {
-            // The checkpoint would come after the renewal, and the next leader would give the lease too little time.
+            // Wait until the lease's pending checkpoint is applied. If it were applied after this renewal, the next
+            // leader would give the lease too little time.
             return None;
         }
         if lease.remaining > 0 {
@@ -277,8 +280,8 @@ impl Replica {
         }
     }
 
-    /// A quorum confirmed the leader for this round of reads. The answer may take longer than the time between two
-    /// rounds.
+    /// To be called when a quorum has confirmed the leader for a read index round. Later rounds may already have begun,
+    /// because an answer can take longer than the time between two rounds.
     pub(super) fn leadership_confirmed(&mut self, round: u64, out: &mut Vec<Output>) {
         let Some(at) = self.lease_leader.rounds.iter().position(|(id, _)| *id == round) else { return };
         self.lease_leader.confirmed = self.lease_leader.rounds.drain(..=at).next_back().map(|(_, began)| began);
@@ -303,7 +306,8 @@ impl Replica {
         }
     }
 
-    /// Whether a long command may be holding up renewals that arrived in time.
+    /// Whether a lease request has waited more than half an election timeout for entries to be applied. A long command
+    /// may then be holding up renewals that arrived in time.
     fn renewals_wait_for_long(&self) -> bool {
         let LeaseLeader { deadlines, unapplied, .. } = &self.lease_leader;
         let oldest = unapplied.front().map(|(_, waiting)| waiting.request.received);
@@ -341,7 +345,7 @@ impl Replica {
     }
 }
 
-/// The keys of all waiting requests about this lease.
+/// The range of keys in `LeaseLeader::waiting` that covers all requests about this lease.
 fn about(id: LeaseId) -> RangeInclusive<(LeaseId, Ticket)> {
     (id, Ticket(0))..=(id, Ticket(u64::MAX))
 }

@@ -1,9 +1,9 @@
 //! Connects the replica with `long_work`: queues long writes, hands long commands to the driver, and answers clients
 //! from their previews.
 //!
-//! The committed entries after the long command are applied to its preview, in order, until one needs its records. When
-//! the long command is done, the state machine applies the same entries. Only then do watches get their events, and
-//! leases their deadlines.
+//! The committed entries after a long command are applied to the command's preview, in order, until an entry needs
+//! records that the command changes. When the long command is done, the state machine applies the same entries again.
+//! Only then do watches get their events, and leases their deadlines.
 //!
 //! Invariant: once a preview has included an entry, no later request sees this member in a state before that entry.
 use raft::eraftpb::{Entry, EntryType};
@@ -27,8 +27,8 @@ pub(super) struct Previews {
     pub frontier: Frontier,
 }
 
-// No recording begins during a long command, so there is no open preview to save. `frontier` is saved separately,
-// because recordings of format 1 lack it.
+// The image is empty. `open` need not be saved, because a flight recording never begins during a long command.
+// `frontier` is saved separately, because recordings of format 1 lack it.
 image_by!(for Previews, |_, _out| (), |_bytes| Ok(Previews::default()));
 
 impl Replica {
@@ -155,7 +155,8 @@ impl Replica {
     /// Applies the next entry to the preview. Returns the work done, or `None` if the entry must wait for the state
     /// machine.
     fn preview_next(&mut self, preview: &mut Preview, out: &mut Vec<Output>) -> Option<usize> {
-        // This uses the default limit, not the configured one, for the same reason as `LongCommand::gather`.
+        // Use the default work limit here, not the configured one, so that a small configured limit does not hold up
+        // every command. See also `LongCommand::gather`.
         let next =
             self.command_after(preview.index(), preview.state()).filter(|next| next.record_work <= STEP_WORK_MAX)?;
         let applied = preview.apply(next.index, next.term, next.content.into_decoded(), next.serving)?;

@@ -24,7 +24,8 @@ use crate::{
     types::{Index, MemberId, Term},
 };
 
-/// The snapshot that a log follows, and its members. The default is the start of a log that begins at its first entry.
+/// The point at which a log starts: the position of the snapshot that precedes it, and the members at that position.
+/// The default value is for a log that has all entries from index 1 on.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LogStart {
     pub index: Index,
@@ -78,7 +79,8 @@ impl LogStart {
         Ok(start)
     }
 
-    /// The start that a WAL snapshot record describes. `None` if the record does not list the members, as in etcd 3.4.
+    /// Makes a `LogStart` from a snapshot record of the WAL. Returns `None` if the record does not list the members, as
+    /// in etcd 3.4.
     pub fn of_record(record: &WalSnapshot) -> Option<LogStart> {
         if record.index == Index(0) {
             return Some(LogStart::default());
@@ -91,7 +93,8 @@ impl LogStart {
     pub fn needs(entry: &Entry) -> bool {
         let mut rest = &entry.data[..];
         let mut fields = std::iter::from_fn(|| wire::take(&mut rest));
-        // Few entries are decoded. The method of a request of the v2 API has the number of the field `V2`.
+        // Decode only the entries that have one of these fields. Checking for `V2` also finds a bare request of the v2
+        // API, because its method field has the same number.
         let may_publish = [InternalRaftRequest::V2, InternalRaftRequest::CLUSTER_MEMBER_ATTR_SET];
         let publishes = |logged: LoggedCommand| matches!(logged.command, Ok(Command::MemberAttributes { .. }));
         entry.entry_type != EntryType::EntryNormal
@@ -99,7 +102,7 @@ impl LogStart {
                 && LoggedCommand::decode(entry.data.clone()).is_ok_and(publishes)
     }
 
-    /// The peer URLs of the members at this start, and those that the conf changes in `entries` name.
+    /// The peer URLs of the members at the start of the log, and all peer URLs that the conf changes in `entries` name.
     pub fn peer_urls(&self, entries: &[Entry]) -> BTreeSet<String> {
         let members = self.described.iter().flat_map(Membership::members);
         let mut urls: BTreeSet<_> = members.flat_map(|member| member.peer_urls.clone()).collect();
@@ -147,9 +150,11 @@ impl LogStart {
         Ok(differs)
     }
 
-    /// The membership at this start. A member that no file describes has no URLs. `later` is the backend's membership,
-    /// which may be partly out of date. Also returns the ids of described members that are neither voters nor learners
-    /// here. They were removed, unless the log adds them.
+    /// Returns the membership at the start of the log. A member that no file describes gets no URLs. `later` is the
+    /// backend's membership, which may be partly out of date.
+    ///
+    /// Also returns the ids of the members that a file describes but that are neither voters nor learners at this
+    /// point. They count as removed, unless the log adds them later.
     fn membership(self, later: &Membership) -> Result<(Membership, Vec<MemberId>), MembersError> {
         let is_whole_log = self.index == Index(0);
         let described =
@@ -169,9 +174,9 @@ impl LogStart {
     }
 }
 
-/// Applies an entry's effect on the membership. An invalid conf change had none. etcd may have run with other limits
-/// than detcd's, so the backend decides whether an addition was valid: it has a row for each member that was ever
-/// added.
+/// Applies an entry's effect on the membership. An invalid conf change has no effect. Whether an addition was valid is
+/// looked up in `backend`, which has a row for each member that was ever added. It cannot be checked again here,
+/// because etcd may have run with other limits than detcd's.
 fn apply(entry: &Entry, membership: &mut Membership, backend: &Membership) {
     match entry.entry_type {
         EntryType::EntryConfChange => match conf_change_entry::decode(&entry.data) {
@@ -266,7 +271,7 @@ mod tests {
 
     #[test]
     fn a_snapshots_configuration_counts_more_than_any_list_of_members() {
-        // Such a list is in the backend, and in the snapshot file as etcd 3.6 writes it.
+        // The backend can have an outdated list like this one, and so can a snapshot file that etcd 3.6 wrote.
         let outdated = membership(&[(1, false), (2, true), (3, false)], &[4]);
         for described in [Some(&outdated), None] {
             let mut state_machine = loaded(5, outdated.clone());
@@ -278,7 +283,8 @@ mod tests {
 
     #[test]
     fn an_addition_counts_if_etcd_accepted_it() {
-        // etcd may have been started with --max-learners=2. And it rejects a peer URL that is in use.
+        // etcd accepts the second learner if it runs with --max-learners=2. It rejects member 4, whose peer URL is in
+        // use.
         let entries = log(&[
             ConfChange::Add(member(1, false)),
             ConfChange::Add(member(2, true)),

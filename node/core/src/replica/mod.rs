@@ -85,14 +85,15 @@ pub struct Replica {
     received_snapshots: VecDeque<(PersistId, Snapshot)>,
     /// Ticks since the start.
     ticks: u64,
-    /// The last leader that was known, and the tick at which it became known.
+    /// The last leader that was known.
     leader: MemberId,
+    /// The tick at which `leader` became known.
     leader_since: u64,
     /// The tick at which this member last published its attributes or the cluster version.
     published_at: Option<u64>,
     /// When progress notifications were last due.
     last_progress: Millis,
-    /// Whether the last step left readies of consensus to the next one.
+    /// Whether the last step reached its limit of raft readies, and left the remaining ones to the next step.
     has_readies: bool,
     /// Whether the replica has given its last output. It must not be stepped again.
     has_ended: bool,
@@ -231,7 +232,8 @@ impl Replica {
         &self.config
     }
 
-    /// The events that a member would report first if it started in this state.
+    /// The events `Recovered` and `RoleChanged` that a member would report first if it started in this replica's
+    /// current state.
     pub fn introduce(&self) -> [NodeEvent; 2] {
         let (hard_state, before, entries) = self.consensus.log();
         let snapshot = Snapshot(Box::new(self.state_machine.clone()));
@@ -430,9 +432,9 @@ impl Replica {
                 self.reads.confirm(round, index, self.consensus.term(), out);
                 self.leadership_confirmed(round, out);
             }
-            // Only a ready makes room in the log, and the next ready gives that room to what followers have forwarded.
-            // If they forward enough, this is the only chance to expire leases and to propose for the leader's own
-            // clients.
+            // Only a ready makes room in a congested log, so let this member propose right after one. The next ready
+            // would give the room to the proposals that followers have forwarded. If followers forward enough, this is
+            // the leader's only chance to revoke expired leases and to propose for its own clients.
             if was_congested && self.consensus.can_propose() {
                 self.propose_own(out);
             }
@@ -470,8 +472,8 @@ impl Replica {
     /// version of a new cluster.
     fn publish_attributes(&mut self) {
         let is_due = self.published_at.is_none_or(|at| self.ticks >= at + self.config.election_ticks());
-        // A new leader waits until it can propose its attributes and the cluster version together. Otherwise the
-        // version of a new cluster would be decided a second later.
+        // A new leader waits until it can propose its attributes and the cluster version together. If it proposed only
+        // its attributes now, a new cluster would get its version a second later.
         if !is_due || !self.consensus.can_propose() || !self.can_read_index() {
             return;
         }
@@ -493,8 +495,8 @@ impl Replica {
         }
     }
 
-    /// Whether the membership that clients see has this member's name and client URLs, as it does in etcd from the
-    /// first answer on. For a joining member this is false until it knows that it was added.
+    /// Whether the membership has this member's current name and client URLs. In etcd that holds from a member's first
+    /// answer to a client on. For a joining member it is false until the member has applied its own addition.
     fn is_published(&self) -> bool {
         let (membership, id) = (&self.state_machine.membership, self.config.id);
         (membership.get(id).is_some() || membership.is_removed(id)) && self.unpublished_attributes().is_none()

@@ -19,8 +19,10 @@ pub const FORWARDING_TICKS: u64 = 3;
 /// The low bits of a request's id are a counter. The high bits are the member's id.
 const COUNTER_BITS: u64 = 0x0000_ffff_ffff_ffff;
 
-/// Invariant: `deadlines` and `conf_change_deadlines` list every waiting request in the order of deadlines. They may
-/// also list requests that no longer wait.
+/// The requests that were proposed through this member and have no answer yet.
+///
+/// Invariant: `deadlines` and `conf_change_deadlines` together list every waiting request in the order of deadlines.
+/// They may also list requests that no longer wait.
 #[derive(Clone)]
 pub struct Proposals {
     limits: Limits,
@@ -31,7 +33,8 @@ pub struct Proposals {
     waiting: BTreeMap<RequestId, Waiting>,
     deadlines: VecDeque<(u64, RequestId)>,
     conf_change_deadlines: VecDeque<(u64, RequestId)>,
-    /// A term and a tick. Requests proposed before that term, and not applied by that tick, are considered lost.
+    /// Set after a change of leader, to the new term and a tick. A request that was proposed before this term, and is
+    /// still not applied at this tick, is considered lost.
     losses: Option<(Term, u64)>,
 }
 
@@ -127,17 +130,18 @@ impl Proposals {
         self.waiting.remove(&request).map(|waiting| waiting.ticket)
     }
 
-    /// To be called when the first entry of `term` was applied. Requests of earlier terms that were not applied are
-    /// probably lost with their leader. But a leader that was asked to stop forwards them to the next one, so they have
-    /// a little time left.
+    /// To be called when the first entry of `term` was applied. Requests from earlier terms that are still not applied
+    /// were probably lost with their leader. They get a few more ticks before they count as lost, because a leader that
+    /// is shutting down forwards them to its successor.
     pub fn expect_losses(&mut self, term: Term, now: u64) {
         self.losses = Some((term, now + FORWARDING_TICKS));
     }
 
-    /// Returns the requests that are probably lost. A delayed message may still bring them.
+    /// Removes and returns the commands that were probably lost in a change of leader. They may still take effect,
+    /// because a delayed message may deliver them.
     ///
-    /// Conf changes wait until the tick `conf_change_deadline` at most, because a leader often forwards them to the
-    /// next one. This tick must not be earlier than any other deadline so far.
+    /// Conf changes are not returned, because a leader often forwards them to its successor. Instead they time out at
+    /// the tick `conf_change_deadline` at the latest, which must not be earlier than any command's deadline so far.
     pub fn take_lost(&mut self, now: u64, conf_change_deadline: u64) -> Vec<(Ticket, RequestId)> {
         let Some((term, _)) = self.losses.take_if(|(_, at)| *at <= now) else { return Vec::new() };
         let is_older = |waiting: &Waiting| waiting.proposed_in.is_some_and(|proposed| proposed < term);

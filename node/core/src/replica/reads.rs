@@ -5,8 +5,8 @@
 //! wait for the next one. The next round begins when the current one is confirmed, or after a while without an answer,
 //! because the request may be lost or the leader far away.
 //!
-//! Invariant: when a round begins, all its reads and those of earlier rounds have arrived. So its answer confirms the
-//! earlier rounds, too.
+//! Invariant: a round begins only after all of its reads, and all reads of earlier rounds, have arrived. So the answer
+//! to a round also confirms the reads of all earlier rounds.
 use std::{collections::VecDeque, mem::take};
 
 use super::Output;
@@ -46,7 +46,8 @@ pub struct Reads {
     last_id: u64,
     /// Reads that belong to no round yet.
     waiting: Vec<PendingRead>,
-    /// Rounds without an answer, oldest first. The first one has reads. A later one may have none if it is a retry.
+    /// Rounds without an answer, oldest first. The first round always has reads. A later round may have none, if it
+    /// only retries an earlier one.
     rounds: VecDeque<Round>,
     /// Confirmed reads, and the index that must be applied before they are served.
     confirmed: Vec<(Index, Vec<PendingRead>)>,
@@ -186,7 +187,7 @@ mod tests {
         }
     }
 
-    /// Answers take that long if the leader is on another continent.
+    /// An answer can take longer than the retry interval if the leader is on another continent.
     #[test]
     fn an_answer_that_takes_longer_than_the_retry_interval_serves_the_reads_before_its_round() {
         let mut client = Client::new();

@@ -53,7 +53,8 @@ impl Replica {
         }
         let is_leader = self.consensus.role() == Role::Leader;
         if self.shutdown.forwards_until.is_some() {
-            // If all members are asked to stop, they must not pass leadership around.
+            // If this member has become leader again after its transfer, stop at once. Otherwise members that are all
+            // asked to stop would keep passing leadership around.
             if is_leader {
                 self.shutdown.forwards_until = Some(0);
             }

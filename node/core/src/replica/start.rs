@@ -37,8 +37,8 @@ pub struct Config {
     pub strict_reconfig_check: bool,
     /// Whether this member asks for pre-votes before it begins an election.
     pub pre_vote: bool,
-    /// The most learners that the cluster may have after an addition through this member. The limit also applies to
-    /// entries that carry no limit of their own.
+    /// The most learners that the cluster may have (`--max-learners`). It applies to learners that are added through
+    /// this member, and to log entries that add a learner without stating a limit.
     pub learners_max: usize,
     /// The source of all randomness. It must differ at every start.
     pub seed: u64,
@@ -148,7 +148,8 @@ impl Recovered {
                 && let Ok((_, change)) = conf_change_entry::decode(&entry.data)
             {
                 if change == ConfChange::Remove(id) && entry.index > commit {
-                    // Drop this member's uncommitted removal, because the members that wanted it are lost.
+                    // Drop the uncommitted entry that removes this member, and all entries after it. The members that
+                    // wanted the removal are lost.
                     self.entries.truncate(at);
                     break;
                 }

@@ -27,7 +27,7 @@ impl DigestBuilder {
     }
 
     pub fn number(&mut self, number: u64) -> &mut DigestBuilder {
-        // The result depends on the order of the numbers and on how many zeros there are.
+        // Mix so that the digest depends on the order of the numbers, and changes even if the number is 0.
         let mixed = (self.0 ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.0 = (mixed ^ (mixed >> 32)).wrapping_add(0x632b_e59b_d9b4_e019);
         self

@@ -64,8 +64,8 @@ pub struct StateMachine {
     pub auth: Arc<Auth>,
     /// The version of etcd that all members agreed to behave as, such as "3.6.0". It is not set in a new cluster.
     pub cluster_version: Option<Arc<str>>,
-    /// The state after the last downgrade request: the version to which the cluster is being lowered, or no target once
-    /// the downgrade has ended.
+    /// The result of the last downgrade request. It has the version to which the cluster is being downgraded, or no
+    /// version if the downgrade has ended.
     pub downgrade: Option<Downgrade>,
     /// Rows of etcd's backend that this version does not use. They are written back unchanged.
     unused_rows: Arc<UnusedRows>,
@@ -136,8 +136,9 @@ pub struct AppliedEntry {
 /// Counts what commands have written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct WriteCounts {
-    /// The number of keys that were put. `put_bytes` is the size of those keys and their values.
+    /// The number of keys that were put.
     pub puts: u64,
+    /// The size of the keys and values that were put, in bytes.
     pub put_bytes: u64,
     /// The number of keys that were deleted.
     pub deletes: u64,
@@ -185,8 +186,8 @@ impl StateMachine {
         self.applied_term
     }
 
-    /// Fixes the applied term, given the term of the last applied entry in the log. etcd 3.4 does not store the term in
-    /// the backend, and a later term there means damage.
+    /// Sets the applied term to `term`, the term that the log has for the last applied entry, if the backend's term is
+    /// missing or greater. It is missing in files of etcd 3.4, and a greater one means that the file is damaged.
     pub fn fix_applied_term(&mut self, term: Term) {
         if self.applied_term == Term(0) || self.applied_term > term {
             self.applied_term = term;
@@ -197,8 +198,9 @@ impl StateMachine {
         self.digest
     }
 
-    /// Whether the digest covers the history from the first entry on. After a start from a file of etcd it does not. It
-    /// then covers the entries applied since, and equals only digests that began at the same index.
+    /// Whether the digest covers the history from the first entry on. That is not the case after a start from a file
+    /// that etcd wrote. The digest then covers only the entries applied since that start, and can be compared only with
+    /// digests that began at the same index.
     pub fn digest_is_whole(&self) -> bool {
         !self.digest_is_partial
     }

@@ -32,8 +32,8 @@ pub enum Response {
         keys_only: bool,
     },
     DeferredRange(Box<DeferredRange>),
-    /// The result of a whole transaction, to be computed later. It is never the result of an operation inside a
-    /// transaction.
+    /// The result of a whole transaction, which will be computed later. This variant never occurs for an operation
+    /// inside a transaction.
     DeferredTxn(Box<DeferredTxn>),
     Delete {
         deleted: i64,
@@ -76,8 +76,9 @@ pub struct OpResponse {
 /// holds up no later entry.
 #[derive(Debug, Clone)]
 pub struct DeferredTxn {
-    /// The store and the leases as they were before the transaction, which has succeeded.
+    /// The store as it was before the transaction. The transaction is known to have succeeded.
     pub(super) store: Store,
+    /// The leases as they were before the transaction.
     pub(super) leases: Leases,
     pub(super) txn: Txn,
 }
@@ -132,7 +133,8 @@ impl<'a> ChosenTxn<'a> {
         result.map(|()| chosen)
     }
 
-    /// Visits the operations in order, without the transactions that contain them.
+    /// Visits the operations of the chosen branch in order. In place of a nested transaction, it visits the operations
+    /// of that transaction's chosen branch.
     pub fn for_each(&self, visit: &mut impl FnMut(&'a Op)) {
         let mut nested = self.nested.iter();
         for op in self.ops {
@@ -153,8 +155,8 @@ fn check(store: &Store, leases: &Leases, op: &Op) -> Result<(), RequestError> {
     }
 }
 
-/// Checks the revision of a range. In a replicated transaction etcd also rejects a negative revision if it is below the
-/// compacted one.
+/// Checks the revision of a range request. Inside a replicated transaction, etcd also rejects a negative revision if it
+/// is below the compacted revision, so this function does too.
 fn check_range(store: &Store, range: &Range) -> Result<(), RequestError> {
     let revision = range.options.revision;
     if revision > store.revision() {

@@ -56,7 +56,8 @@ struct Node {
     created_index: u64,
     #[serde(default)]
     modified_index: u64,
-    /// This field is left out if it has its default, because the tree has a node for every member ever removed.
+    /// When the node expires. The default, "never", is left out of the JSON to save space, because the tree has a node
+    /// for every member ever removed.
     #[serde(default = "no_expiry", skip_serializing_if = "is_no_expiry")]
     expire_time: String,
     #[serde(default)]
@@ -255,7 +256,7 @@ mod tests {
         }
     }
 
-    /// Every snapshot lists all members ever removed.
+    /// The size matters because every snapshot lists all members ever removed.
     #[test]
     fn a_removed_member_takes_at_most_130_bytes() {
         let bytes = |removed: u64| {

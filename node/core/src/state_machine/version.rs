@@ -3,8 +3,8 @@ use std::{fmt, str::FromStr};
 
 use crate::image;
 
-/// A major and minor version, written as "3.6.0". Two members can be in one cluster if both support everything that
-/// this version does.
+/// A major and minor version, written as "3.6.0". Two members can be in the same cluster if both support all features
+/// of the cluster's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MinorVersion {
     pub major: u64,

@@ -11,8 +11,8 @@ pub type Need = (Position, TopicId);
 struct TopicBehind {
     /// How many of the topic's groups are behind.
     groups: usize,
-    /// The number of the last slice that was read before the topic had a group here. That slice and earlier ones lack
-    /// the topic's events.
+    /// The number of the last slice of history that was read before a group of this topic fell behind. That slice and
+    /// earlier ones lack the topic's events.
     last_slice_without: u64,
 }
 
@@ -68,7 +68,8 @@ impl Behind {
         self.slices
     }
 
-    /// Whether the slice with this number has the events of the topic, because the topic already had a group here.
+    /// Whether the slice of history with this number contains the topic's events. It does if the topic has had a group
+    /// that is behind ever since the slice was read.
     pub fn is_in_slice(&self, topic: TopicId, slice: u64) -> bool {
         self.has_topic(topic) && self.topics[topic].last_slice_without < slice
     }

@@ -98,8 +98,8 @@ impl Events {
         Events { skipped: self.skipped + left_out, bytes: self.bytes - bytes, ..self.clone() }
     }
 
-    /// All events as elements of `etcdserverpb.WatchResponse.events`. They are encoded once for all clones. A part has
-    /// fewer than `bytes_max` bytes, or a single event.
+    /// Encodes all events as elements of `etcdserverpb.WatchResponse.events`, and returns the bytes in parts. Each part
+    /// has fewer than `bytes_max` bytes, unless it is a single event. All clones share one encoding.
     pub fn encoded(&self, bytes_max: usize) -> impl Iterator<Item = Bytes> {
         let Encoded { bytes, starts } = self.shared.encoded.get_or_init(|| {
             let (mut bytes, mut starts) = (Vec::new(), Vec::with_capacity(self.shared.events.len()));

@@ -1,9 +1,9 @@
 //! Watches that are behind: they read the store's history, and take turns.
 //!
 //! History is read in slices. A slice has the events of all topics that are behind, so watches at similar positions
-//! share it, even if their ranges differ. Turns alternate between the groups that need the newest position and the
-//! groups that need the oldest. So a watch that is only slightly behind does not wait for one that reads all of
-//! history.
+//! share it, even if their ranges differ. The hub serves groups in turns, alternating between the groups that are least
+//! behind and the groups that are furthest behind. So a watch that is only slightly behind does not wait for one that
+//! reads all of history.
 //!
 //! Each step does a limited part of this work. A group with many watches is served in several steps.
 use std::{collections::BTreeMap, ops::Bound};
@@ -19,11 +19,11 @@ use crate::{
     types::{Revision, WatchId},
 };
 
-/// The most groups that are served in one turn, apart from those whose events are in the last slice. Without this
-/// limit, groups that keep falling behind at one position would starve all others.
+/// The most groups that are served in one turn, not counting groups whose events are in the slice that was read last.
+/// Without this limit, a steady supply of groups that are behind at the same position would starve all other groups.
 const GROUPS_PER_TURN: usize = 100;
 
-/// Reading this many records costs as much as one update.
+/// The number of records that can be read for the cost of sending one watch update.
 const RECORDS_PER_UPDATE: usize = 50;
 
 /// A part of history.
@@ -87,8 +87,8 @@ impl WatchHub {
         work += self.notify_progress(share, store, updates) + self.check_live(2 * share, store);
         if let Some(delivery) = self.delivery.take_if(|_| work < work_max) {
             work += self.go_on(delivery, work_max - work, store, updates);
-            // While clients write, this may be the only moment at which all watches of a large group have the same
-            // events.
+            // Try to answer waiting progress requests now. While clients keep writing, this may be the only moment at
+            // which all watches of a large group have received the same events.
             self.answer_late_progress(store, updates);
         }
         while work < work_max {
@@ -108,7 +108,8 @@ impl WatchHub {
         let (mut work, work_max) = (0, work_max * RECORDS_PER_UPDATE);
         let Some(first) = self.unchecked else { return 0 };
         if { first.main } < store.compacted().0 {
-            // The store no longer tells which watches needed the compacted changes. So the hub cancels all live ones.
+            // The unchecked changes were compacted, so it is unknown which watches needed them. Treat all live groups
+            // as needing them, which cancels their watches.
             while let Some((_, group)) = self.live.pop_first() {
                 self.place_group(group, first, store.revision());
                 work += 1;
@@ -139,8 +140,8 @@ impl WatchHub {
                 self.place_group(group, Position::start_of(record.modified()), store.revision());
                 work += 1;
             }
-            // Count the search only now, so that each step moves some groups. Cap the count at this share of the step,
-            // so that there is work left to serve them.
+            // Add the cost of the search only after groups were moved, so that each step makes progress. Cap the total
+            // at `work_max`, so that the step has some budget left to serve the moved groups.
             work = work_max.min(work + searched);
         }
         self.unchecked = None;
@@ -211,7 +212,8 @@ impl WatchHub {
         let (position, topic) = need;
         let is_compacted = { position.main } < store.compacted().0;
         let has_slice = self.slice.as_ref().is_some_and(|slice| self.behind.is_in_slice(topic, slice.number));
-        // This reads the events of all topics in `behind`, so the group must still be there.
+        // Read the slice before the group is removed from `behind`, because a slice only gets the events of the topics
+        // in `behind`.
         let records = if is_compacted || has_slice { 0 } else { self.read_slice(position, store) };
         let group = self.behind.remove(need).expect("`next_group` found it");
         if is_compacted {
@@ -221,8 +223,8 @@ impl WatchHub {
         let slice = self.slice.as_ref().expect("it was just read");
         let events = slice.events.get(&topic).map(|events| events.since(position));
         let next = slice.end;
-        // A watch that has received a part of a revision must hear that the revision is complete, even without more
-        // events.
+        // A watch that has received part of a revision must be told when the revision is complete, even if no more
+        // events match.
         let completes = position.sub > 0 && next.main > position.main;
         let events = events.filter(|events| !events.is_empty());
         match events.or_else(|| completes.then(|| Events::new(Vec::new()))) {
@@ -305,9 +307,9 @@ impl WatchHub {
         }
     }
 
-    /// Sends events to at most `watches_max` watches of a group, from the watch `from` on. Returns their number, and
-    /// the next watch if there are more. Watches whose stream is full leave the group. They need the events from
-    /// `position` on.
+    /// Sends events to at most `watches_max` watches of a group, starting at the watch `from`. Returns the number of
+    /// watches visited, and the next watch if any are left. A watch whose stream is full leaves the group instead, and
+    /// will later resume at `position`.
     #[allow(clippy::too_many_arguments)]
     pub(super) fn serve(
         &mut self,
@@ -354,7 +356,8 @@ impl WatchHub {
         self.streams[watch.stream].waiting.insert((position, slot));
     }
 
-    /// Adds a watch to the group of its topic at this position, or to the live one.
+    /// Adds a watch to the group of its topic that needs events from `next` on, or to the topic's live group if `next`
+    /// is `None`.
     pub(super) fn join_group(&mut self, slot: WatchSlot, next: Option<Position>) {
         let topic = self.watches[slot].topic;
         let existing = match next {

@@ -2,13 +2,15 @@
 //!
 //! Watches with the same range and options share a topic (`topics.rs`). The watches of a topic form groups, and all
 //! watches in a group have received the same events. One group of a topic is *live*: it has received everything, and
-//! gets each event when the change is applied. The others are *behind* and read the store's history from a position on
-//! (`history.rs`). Either their watches started at another revision, which may lie in the future, or the last change
-//! was too much work for one step. If an event is due and the stream has too many undelivered bytes, the watch leaves
-//! its group. It joins one again when the stream has room.
+//! gets each event when the change is applied. The other groups are *behind*, and read the store's history from some
+//! position on (`history.rs`). A group is behind if its watches started at a past or future revision, or if the last
+//! change was too much work for one step.
 //!
-//! If a revision has too many changes, they are not sent when they are applied. Later steps look for the live groups
-//! that need them, and only those groups fall behind.
+//! If a watch is due an event while its stream has too many undelivered bytes, the watch leaves its group. It joins a
+//! group again when the stream has room.
+//!
+//! If a revision has too many changes, they are not sent at the moment the revision is applied. Later steps look for
+//! the live groups that need these changes, and only those groups fall behind.
 //!
 //! Invariants:
 //! - A watch receives each matching event once and in order. The events of one revision arrive in one update, or in
@@ -43,7 +45,7 @@ use crate::{
     types::{Revision, StreamId, WatchId},
 };
 
-/// The reason why a watch cannot start at a negative revision.
+/// The error text for a watch that asks to start at a negative revision.
 pub const NEGATIVE_START: &str = "etcdserver: mvcc: required revision has been compacted";
 
 /// A request from a client's watch stream.
@@ -224,15 +226,16 @@ pub struct WatchHub {
     topics: Topics,
     groups: Slots<Group>,
     live: BTreeMap<TopicId, GroupId>,
-    /// From this position on, live groups may need events that they have not received. `None` if they have received
-    /// all.
+    /// The position of the first change that has not been checked against the live groups, which may still need its
+    /// events. `None` if the live groups have received everything.
     unchecked: Option<Position>,
     /// The groups that are behind, without the one that is being served.
     behind: Behind,
     delivery: Option<Delivery>,
     /// The part of history that was read last.
     slice: Option<Slice>,
-    /// Whether it is the turn of the group that needs the oldest position, or of the one that needs the newest.
+    /// Whether the current turn belongs to the group that is furthest behind. Otherwise it belongs to the group that is
+    /// least behind.
     turn_is_oldest: bool,
     /// Groups that were served in this turn.
     served_in_turn: usize,
@@ -244,9 +247,9 @@ pub struct WatchHub {
     closed: Vec<StreamSlot>,
     /// The watches that receive progress notifications.
     with_progress: BTreeSet<WatchSlot>,
-    /// The watch that is next to receive the current notification. `None` if no notification is due.
+    /// The next watch to visit in the current round of progress notifications. `None` if no round is under way.
     progress_from: Option<WatchSlot>,
-    /// Counts the progress notifications, from 1.
+    /// The number of the current round of progress notifications, counted from 1.
     progress_round: u64,
     /// Streams whose requests for progress wait for watches that are behind.
     progress_unanswered: BTreeMap<StreamSlot, Unanswered>,
@@ -320,7 +323,7 @@ impl WatchHub {
         let id = if id.0 == 0 { stream.free_id() } else { id };
         update(id, Payload::Created);
         let topic = self.topics.join(TopicKey { range, filter, previous });
-        // This place is a placeholder. The watch joins its group below.
+        // This value is only a placeholder, until the watch joins its group below.
         let place = Place::Waiting(Position::default());
         let watch = self.watches.insert(Watch { stream: slot, id, topic, place });
         stream.watches.insert(id, watch);

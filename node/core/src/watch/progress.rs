@@ -1,9 +1,9 @@
 //! Answers progress requests, which ask how far a whole watch stream has come. etcd's counterpart is `progressIfSync`
 //! in `server/storage/mvcc/watchable_store.go`.
 //!
-//! An answer says that each watch of the stream has received all events up to a revision. Clients resume from that
-//! revision, so it must not be older than the request, or than any revision that the stream was sent before. A request
-//! waits until there is such a revision.
+//! An answer says that each watch of the stream has received all events up to a revision. Clients resume their watches
+//! from that revision. So it must be at least the store's revision at the time of the request, and at least every
+//! revision that the stream was sent before. A request waits until all watches have reached such a revision.
 //!
 //! As in etcd, a stream gets no answer if one of its watches begins in the future.
 use std::{iter::repeat_n, mem::take};
@@ -15,8 +15,8 @@ use crate::{
     types::{Revision, StreamId, WatchId},
 };
 
-/// The most progress requests of one stream that may wait. Further ones get no answer of their own, because all answers
-/// are sent in one step.
+/// The most progress requests of one stream that may wait. Additional requests get no answer of their own. The limit is
+/// needed because all waiting requests are answered in a single step.
 const UNANSWERED_MAX: usize = 1_000;
 
 /// The progress requests of one stream that are waiting.
@@ -34,8 +34,9 @@ impl Unanswered {
         self.told = self.told.max(revision);
     }
 
-    /// The revision for the header of an update with these events. It is not the store's revision, because the watches
-    /// might never reach that while clients keep writing.
+    /// The revision to put in the header of an update with these events, while a progress request waits. The answer to
+    /// that request must reach every revision sent before it. So this is not the store's revision, which the watches
+    /// might never reach while clients keep writing.
     pub fn header_of(&mut self, events: &Events) -> Revision {
         self.tell(events.last().map_or(self.told, |event| event.record.modified()));
         self.told
@@ -51,8 +52,8 @@ impl WatchHub {
         }
     }
 
-    /// Treats the stream's waiting requests as new ones. This is needed when its watches change, or when it is sent the
-    /// store's revision.
+    /// Treats the stream's waiting progress requests as if they had just arrived. Call it when the stream's set of
+    /// watches changes, or when the stream is sent an update with the store's current revision.
     pub(super) fn ask_for_progress_anew(&mut self, slot: StreamSlot) {
         if let Some(Unanswered { count, .. }) = self.progress_unanswered.remove(&slot) {
             *self.progress_asked.entry(slot).or_default() += count;
@@ -78,7 +79,8 @@ impl WatchHub {
         let mut unanswered = take(&mut self.progress_unanswered);
         unanswered.retain(|slot, Unanswered { count, told }| {
             let stream = &self.streams[*slot];
-            // A client that reads nothing may wait for ever, so its watches are not searched in each step.
+            // Skip a stream that has watches waiting for room. Its client may never read again, and checking its
+            // watches in every step would be wasted work.
             if !stream.waiting.is_empty() {
                 return true;
             }

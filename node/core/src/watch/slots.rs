@@ -3,7 +3,7 @@ use std::ops::{Index, IndexMut};
 
 use crate::image::{Image, ImageError, Reader, Writer};
 
-/// This is not a library's slab, because its image must also record which number is used next.
+/// A slab. A library's slab would not do, because a flight recording must also save which number is used next.
 #[derive(Debug, Clone)]
 pub struct Slots<T> {
     values: Vec<Option<T>>,

@@ -12,10 +12,10 @@ use crate::{
 
 pub type TopicId = usize;
 
-/// A search looks at this many ranges in the time that it takes to read one record and make an event of it.
+/// The number of ranges that a search can visit in the time that it takes to read one record and turn it into an event.
 const RANGES_PER_RECORD: usize = 8;
-/// The number of ranges that a search visits on its way to one range among millions. The work of a record already
-/// includes them.
+/// The number of ranges that a search normally visits to find one range among millions. These visits count as no extra
+/// work, because the work of a record includes them.
 const USUAL_RANGES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,8 +84,8 @@ impl Topics {
         }
     }
 
-    /// Calls `found` with each topic that a change belongs to. Returns the work of the search in records, which is 0
-    /// unless many ranges overlap.
+    /// Calls `found` with each topic that matches the change in `record`. Returns the work of the search, where reading
+    /// one record counts as 1. The work is 0 unless many ranges overlap.
     pub fn for_each_match(&self, record: &Record, mut found: impl FnMut(TopicId)) -> usize {
         let mut admitted = |id: TopicId| {
             if self.topics[id].key.filter.admits(record) {

@@ -163,8 +163,8 @@ fn every_truncation_is_detected() {
     assert!(read(&FILES[1].db.slice(..totals.bytes as usize - 1)).is_err());
 }
 
-/// A flipped bit leads to an error, to the same rows, or to one changed name, key or value. In the newer meta it may
-/// also lead to the rows of the transaction before.
+/// A flipped bit causes an error, changes nothing, or changes one name, key or value. If the bit is in the newer meta
+/// page, the reader may also return the rows of the previous transaction.
 #[test]
 fn flipped_bits_are_detected_or_change_at_most_one_row() {
     for_each_version(|files| {

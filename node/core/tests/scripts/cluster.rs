@@ -24,9 +24,9 @@ struct Member {
     /// The member's replica, or `None` while it is not running.
     replica: Option<Replica>,
     disk: BatchDisk,
-    /// Snapshots that are neither written nor dropped.
+    /// Received snapshots that the replica has neither adopted nor dropped yet.
     received: BTreeMap<Index, Snapshot>,
-    /// The outputs of an iteration that has not ended.
+    /// The outputs that were collected since `hold`. `None` if the member is not being held.
     held: Option<Vec<Output>>,
     long_command: Option<LongCommand>,
     /// The member's clock, in milliseconds.
@@ -147,7 +147,8 @@ impl Cluster {
         self.crash(id, 0);
     }
 
-    /// The member's iteration does not end until `release`.
+    /// Until `release`, the member handles all inputs in one iteration of its driver's loop, and its outputs are held
+    /// back.
     pub fn hold(&mut self, id: u64) {
         self.member(id).held = Some(Vec::new());
     }

@@ -13,7 +13,7 @@
 //!
 //! After a change of behaviour, `DETCD_REWRITE=1 cargo test -p detcd-core --test scripts` replaces the expected outputs
 //! by the current ones. Review the diff.
-// The simulator depends on the core, so its disk is included as a file.
+// The simulator's disk is included by path, because this crate cannot depend on the simulator, which depends on it.
 #[expect(dead_code, reason = "scripts make no checkpoints")]
 #[path = "../../../../sim/core/src/engine/batch_disk.rs"]
 mod batch_disk;
@@ -145,7 +145,7 @@ fn a_snapshot_that_does_not_match_its_message_is_dropped() {
         cluster.trace.clear();
         assert_eq!(cluster.end_snapshots(1, 3, true, true), 1);
         assert_eq!(cluster.trace.contains("3 drops the snapshot of 6"), !installed, "{}", cluster.trace);
-        // In both cases the follower catches up in the end.
+        // Whether or not it installed the snapshot, the follower catches up in the end.
         cluster.tick(1);
         cluster.stabilize(&[1, 2, 3]);
         assert_eq!(cluster.replica(3).unwrap().state_machine().applied(), Index(6));

@@ -19,14 +19,14 @@ use crate::{
     go,
 };
 
-/// The environment variables that do not stand for a flag.
+/// The environment variables that are known but do not correspond to a flag, without their prefix.
 const OTHER_VARIABLES: [&str; 3] = ["API", "WATCH_KEY", "WATCH_RANGE_END"];
 
 #[derive(Debug, Clone)]
 pub struct Args {
     /// The tool's name as the user typed it.
     pub program: &'static str,
-    /// The tool, its groups, and the command.
+    /// The commands from the tool down to the chosen command, such as `etcdctl`, `member` and `add`.
     pub path: Vec<&'static Command>,
     /// The arguments of the command.
     pub words: Vec<Bytes>,
@@ -57,8 +57,8 @@ impl Args {
         Ok(args)
     }
 
-    /// Finds the command on the command line. Returns it without flags and arguments, and the remaining words, which
-    /// hold those.
+    /// Finds the command that a command line names. Returns an `Args` that has only the command, and the remaining
+    /// words of the line, which are the command's flags and arguments.
     pub fn find_command<'a>(
         tool: &'static Command,
         program: &'static str,
@@ -75,7 +75,8 @@ impl Args {
                 let is_command = |next: &[u8]| commands.iter().any(|command| command.name.as_bytes() == next);
                 rest.extend(line.next_if(|next| match args.flag_without_value(word) {
                     Some(flag) => flag.kind != Kind::Switch,
-                    // This may be a flag of a command that comes later on the line.
+                    // An unknown flag may belong to a command later on the line. Guess whether the next word is its
+                    // value.
                     None => word.starts_with(b"--") && !word.contains(&b'=') && !is_command(next),
                 }));
             } else if let Some(command) = named(commands, word) {
@@ -168,8 +169,9 @@ impl Args {
         Ok(())
     }
 
-    /// Reads flags from the environment. A variable such as `ETCDCTL_DIAL_TIMEOUT` stands for a flag of a group. Giving
-    /// both is an error, because one of them may name another cluster.
+    /// Reads flags from environment variables such as `ETCDCTL_DIAL_TIMEOUT`. Only flags that are shared by a group of
+    /// commands can be set this way. Giving both the variable and the flag is an error, because they may name different
+    /// clusters.
     pub fn read_variables(
         &mut self,
         prefix: &str,

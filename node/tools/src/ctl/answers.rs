@@ -7,7 +7,7 @@ use crate::{
     output::{Answer, Printer, Text},
 };
 
-/// An answer whose JSON and protobuf are the message as it is.
+/// Makes an answer whose `json` and `protobuf` formats print the response message unchanged.
 pub fn of(printer: Printer, response: &impl Response) -> Answer {
     printer.answer().json(|| to_json(response)).protobuf(response)
 }

@@ -143,8 +143,8 @@ impl Client {
         decode(self.exchange(&Opening::new(C::PATH, request, C::RETRY), deadline).await?)
     }
 
-    /// Makes a call and returns all its answers concatenated. Protobuf decodes that as one message with the content of
-    /// all.
+    /// Makes a call and returns the bytes of all its response messages, concatenated. Protobuf decodes the
+    /// concatenation as a single message that has the content of all of them.
     pub async fn exchange(&self, opening: &Opening, deadline: Instant) -> Result<Bytes> {
         let Opened { first, mut rest, .. } = self.open(opening, deadline).await?;
         let mut later = Vec::new();
@@ -171,8 +171,8 @@ impl Client {
             matches!(self.options.login, Login::Password { .. }) && opening.path != AuthenticateRequest::PATH;
         let endpoints = self.options.endpoints.len();
         for attempt in 1.. {
-            // With this set, a member without a leader refuses at once. If all members refuse, one of them gets the
-            // call anyway.
+            // In the first pass over the endpoints, ask each member to refuse the call at once if it has no leader. If
+            // all of them refuse, later attempts send the call without this condition.
             let prefers_leader = endpoints > 1 && attempt <= endpoints;
             let connection =
                 timeout_at(deadline, self.connection()).await.map_err(|_| self.timed_out(opening, false))?;
@@ -189,7 +189,7 @@ impl Client {
             if attempt < ATTEMPTS_MAX && may_log_in && status::wants_token(status.message()) {
                 self.log_in(deadline).await?;
             } else if attempt < ATTEMPTS_MAX && status.message() == status::USERS_CHANGED {
-                // A user who is known by a certificate needs no new token.
+                // Just retry, because a user who is authenticated by a certificate needs no new token.
                 sleep(PAUSE).await;
             } else if attempt < ATTEMPTS_MAX && is_worth_repeating {
                 self.leave(status.message());
@@ -237,7 +237,8 @@ impl Client {
         Ok(message)
     }
 
-    /// Waits until a member answers, because it may be starting.
+    /// Returns the open connection, or opens one. It keeps trying until a member answers, because the members may still
+    /// be starting.
     async fn connection(&self) -> Connection {
         let mut pause = PAUSE;
         loop {

@@ -17,8 +17,8 @@ impl Lines {
         Lines(BufReader::new(io::stdin()))
     }
 
-    /// The next line, without spaces at its ends. As in etcd, input that ends too early is an error, so that half a
-    /// transaction does nothing.
+    /// Reads the next line, without spaces at its ends. As in etcd, it is an error if the input ends before the line
+    /// does, so that a truncated transaction is not executed.
     pub fn read(&mut self) -> Result<Vec<u8>> {
         let mut line = Vec::new();
         self.0.read_until(b'\n', &mut line).map_err(|error| Error::new(BAD_INPUT, describe(&error)))?;

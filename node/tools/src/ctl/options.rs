@@ -123,7 +123,8 @@ impl Options {
             endpoints,
             dial_timeout: time("dial-timeout"),
             command_timeout: args.duration("command-timeout").min(FOREVER),
-            // Members end the connections of clients that ping more often.
+            // Wait at least 10 seconds between pings, because members close the connections of clients that ping more
+            // often.
             ping_after: time("keepalive-time").max(Duration::from_secs(10)),
             ping_timeout: time("keepalive-timeout"),
             request_bytes_max: bytes("max-request-bytes", REQUEST_BYTES_DEFAULT),

@@ -1,5 +1,6 @@
-//! etcd's discovery by a v3 cluster: the members of a new cluster register in a registry there, and wait until it is
-//! full. etcd's side is `server/etcdserver/api/v3discovery/discovery.go`.
+//! etcd's v3 discovery: the members of a new cluster register themselves in another, existing cluster (the registry),
+//! and wait until all of them have registered. etcd implements this in
+//! `server/etcdserver/api/v3discovery/discovery.go`.
 //!
 //! | key below `/_etcd/registry/TOKEN/` | value |
 //! |---|---|

@@ -12,7 +12,7 @@ fn run(command: LocalBoxFuture<'_, Result<()>>) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Error::failed(format!("cannot start the runtime: {error}")))?;
     let result = runtime.block_on(command);
-    // A thread may still wait for a name server.
+    // Do not wait for the runtime's threads, because one of them may still be blocked in a DNS lookup.
     runtime.shutdown_background();
     result
 }

@@ -23,7 +23,8 @@ const LOG_INS_MAX: usize = 3;
 
 pub struct Watcher<'a> {
     client: &'a Client,
-    /// The request that creates the watch. Its start revision is kept at that of the next event.
+    /// The request that creates the watch. Its start revision is advanced as events arrive, so that it can be sent
+    /// again to resume the watch.
     request: WatchCreateRequest,
     needs_leader: bool,
     answers: Option<Streaming<Bytes>>,
@@ -37,14 +38,14 @@ pub struct Requests(Rc<RefCell<Option<UnboundedSender<Bytes>>>>);
 impl Requests {
     pub fn ask_for_progress(&self) {
         let request = WatchRequest { request_union: Some(RequestUnion::ProgressRequest(WatchProgressRequest {})) };
-        // A member may leave such a request unanswered anyway, so it does no harm if it gets lost.
+        // Ignore a failure to send, because a member may leave a progress request unanswered anyway.
         let _ = self.0.borrow().as_ref().map(|sender| sender.unbounded_send(request.encode_to_vec().into()));
     }
 }
 
 impl<'a> Watcher<'a> {
-    /// Creates a watcher. A member without a leader gets no events. With `needs_leader` the watch then ends, and
-    /// otherwise it looks for another member.
+    /// Creates a watcher. `needs_leader` says what happens if the member has no leader, and so gets no events: if true
+    /// the watch ends, and if false it moves to another member.
     pub fn new(client: &'a Client, request: WatchCreateRequest, needs_leader: bool) -> Watcher<'a> {
         Watcher { client, request, needs_leader, answers: None, requests: Requests::default() }
     }
@@ -58,8 +59,8 @@ impl<'a> Watcher<'a> {
         self.requests.clone()
     }
 
-    /// Returns once a member has created the watch. Without this call, [`Watcher::next`] waits for that without a
-    /// limit.
+    /// Creates the watch, and waits until a member has confirmed it or `deadline` has passed. Calling this is optional:
+    /// [`Watcher::next`] also creates the watch, but waits without a time limit.
     pub async fn begin(&mut self, deadline: Instant) -> Result<()> {
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.request.clone())) };
         let opening = Opening::new("/etcdserverpb.Watch/Watch", &request, Retry::Repeat);

@@ -90,7 +90,8 @@ impl Backend {
         Ok(())
     }
 
-    /// Passes each item of the file to `each`. The items came from a valid file only if this succeeds.
+    /// Passes each item of the file to `each`. Damage may be found only at the end, so the caller must not trust the
+    /// items unless this returns `Ok`.
     pub fn read(&self, each: &mut dyn FnMut(Item<'_>) -> std::result::Result<(), BackendError>) -> Result<Totals> {
         let mut reader = Reader::new(self.bytes);
         let mut buckets = Vec::new();

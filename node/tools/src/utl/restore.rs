@@ -150,7 +150,7 @@ fn all_or_nothing(write: impl FnOnce(&mut Vec<PathBuf>) -> Result<()>) -> Result
     let mut created = Vec::new();
     let written = write(&mut created);
     for path in created.iter().filter(|_| written.is_err()) {
-        // The first error says more than this one would.
+        // Ignore a failure to clean up, because the original error is more useful to report.
         let _ = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     }
     written
@@ -214,7 +214,8 @@ fn check_unused(flag: &str, dir: &Path) -> Result<()> {
     // reads.
     let is_no_data = |entry: fs::DirEntry| ["lost+found", RECORDINGS_DIR].iter().any(|name| entry.file_name() == *name);
     let is_unused = |entries: fs::ReadDir| entries.flatten().all(is_no_data);
-    // A path through `missing/..` does not exist yet, but may lead to any directory once it is created.
+    // Refuse a path like `missing/../dir`. It does not exist now, but once `missing` is created it may lead to any
+    // existing directory.
     let is_hidden = dir.ancestors().any(|path| path.ends_with("..") && !path.exists());
     if is_hidden || dir.exists() && !fs::read_dir(dir).is_ok_and(is_unused) {
         let error = Error::failed(format!("{flag} {:?} not empty or could not be read", dir.display().to_string()));
@@ -260,8 +261,8 @@ impl Cluster {
         Ok(Cluster { members, membership, rows })
     }
 
-    /// Writes one member's directory. No member can start from what a crash leaves, because the WAL is written last,
-    /// and a member refuses a snapshot without a WAL.
+    /// Writes one member's directory. If a crash interrupts this, no member can start from the incomplete directory,
+    /// because the WAL is written last, and a member refuses a snapshot without a WAL.
     fn write(&self, own: MemberId, data_dir: &Path, wal_dir: Option<&Path>, created: &mut Vec<PathBuf>) -> Result<()> {
         let index = Index(self.members.len() as u64);
         let conf_state = self.membership.conf_state();

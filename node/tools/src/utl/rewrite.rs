@@ -22,7 +22,8 @@ use crate::{
 };
 
 const OLDEST: MinorVersion = MinorVersion { major: 3, minor: 5 };
-/// The newest version to migrate from. It is never a target, because etcd 3.7 upgrades a directory by itself.
+/// The newest version that a directory can be migrated from. Migrating to it is not supported, because etcd 3.7
+/// upgrades a directory by itself.
 const NEWEST: MinorVersion = MinorVersion { major: 3, minor: 7 };
 
 /// The most bytes that the two meta pages can take, with the largest page size that machines have.
@@ -176,8 +177,8 @@ impl Stopped {
         Ok(Stopped { backend, rows, totals, old, _directory })
     }
 
-    /// Replaces `db` by a new file. That gets the owner of the old one, because root may run this for a member that is
-    /// not root.
+    /// Replaces `db` by a new file. The new file gets the owner of the old one, because root may run this command for a
+    /// member that runs as another user.
     fn replace(&self) -> Result<()> {
         let path = &self.backend.path;
         let temporary = files::with_suffix(path, ".tmp");
@@ -195,9 +196,9 @@ impl Stopped {
         self.spoil_old_file().map_err(|error| Error::file("write the old", path, &error))
     }
 
-    /// Overwrites the meta pages of the old file. An etcd that started meanwhile has that file open and is waiting for
-    /// its lock. It would run on a file without a name, and lose its data. Without meta pages it fails instead, and its
-    /// next start opens the new file.
+    /// Overwrites the meta pages of the old, replaced `db`. An etcd that started in the meantime has the old file open
+    /// and is waiting for its lock. It would go on to run on this deleted file, and lose its data. With the meta pages
+    /// destroyed it fails instead, and its next start opens the new file.
     fn spoil_old_file(&self) -> std::io::Result<()> {
         let metadata = self.old.metadata()?;
         // Leave the file alone if it still has a name, because a backup may be a hard link to it.
@@ -220,7 +221,7 @@ fn lock(path: &Path) -> Result<File> {
             let advice = "stop the member first; for a running one there are `etcdctl defrag` and `etcdctl downgrade`";
             Err(Error::failed(format!("{} is in use", path.display())).advise(advice))
         }
-        // The file system may have no such locks.
+        // Go on without a lock if locking fails for another reason, because the file system may not support locks.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(file),
     }
 }

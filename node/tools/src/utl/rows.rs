@@ -58,7 +58,8 @@ impl Bucket {
         self.0.last().map(|last| last.row().key)
     }
 
-    /// The place of the row, or the place where it belongs.
+    /// Searches for the row with this key. Returns `Ok` with its index, or `Err` with the index at which it would be
+    /// inserted.
     fn find(&self, key: &[u8]) -> std::result::Result<usize, usize> {
         // A file has its rows in order, so most of them follow the last one.
         match self.last_key() < Some(key) {

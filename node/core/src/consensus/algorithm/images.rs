@@ -12,7 +12,7 @@ use crate::{
     image::{Image, ImageError, Reader, Writer, image_by},
 };
 
-/// No setting allows more appends in flight to one member.
+/// An upper bound for the number of appends in flight to one member. No setting allows more.
 const IN_FLIGHT_MAX: usize = 1 << 16;
 
 image!(enum StateRole { 0 => Follower, 1 => PreCandidate, 2 => Candidate, 3 => Leader });
@@ -50,7 +50,8 @@ fn load_kind<K: ProtobufEnum>(bytes: &mut Reader<'_>) -> Result<K, ImageError> {
     K::from_i32(bytes.load()?).ok_or(ImageError("an unknown kind of message or entry"))
 }
 
-/// `is_of_log` tells whether this is a log entry. Other entries only carry the context of a read.
+/// Saves an entry. `is_of_log` is true for a log entry, and false for an entry that only carries the context of a read
+/// index request.
 fn save_entry(entry: &Entry, is_of_log: bool, out: &mut Writer<'_>) {
     entry.entry_type.value().save(out);
     (entry.term, entry.index).save(out);

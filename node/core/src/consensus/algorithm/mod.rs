@@ -1,7 +1,7 @@
 //! Wraps raft-rs's `Raft` as a value that can be cloned and saved. raft-rs's own `RawNode` allows neither.
 //!
-//! `Raft` has private fields. With the settings used here, each of them is constant, follows from the others, or can be
-//! set.
+//! raft-rs's `Raft` has private fields. It can still be rebuilt, because with the settings used here each private field
+//! is constant, can be derived from other fields, or can be set.
 mod images;
 
 use std::{

@@ -19,7 +19,7 @@
 //! Invariants:
 //! - Each page is reached at most once. At the end every page below the high-water mark is either reached or free.
 //! - Reading ends for any input, because each iteration consumes an element or a page that was not read before.
-//! - Memory use depends on the bytes that were read, not on numbers in them.
+//! - Memory use depends only on how many bytes were read. A length or count in the file cannot increase it.
 use bytes::Bytes;
 
 use super::{
@@ -58,8 +58,8 @@ pub struct Totals {
     pub rows: u64,
     /// The size of all pages below the high-water mark, in bytes: the file's size as etcd reports it.
     pub bytes: u64,
-    /// The number of pages that no tree reaches. Our writer leaves none, so in its files a free page means that a root
-    /// is damaged.
+    /// The number of pages that no tree reaches. Our writer leaves no such pages, so if one of its files has any, the
+    /// pointer to a tree's root is damaged.
     pub free_pages: u64,
     /// The transaction of the newest meta. It tells whether a file was changed after our writer created it.
     pub transaction: u64,
@@ -97,12 +97,13 @@ struct PendingRead {
 #[derive(Debug, Clone, Copy)]
 enum ReadPurpose {
     FirstMeta,
-    /// If the first meta is invalid, the page size is unknown. The reader then tries every possible size.
+    /// The second meta page, at the offset that this page size gives. If the first meta is invalid, the real page size
+    /// is unknown, and the reader tries every possible size.
     SecondMeta {
         page_bytes: usize,
     },
-    /// A page of a tree or of the freelist. The reader first requests one page, which says how many follow, then all of
-    /// them.
+    /// A page of a tree or of the freelist. The reader first requests the page alone, to learn from its header how many
+    /// overflow pages follow. Then it requests the page together with its overflow pages.
     Page {
         id: PageId,
         whole: bool,

@@ -88,7 +88,8 @@ fn read(file: &[u8]) -> Result<(Content, Totals), Damage> {
     let file = Bytes::copy_from_slice(file);
     let mut reader = Reader::new(file.len() as u64);
     let mut content = Content::new();
-    // Each iteration reads an element or a page. Each of these may need one more iteration to end.
+    // Bound the loop, to check that reading ends. Each iteration reads an element or a page, and each element or page
+    // may need one more iteration to finish.
     for _ in 0..file.len() + 1_000 {
         match reader.pull()? {
             Next::Bytes { offset, len } => reader.give(file.slice(offset as usize..offset as usize + len)),
@@ -153,9 +154,10 @@ fn every_truncation_is_detected() {
     }
 }
 
-/// Pages have no checksum, so a flipped bit may stay undetected. But then it changes at most one name, key or value, or
-/// the length of the last value in a page, or it replaces a bucket's root by another page of the same tree. In that
-/// last case the rest of the tree becomes free, and a file of our writer has no free pages.
+/// Pages have no checksum, so a flipped bit may go undetected. It then has one of three effects at most. It changes one
+/// name, key or value. Or it changes the length of the last value in a page. Or it replaces a bucket's root by another
+/// page of the same tree, so that the rest of the tree becomes free. The third case can be recognised, because our
+/// writer leaves no free pages.
 #[test]
 fn a_flipped_bit_changes_one_row_or_frees_pages() {
     let small_source = small_source().file();
@@ -175,7 +177,8 @@ fn check_flips(file: &[u8], bits: impl Iterator<Item = usize>) {
             Err(_) => detected += 1,
             Ok((_, others)) if others.free_pages > 0 => detected += 1,
             Ok((content, others)) => {
-                // The transaction of the other meta is lower by one.
+                // Ignore the transaction number. If the reader fell back to the older meta page, the number is lower by
+                // one.
                 assert_eq!(Totals { transaction: totals.transaction, ..others }, totals, "bit {bit}");
                 let differences = differences(&whole, &content);
                 assert!(differences <= 1, "bit {bit} changes {differences} rows");
@@ -212,7 +215,8 @@ fn the_newer_valid_meta_is_used() {
     assert!(error.reason.contains("no meta page is valid") && error.reason.contains("magic"), "{error}");
 }
 
-/// A file as bbolt writes it if it stores a freelist: the one of `small_source`, followed by a freelist and free pages.
+/// Makes a file as bbolt writes it when it stores a freelist: the file of `small_source`, then a freelist that lists
+/// `free`, then `more_pages` empty pages.
 fn with_freelist(free: &[u64], more_pages: u64) -> Vec<u8> {
     let mut file = small_source().file();
     let (list, high_water) = (file.len() as u64 / PAGE_BYTES as u64, file.len() as u64 / PAGE_BYTES as u64 + 1);
@@ -286,7 +290,7 @@ fn invalid_numbers_are_reported_with_their_offset() {
     check(|file| file.copy_within(element + 8..element + 16, second + 8), twice, "reached twice");
 }
 
-/// The directory points to itself, where a bucket's root should be.
+/// The test damages the directory of buckets, so that the root of a bucket points back to the directory's own page.
 #[test]
 fn no_page_is_read_twice() {
     let file = large_source().file();

@@ -1,8 +1,8 @@
 //! Traverses one tree from its first leaf to its last, and checks it on the way.
 //!
 //! Invariants:
-//! - Every key in a page is at or above the key of that page in its parent, and below the key of the next page there.
-//!   Keys ascend in each page, so they ascend in the whole tree.
+//! - Every key in a page is at or above the key that the parent has for this page, and below the key that the parent
+//!   has for the next page. Keys ascend in each page, so they ascend in the whole tree.
 //! - Keys and values follow in the order of their elements, without gaps. So no byte belongs to two rows.
 use std::ops::Range;
 
@@ -68,7 +68,7 @@ pub(super) struct Tree {
 #[derive(Debug)]
 struct Branch {
     children: Vec<Child>,
-    /// The child after the current one.
+    /// The index of the next child to visit.
     next: usize,
     bounds: Bounds,
 }

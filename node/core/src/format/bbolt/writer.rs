@@ -22,14 +22,15 @@ use super::page::{
 
 /// The size up to which the only leaf of a bucket is stored in the directory, in bytes (bbolt's value).
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
-/// If the next row does not fit and the leaf fills less than this many sixteenths of its pages, the leaf gets an
-/// overflow page. Otherwise rows of a third of a page would leave much of each page empty.
+/// How full a leaf should be, in sixteenths of its pages. If the next row does not fit into a leaf that is less full
+/// than this, the leaf grows by an overflow page. Without this rule, rows the size of a third of a page would leave
+/// much of each page empty.
 const FILL_SIXTEENTHS: usize = 15;
-/// The size, in bytes, from which a leaf ends even if it is not well filled.
+/// Once the pages of a leaf add up to this many bytes, the leaf no longer grows just because it is poorly filled.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
-/// The transaction number of the newer meta. It shows that nothing has changed the file since our writer created it,
-/// because bbolt's own transaction numbers never get so high ("detcd" and a zero). It is even, so this meta is on page
-/// 0, and the next transaction overwrites page 1.
+/// The transaction number that our writer puts into the newer meta page: the bytes of "detcd" and a zero. bbolt's own
+/// numbers never get so high, so a file that has this number is unchanged since our writer created it. The number is
+/// even, so this meta is on page 0, and bbolt's next transaction overwrites page 1.
 pub const TRANSACTION: u64 = u64::from_be_bytes(*b"\0\0detcd\0");
 
 /// A row of a bucket.
@@ -161,7 +162,8 @@ impl Pages {
         self.out.as_ref().map_or(0, Vec::len)
     }
 
-    /// Returns the bytes written so far and reserves memory for a little more, because chunks differ by a leaf.
+    /// Returns the bytes written so far. The buffer for the next chunk is a little larger than this chunk, because the
+    /// sizes of chunks vary by up to one leaf.
     fn take(&mut self) -> Option<Vec<u8>> {
         let out = self.out.as_mut().filter(|out| !out.is_empty())?;
         let room = Vec::with_capacity(out.len() + out.len() / 8);
@@ -323,7 +325,8 @@ impl Branch {
         HEADER_BYTES + self.children.len() * ELEMENT_BYTES + self.keys.len()
     }
 
-    /// A branch has at least two children, otherwise the tree would never end in a single root.
+    /// Whether a child with a key of `more` bytes belongs in the next branch. Each branch gets at least two children
+    /// first, because otherwise the levels of the tree would never narrow to a single root.
     fn is_full(&self, more: usize) -> bool {
         self.children.len() >= 2 && self.bytes() + ELEMENT_BYTES + more > PAGE_BYTES
     }

@@ -1,5 +1,5 @@
-//! The keys that a long transaction attaches to leases. It may name 100,000 leases, so a lease gets its keys only when
-//! permissions on it are checked.
+//! The keys that a long transaction attaches to leases. A transaction may name 100,000 leases, so a preview attaches
+//! the keys to a lease only when it has to check permissions on that lease.
 use crate::{lease::Leases, mvcc::KeyList, state_machine::auth::Auth, types::LeaseId};
 
 #[derive(Default)]
@@ -35,11 +35,12 @@ pub struct GrownLeases {
     samples: Vec<Sample>,
 }
 
-/// A key that stands for all the new keys of its lease that lie between two neighbouring bounds of permission ranges.
-/// The same users may write all of those keys.
+/// One key that represents several newly attached keys of a lease in permission checks. The starts and ends of all
+/// permitted ranges divide the key space into intervals, and the same users may write all keys in one interval. So one
+/// key per lease and interval is enough.
 struct Sample {
     lease: LeaseId,
-    /// The number of permission bounds up to the key, which identifies the users that may write it.
+    /// The number of the key's interval, which determines the users that may write the key.
     writers: u32,
     /// The key's index in the list of keys.
     key: u32,
@@ -50,7 +51,7 @@ impl GrownLeases {
         self.samples_of(lease).next().is_some()
     }
 
-    /// Attaches enough of the new keys of this lease to decide who may use it.
+    /// Attaches a sample of the lease's new keys to it. The sample is enough to decide which users may use the lease.
     pub fn attach(&self, lease: LeaseId, leases: &mut Leases) {
         self.samples_of(lease).for_each(|sample| leases.attach(self.keys.get(sample.key), lease));
     }

@@ -54,7 +54,8 @@ pub struct WrittenKeys {
     /// The start keys of the deletions. `ends` has their end keys, with an empty key for an unbounded range.
     starts: KeyList,
     ends: KeyList,
-    /// For each key in `put`, how many deletions and how many puts of `kept` came before it.
+    /// For each key in `put`: the number of deletions, and the number of puts in `kept`, that came before it in the
+    /// transaction.
     before_put: Vec<(u32, u32)>,
     /// For each key in `kept`, how many deletions came before it.
     before_kept: Vec<u32>,
@@ -83,8 +84,8 @@ impl WrittenKeys {
         };
     }
 
-    /// Whether a put keeps the value or lease of a key that an earlier write deleted and no write has put again.
-    /// `footprint` must be the footprint of these writes.
+    /// Whether a put with `ignore_value` or `ignore_lease` refers to a key that an earlier write has deleted, and that
+    /// no write in between has created again. `footprint` must be the footprint of these writes.
     fn keeps_deleted(&self, footprint: &Footprint) -> bool {
         if self.before_kept.last().is_none_or(|deletions| *deletions == 0) {
             return false;
@@ -113,8 +114,9 @@ impl WrittenKeys {
 }
 
 impl Store {
-    /// The footprint of these writes. `None` if a transaction with them changes nothing: either it deletes no key and
-    /// puts none, or it fails because a put keeps the value or lease of a key that it has deleted.
+    /// The footprint of these writes, or `None` if a transaction that makes them changes nothing. That happens if it
+    /// neither puts a key nor deletes an existing one. It also happens if the transaction fails, because a put with
+    /// `ignore_value` or `ignore_lease` refers to a key that the transaction has deleted.
     pub(super) fn footprint(&self, written: &WrittenKeys) -> Option<Footprint> {
         let footprint = Footprint::of(written);
         let Footprint { put, kept, deleted, .. } = &footprint;

@@ -1,4 +1,4 @@
-//! Makes the preview of a command. All later entries wait for this.
+//! Makes the preview of a long command. All later log entries wait until the preview exists.
 //!
 //! The state machine's own code checks the command and chooses its branches. Only the writes are left out.
 use std::sync::Arc;

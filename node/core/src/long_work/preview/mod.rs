@@ -4,9 +4,9 @@
 //! other keys are up to date. So a later command or read that needs no key in the footprint gets the same result from
 //! the preview as from the state machine.
 //!
-//! Permission to use a lease is permission to write its keys. When that is checked in a preview, the lease has each of
-//! its real keys, or a stand-in that the same users may write, and perhaps extra keys from the footprint. So a preview
-//! never permits too much, but it may wrongly deny.
+//! A user may use a lease if the user may write all of its keys. For this check, a lease in a preview has each of its
+//! real keys, or a stand-in key that the same users may write. It may also have extra keys from the footprint. So a
+//! preview never permits too much, but it may wrongly deny.
 //!
 //! Nothing of a preview is kept: the state machine applies each entry itself. The digest and the history of a preview
 //! are wrong.
@@ -54,7 +54,8 @@ impl Preview {
             Action::Txn(txn) => self.knows_keys_of(txn, &mut Vec::new()),
             Action::Inspect | Action::ReadUser(_) | Action::ReadRole(_) => true,
             Action::Propose(_) | Action::Apply(_) | Action::ReadKeys(_) | Action::Administer => false,
-            // A renewal cannot wait, because the lease would expire meanwhile. The caller must not trust a denial.
+            // Check a renewal against the preview, because the lease could expire while the renewal waited for the
+            // state machine. A denial may be wrong, so the caller must not trust it.
             Action::RenewLease(id) if self.state.auth.is_enabled() && self.grown.contains(id) => {
                 let mut state = StateMachine::clone(&self.state);
                 self.grown.attach(id, &mut state.leases);
@@ -75,8 +76,8 @@ impl Preview {
             if !self.knows_data_of(command, &mut puts) || !self.knows_rights(&logged.header.caller, command, &puts) {
                 return None;
             }
-            // The out-of-date record of a key in the footprint may name the same lease. The put would then not attach
-            // the key, so that is done here.
+            // Attach the keys in the footprint to their leases explicitly. Their records are out of date, and if such a
+            // record already names the put's lease, the put itself would not attach the key.
             let within = puts.iter().filter(|put| self.footprint.contains(&put.key));
             attached.extend(within.map(|put| (put.key.clone(), put.lease)));
         }
@@ -86,8 +87,9 @@ impl Preview {
         Some(applied)
     }
 
-    /// Attaches their new keys to the leases that the puts name, and checks permissions. Returns false if a put names a
-    /// lease and the command is denied, because that denial may be wrong.
+    /// Whether the preview can decide the command's permissions. For each lease that the puts name, it first attaches
+    /// the keys that the long command adds. Returns false if a put names a lease and permission is denied, because such
+    /// a denial may be wrong.
     fn knows_rights(&mut self, caller: &Caller, command: &Command, puts: &[&Put]) -> bool {
         let leases = BTreeSet::from_iter(puts.iter().map(|put| put.lease).filter(|lease| *lease != LeaseId(0)));
         if leases.is_empty() || !self.state.auth.is_enabled() {
@@ -111,7 +113,8 @@ impl Preview {
             Command::LeaseGrant { .. } | Command::LeaseCheckpoint { .. } | Command::LogIn { .. } | Command::Nothing => {
                 true
             }
-            // Other parts of the member react to these commands, and they see only the state machine.
+            // These commands must wait, because other parts of the member react to them, and those parts see only the
+            // state machine, not the preview.
             Command::Compact { .. }
             | Command::RaiseAlarm(_)
             | Command::DisarmAlarm(_)

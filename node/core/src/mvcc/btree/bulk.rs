@@ -65,7 +65,7 @@ impl<O: SortKey> BTree<O> {
         move |key| {
             let same = last.filter(|(_, end)| end.is_none_or(|end| O::compare(key, end).is_lt()));
             keys_in_leaf = if same.is_some() { keys_in_leaf + 1 } else { 1 };
-            // Three keys in a row were in this leaf, so many more probably follow.
+            // Prefetch the leaf's records. Three lookups in a row have hit this leaf, so many more probably will.
             if let (Some((leaf, _)), 3) = (same, keys_in_leaf) {
                 Record::prefetch(&leaf.records);
             }
@@ -143,8 +143,8 @@ impl Leaf {
 }
 
 impl<B: Clone> Node<B> {
-    /// Inserts the next record, and the following ones that belong in the same leaf, until that leaf splits. All keys
-    /// of this node are below `end`.
+    /// Inserts the next record of `records`, and the following records that belong in the same leaf, until that leaf
+    /// splits. `end` is the exclusive upper bound for the keys of this node.
     fn fill_leaf<O: SortKey<Separator = B>>(
         &mut self,
         records: &mut Peekable<impl Iterator<Item = Record>>,

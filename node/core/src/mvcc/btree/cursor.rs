@@ -20,7 +20,7 @@ pub struct Cursor<'a> {
 struct Place<'a> {
     branch: &'a Branch<Key>,
     at: usize,
-    /// The keys of the branch are below this.
+    /// The exclusive upper bound for the keys of the branch. `None` if there is no bound.
     branch_end: Option<&'a [u8]>,
 }
 
@@ -29,7 +29,7 @@ impl<'a> Place<'a> {
         self.branch.separators.get(self.at).map(ByKey::key_of).or(self.branch_end)
     }
 
-    /// Does what [`live_leaf`] does, searching this child and the later ones.
+    /// Finds the first leaf with a live record in this child or a later child of the branch: see [`live_leaf`].
     fn live_leaf(self, key: &[u8]) -> Option<(&'a [Record], Option<Place<'a>>)> {
         let mut live = (self.at..self.branch.children.len()).filter(|at| self.branch.live[*at] > 0);
         live.find_map(|at| live_leaf(&self.branch.children[at], key, Some(Place { at, ..self })))
@@ -96,8 +96,8 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Finds the first leaf with a live record, starting at the leaf that may hold `key`, and returns it with its place.
-/// `place` is the place of `node`.
+/// Finds the first leaf under `node` that has a live record, starting at the leaf that may hold `key`. Returns the
+/// leaf's records and its place in its parent. `place` is the place of `node` in its own parent.
 fn live_leaf<'a>(
     node: &'a Node<Key>,
     key: &[u8],

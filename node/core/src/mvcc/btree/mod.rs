@@ -31,8 +31,8 @@ use xxhash_rust::xxh3::xxh3_64;
 pub use self::{bulk::Builder, cursor::Cursor};
 use super::{Key, Position, Record};
 
-/// The largest number of records in a leaf and of children of a branch. A write copies up to this many in each node on
-/// its path while a clone exists.
+/// The most records in a leaf, and the most children of a branch. While a clone shares the tree, a write copies up to
+/// this many entries for each node on its path.
 const NODE_LEN_MAX: usize = 32;
 /// A node with fewer entries is merged with a neighbour if both fit into one node.
 const NODE_LEN_MIN: usize = 8;
@@ -82,8 +82,8 @@ impl SortKey for ByKey {
         xxh3_64(key) as u8
     }
 
-    /// Compares short keys without the C library's `memcmp`. That reads 32 bytes at once, which for a short key often
-    /// touches another cache line.
+    /// Compares short keys without the C library's `memcmp`. `memcmp` reads 32 bytes at once, which for a short key
+    /// often touches an extra cache line.
     #[inline]
     fn compare(a: &[u8], b: &[u8]) -> Ordering {
         if a.len().min(b.len()) > SHORT_KEY_BYTES {
@@ -342,8 +342,8 @@ impl<B: Clone> Branch<B> {
 
     /// Inserts the node that was split off the child at index `at`.
     fn adopt(&mut self, at: usize, separator: B, mut right: Node<B>) -> Split<B> {
-        // Keys may arrive in descending order after a full leaf. Then each split would yield a node with one record, so
-        // such nodes are merged with the next one.
+        // Merge the new node with the next one if both fit into one. Otherwise keys that arrive in descending order
+        // just after a full leaf would each end up in a leaf of their own.
         if let Some(next) = self.children.get(at + 1)
             && right.len() + next.len() <= NODE_LEN_MAX
         {
@@ -404,7 +404,7 @@ impl Leaf {
             return (Some(std::mem::replace(&mut self.records[at], record)), None);
         }
         let at = match self.records.last() {
-            // Appending needs no comparison with other records.
+            // Search only if the key is below the leaf's last key. Otherwise the record is simply appended.
             Some(last) if O::compare(O::key(last), key).is_gt() => {
                 self.records.partition_point(|other| O::compare(O::key(other), key).is_lt())
             }
@@ -414,7 +414,7 @@ impl Leaf {
             self.put(at, tag, record);
             return (None, None);
         }
-        // Appending leaves a full leaf behind.
+        // If the record is appended at the end, split there, so that ascending insertions leave full leaves.
         let middle = if at == NODE_LEN_MAX { NODE_LEN_MAX } else { NODE_LEN_MAX / 2 };
         let mut right = self.split_off(middle);
         match at.checked_sub(middle) {

@@ -68,7 +68,7 @@ fn the_leader_pauses_after_a_write_that_took_long() {
 #[test]
 fn a_fast_leader_leaves_a_slow_member_its_time() {
     let mut members = with_three_long_writes();
-    // A slow member needs 10 ms for each.
+    // The leader assumes that a slow member needs 10 ms for each of these writes.
     members[0].replica.config.heartbeat_ms = 4;
     finish_applying(&mut members);
     finish_applying(&mut members);
@@ -82,7 +82,8 @@ fn a_fast_leader_leaves_a_slow_member_its_time() {
 fn queued_writes_go_on_to_the_next_leader() {
     let mut members = with_three_long_writes();
     members[0].step_all([Input::Transfer { ticket: Ticket(9), to: MemberId(2) }]);
-    // The new leader has not applied the first of them when it gets the second.
+    // Keep the new leader from finishing long commands, so that it gets the second queued write before it has applied
+    // the first.
     members[1].keeps_long_commands = true;
     exchange(&mut members);
     assert_eq!(members[1].role(), Role::Leader);

@@ -6,7 +6,8 @@ fn renewal(ticket: u64, received: u64) -> Input {
     Input::Lease(LeaseRequest { ticket: Ticket(ticket), id: LEASE, renews: true, received: Millis(received) })
 }
 
-/// The lease lives for two seconds, and is renewed after one. The answer has to wait for a command that takes three.
+/// The lease has a TTL of two seconds, and a renewal arrives after one second. The renewal has to wait for a long
+/// command that takes three seconds.
 #[test]
 fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
     let mut members = cluster(1);
@@ -34,8 +35,8 @@ fn a_lease_does_not_expire_while_its_renewal_waits_for_a_long_command() {
     assert!(members[0].replica.state_machine.leases.get(LEASE).is_some());
 }
 
-/// The first lease expires after 25 ticks. The two entries reach the leader around that time, and are committed two
-/// ticks later.
+/// The first lease expires after 25 ticks. Around that time the leader receives a revocation and a new grant of the
+/// same id, which are committed two ticks later.
 #[test]
 fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one() {
     let grant = |ticket| proposal_of(ticket, Command::LeaseGrant { id: LEASE, ttl: 2, ttl_min: None });
@@ -63,8 +64,8 @@ fn a_lease_that_is_granted_again_does_not_end_at_the_deadline_of_the_earlier_one
     }
 }
 
-/// The renewal must first remove the lease's checkpoint, but uncommitted entries leave no room for that. No tick comes
-/// after them.
+/// The renewal must first remove the lease's checkpoint, but uncommitted entries leave no room in the log for that.
+/// Once they are committed, the renewal must be answered without waiting for a tick.
 #[test]
 fn a_renewal_that_waits_for_room_in_the_log_is_answered_once_there_is_some() {
     let mut members = cluster(1);
@@ -99,7 +100,7 @@ fn a_member_that_does_not_lead_rejects_requests_about_leases_at_once() {
     members[1].step_all([renewal(2, 0), question(3, 0)]);
     assert_eq!(members[1].answers(), rejected(&[2, 3]), "a follower");
 
-    // These requests are later than the last confirmation of the leader, so they wait.
+    // These requests arrive long after a quorum last confirmed the leader, so they wait for a new confirmation.
     members[0].outputs.clear();
     let later = members[0].now + 10 * limits::ELECTION_MS;
     members[0].step_all([renewal(4, later), question(5, later)]);

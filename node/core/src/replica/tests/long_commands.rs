@@ -13,7 +13,7 @@ fn commands_that_gather_behind_a_long_one_are_applied_together() {
     members[0].step_all([proposal_of(1, Command::Compact { revision: Revision(2) })]);
     (2..50).for_each(|ticket| members[0].propose(ticket, 10));
     exchange(&mut members);
-    // The replica itself applies the compaction, which comes after the first put.
+    // Two handovers are needed, because the replica itself applies the compaction that follows the first put.
     for answered in [2, 50] {
         let command = members[0].long_commands.pop().expect("a put is long");
         members[0].step_all([Input::Applied(command.apply())]);

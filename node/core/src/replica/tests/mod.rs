@@ -177,7 +177,7 @@ fn removal(ticket: u64, id: u64) -> Input {
     removal_while_connected(ticket, id, &[1, 2, 3])
 }
 
-/// The removal of a member, requested from one that is connected to these.
+/// A request to remove the member `id`, made at a member that is connected to the members in `connected`.
 fn removal_while_connected(ticket: u64, id: u64, connected: &[u64]) -> Input {
     let connected: Vec<_> = connected.iter().copied().map(MemberId).collect();
     let peers = Peers { healthy: connected.clone(), connected };
@@ -240,7 +240,7 @@ fn a_deposed_leader_with_many_uncommitted_entries_forwards_proposals() {
     assert!(forwarded.iter().any(|message| message.msg_type == MessageType::MsgPropose), "{forwarded:?}");
 }
 
-/// The put before the conf change is larger than what one ready applies.
+/// The put before the conf change has more bytes than are applied in one ready.
 #[test]
 fn a_leader_sends_the_commit_of_a_conf_change_once_it_is_durable() {
     let mut members = cluster(2);
@@ -270,7 +270,7 @@ fn a_leader_with_a_slow_disk_withholds_the_commit_of_a_conf_change() {
         members[at].receive(appends);
         members[at].sync(9);
         let acknowledged = members[at].sent_to(1);
-        // A proposal in the same iteration adds more to write.
+        // Deliver the acknowledgements together with a new proposal, which gives the leader more to write.
         let inputs = acknowledged.into_iter().map(|message| Input::Message(Message(message)));
         members[0].step_all(inputs.chain([proposal(9 + at as u64, 10)]));
     }
@@ -290,7 +290,8 @@ fn a_leader_with_a_slow_disk_withholds_the_commit_of_a_conf_change() {
     assert!(members[0].sent_commit() >= change);
 }
 
-/// Member 2 is only disconnected for a moment, but member 3 is down. Without member 2 there would be no quorum.
+/// The request to remove member 2 comes while member 2 is disconnected for a moment and member 3 is down. Without
+/// member 2 there would be no quorum.
 #[test]
 fn a_member_is_not_removed_in_the_moment_in_which_its_connection_is_replaced() {
     let mut members = cluster(3);
@@ -478,7 +479,7 @@ fn a_member_that_removes_the_others_goes_on_alone_and_keeps_its_log() {
     assert_eq!(files.remove_others(MemberId(1), 1), Ok(Vec::new()));
     assert_eq!(files.remove_others(MemberId(2), 1), Err(ConfChangeError::Unknown(MemberId(2))));
 
-    // The member loses power while it writes this. The next start completes it.
+    // The member loses power while it writes these batches. The next start completes the removal of the others.
     for written in 0..=batches.len() {
         for is_torn in [false, true] {
             let mut files = before.clone();
@@ -568,11 +569,13 @@ fn a_member_halts_if_a_leader_contradicts_a_committed_entry() {
     check((13, 1), &[(14, 7)], None);
     check((9, 1), &[(10, 1), (11, 1)], None);
     check((9, 1), &[(10, 1), (11, 7)], Some(11));
-    check((9, 5), &[(10, 7)], Some(9)); // raft-rs would acknowledge entry 13.
+    // Without the check, raft-rs would answer this append by acknowledging entry 13.
+    check((9, 5), &[(10, 7)], Some(9));
     check((13, 6), &[], Some(13));
 }
 
-/// The answer to its last campaign arrives when the member already asks for pre-votes for the next one.
+/// A pre-vote for the member's previous campaign arrives when the member is already collecting pre-votes for the next
+/// campaign.
 #[test]
 fn an_old_pre_vote_does_not_count() {
     let mut member = cluster(3).remove(0);

@@ -18,7 +18,8 @@ fn grant(ticket: u64, id: i64) -> Input {
     proposal_of(ticket, Command::LeaseGrant { id: LeaseId(id), ttl: 60, ttl_min: None })
 }
 
-/// A sole member with lease 1. Its request 1 deletes a key in revision 3, and is a long command whose preview is ready.
+/// A cluster of one member, which has lease 1. The member is applying a long command whose preview is ready: the
+/// request with ticket 1, which deletes a key at revision 3.
 fn previewing() -> Vec<TestMember> {
     let mut members = cluster(1);
     elect(&mut members, 0);
@@ -81,7 +82,7 @@ fn leases_are_revoked_and_granted_again_in_a_preview() {
     assert_eq!(answers(&finish(&mut members)), [(1, 3)]);
 }
 
-/// The long command outlasts the first lease and five of its checkpoints.
+/// The long command takes longer than the first lease's TTL, and longer than five intervals between lease checkpoints.
 #[test]
 fn a_lease_that_is_granted_again_in_a_preview_inherits_no_deadline_and_no_checkpoint() {
     let id = LeaseId(1);

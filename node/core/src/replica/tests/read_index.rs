@@ -68,7 +68,7 @@ fn a_sole_voter_responds_at_once() {
     assert_eq!(responses(&mut members[0]), [(2, b"learner".to_vec()), (2, Vec::new())]);
 }
 
-/// Otherwise the leader would send that context to all members.
+/// If the leader accepted the request, it would send the oversized context to all members in its heartbeats.
 #[test]
 fn a_request_with_too_long_a_context_is_ignored() {
     let mut members = cluster(3);

@@ -165,7 +165,7 @@ fn template() -> impl Strategy<Value = Template> {
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// Receive these messages in one iteration, with a tick at the end if the flag is set.
+    /// Receive all these messages at once. If the `bool` is true, a tick follows them.
     Receive(Vec<Template>, bool),
     /// Let this many ticks pass.
     Wait(usize),

@@ -39,8 +39,8 @@ pub struct Auth {
     revision: Option<u64>,
     users: BTreeMap<Arc<str>, Arc<User>>,
     roles: BTreeMap<Arc<str>, Arc<Role>>,
-    /// Log-ins before this revision are invalid, because authentication has been disabled since, or because a snapshot
-    /// does not show what has changed.
+    /// The auth revision before which all log-ins are invalid. It is set when authentication is disabled. It is also
+    /// set when a snapshot is loaded, because a snapshot does not show what has changed since a log-in.
     logins_since: u64,
 }
 

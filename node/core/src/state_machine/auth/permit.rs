@@ -17,8 +17,8 @@ use crate::{
 pub enum Action<'a> {
     /// Write a command to the log.
     Propose(&'a Command),
-    /// Have a command in the log take effect. Members propose some commands by themselves, such as compactions. Those
-    /// have no caller, so they are checked only when they are proposed.
+    /// Apply a command that is in the log. Some commands, such as compactions, are also proposed by members on their
+    /// own, without a caller. Those kinds of commands are checked only when they are proposed.
     Apply(&'a Command),
     /// Read or watch a range.
     Read(&'a KeyRange),
@@ -43,7 +43,7 @@ enum Right {
     Write,
 }
 
-/// Merging one permission with the others takes as long as this many searches in a role.
+/// The cost of merging one permission into a combined role, measured in searches for a key in a role.
 const SEARCHES_PER_PERMISSION: usize = 8;
 
 type Decision = Result<(), RequestError>;
@@ -74,8 +74,8 @@ struct Case<'a> {
     /// The caller's user, or `None` if it does not exist.
     user: Option<&'a User>,
     is_root: bool,
-    /// The permissions of all the user's roles in one. It is set if the user has only one role, or if merging the roles
-    /// was worth the time.
+    /// A single role with the permissions of all the user's roles. It is set if the user has only one role, or if
+    /// merging the roles is faster than searching each of them.
     joined: Option<&'a Role>,
 }
 
@@ -157,7 +157,7 @@ impl Case<'_> {
         txn.success.iter().chain(&txn.failure).try_for_each(|op| match op {
             Op::Range(range) => self.range(Right::Read, &range.range),
             Op::Put(put) => {
-                // Proposals are usually checked against an empty set of leases, so there is nothing to collect.
+                // Collect nothing if `self.leases` is empty, as it usually is when a proposal is checked.
                 if put.lease != LeaseId(0) && !self.leases.is_empty() {
                     leases.push(put.lease);
                 }
@@ -188,8 +188,8 @@ impl Case<'_> {
         self.leases.get(id).map_or(Ok(()), |lease| self.keys_of(Right::Write, lease))
     }
 
-    /// Checks that the caller has this permission on all keys of the lease. It looks at only one key in each permitted
-    /// range, because a lease may have very many.
+    /// Checks that the caller has the given permission on all keys of the lease. A lease may have very many keys, so
+    /// this looks at only one key in each permitted range.
     fn keys_of(&self, right: Right, lease: &Lease) -> Decision {
         let mut next = lease.keys.get_min().filter(|_| self.root().is_err());
         while let Some(key) = next {

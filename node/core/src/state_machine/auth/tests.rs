@@ -1,4 +1,4 @@
-//! Tests of what `tests/etcd/random` cannot see when it compares the rules with etcd's.
+//! Tests of the auth rules that `tests/etcd/random` cannot observe when it compares detcd with etcd.
 use bytes::Bytes;
 use proptest::{collection::vec, prelude::*};
 
@@ -92,7 +92,7 @@ fn permission() -> impl Strategy<Value = Permission> {
     (key(1), key(0)).prop_map(|(key, range_end)| Permission { perm_type: 2, key, range_end })
 }
 
-/// Enough keys that there is one in each gap between the ranges of [`key`].
+/// A set of keys that is dense enough to have a key in every gap between ranges whose bounds come from [`key`].
 fn all_keys() -> Vec<Vec<u8>> {
     let longer = |keys: &Vec<Vec<u8>>| {
         Some(keys.iter().flat_map(|key| (0..4).map(move |byte| [&key[..], &[byte]].concat())).collect())

@@ -71,8 +71,8 @@ impl Builder {
         })
     }
 
-    /// The revision at which a running member wrote this file, if one did. Later writes existed only in that member's
-    /// log.
+    /// If this file is the checkpoint of a member that kept running, returns the revision at which it was written.
+    /// Later writes existed only in that member's log.
     pub fn written_while_running(&self) -> Option<Revision> {
         self.running
     }

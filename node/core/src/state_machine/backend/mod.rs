@@ -20,9 +20,10 @@
 //! | `meta` | `detcdDigest` | u64 BE: an index; u64 BE: the digest after it |
 //! | `meta` | `detcdRunning` | i64 BE: the last revision; only in the checkpoints of a member that keeps running |
 //!
-//! etcd does not know the last two rows. It ignores them and keeps them unchanged while it applies further entries. So
-//! the digest is valid only if its index equals `consistent_index`, and `detcdRunning` only if no key was written after
-//! its revision. The digest is written only if it covers the whole history.
+//! etcd does not know the rows `detcdDigest` and `detcdRunning`. It leaves them unchanged while it applies further
+//! entries, so they can be out of date. `detcdDigest` is valid only if its index equals `consistent_index`, and
+//! `detcdRunning` only if no key was written after its revision. The digest is written only if it covers the whole
+//! history.
 //!
 //! Unknown rows in `auth`, `cluster` and `meta` stay in the state machine and are written back unchanged.
 //!

@@ -134,13 +134,13 @@ fn load(file: &Bytes) -> Result<StateMachine, String> {
     }
 }
 
-/// The record without links that lead to no record.
+/// A copy of the record, with its link to the previous version cleared if the store no longer has that version.
 fn visible(store: &Store, record: &Record) -> Record {
     let previous = if store.holds(record.previous()) { record.previous() } else { Position::default() };
     Record::new(&Fields { previous, ..record.fields() })
 }
 
-/// Removes what compactions made obsolete. Two of them may be pending.
+/// Removes all records that compactions made obsolete. It runs twice, because two compactions may be unfinished.
 fn clean(store: &mut Store) {
     (0..2).for_each(|_| store.remove_obsolete(usize::MAX));
 }
@@ -261,7 +261,7 @@ fn a_stored_digest_is_valid_only_at_its_own_index() {
     let row = [applied.0.to_be_bytes(), digest.0.to_be_bytes()].concat();
     let index = |index: u64| built(&[(META, DIGEST, &row), (META, CONSISTENT_INDEX, &index.to_be_bytes())]).unwrap();
     assert_eq!((index(2).digest(), index(2).digest_is_whole()), (digest, true));
-    // etcd applied another entry and kept the row.
+    // The file looks as if etcd had applied one more entry and left the digest row unchanged.
     let partial = index(3);
     assert_eq!((partial.digest(), partial.digest_is_whole()), (Digest::default(), false));
     let mut view = load(&file(&partial)).unwrap();

@@ -90,8 +90,8 @@ impl View {
         View { state_machine, rows }
     }
 
-    /// The rows for a checkpoint of a member that keeps running. Later writes exist only in its log, so a copy of this
-    /// file alone is not a backup, and a row marks it as such.
+    /// The rows for a checkpoint of a member that keeps running. The member's later writes exist only in its log, so a
+    /// copy of this file alone is not a complete backup. The row `detcdRunning` marks the file as incomplete.
     pub fn of_running_member(state_machine: StateMachine) -> View {
         let (revision, term) = (state_machine.store.revision(), state_machine.applied_term());
         let mut view = View::new(state_machine);

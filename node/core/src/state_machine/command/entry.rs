@@ -1,8 +1,9 @@
 //! Entries of the log that have a command: etcd's `InternalRaftRequest`.
 //!
 //! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule
-//! (`applyEntryNormal` in `server/etcdserver/server.go`): an entry is an `InternalRaftRequest`, and otherwise a request
-//! of the old v2 API. Of these, only those about the members and the cluster version change anything here.
+//! (`applyEntryNormal` in `server/etcdserver/server.go`): an entry that is not an `InternalRaftRequest` is a request of
+//! the old v2 API. The only v2 requests that have an effect in detcd are those about the members and the cluster
+//! version.
 use bytes::Bytes;
 use prost::Message;
 
@@ -221,8 +222,8 @@ impl EncodedCommand {
     }
 }
 
-/// The command of a request, or the error with which every member rejects it. Reads, except for ranges, are applied as
-/// nothing, because only the member that was asked needs their result.
+/// Converts a request to its command, or to the error with which every member rejects it. A read request other than a
+/// range becomes `Command::Nothing`, because only the member that received it needs the result.
 fn command_of(mut request: pb::InternalRaftRequest) -> Result<Result<Command, RequestError>, CommandError> {
     let command = if let Some(range) = request.range {
         Range::try_from(range).map(Command::Range)

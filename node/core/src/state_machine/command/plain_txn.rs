@@ -1,7 +1,7 @@
 //! Reads an encoded transaction without building its protobuf message first.
 //!
-//! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded. The
-//! message would take twice the memory, and most of the time.
+//! A nested transaction may have 200,000 operations, and every later entry of the log waits while it is decoded.
+//! Building the protobuf message first would double the memory, and would account for most of the decoding time.
 //!
 //! This module reads only the plain form: the encoding that etcd and detcd members write. For anything else it returns
 //! `None`, and the caller falls back to prost.
@@ -22,7 +22,7 @@ use crate::{
     types::LeaseId,
 };
 
-/// The number of the first numeric field. In each operation, all fields from this one on are numbers.
+/// The protobuf field number from which on all fields of a range, put or delete request are numeric.
 const FIRST_NUMBER: u32 = pb::RangeRequest::LIMIT;
 /// The number of fields in `RangeRequest` after the key and the range end. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
@@ -241,7 +241,8 @@ impl<'a> FlatCompare<'a> {
     }
 }
 
-/// Returns `part` as a slice of `whole`. Most range ends and values are empty, and need no slice.
+/// Returns `part`, which must lie within `whole`, as `Bytes` that share its memory. An empty part shares nothing, which
+/// is cheaper, and most range ends and values are empty.
 #[inline(always)]
 fn part_of(whole: &Bytes, part: &[u8]) -> Bytes {
     if part.is_empty() { Bytes::new() } else { whole.slice_ref(part) }

@@ -1,7 +1,7 @@
-//! A column summarises one field of the keys that have been read so far, batch by batch. The summary is enough to
-//! decide a compare over all keys from any batch on.
+//! A column summarises one field, such as the version, of the keys that have been read so far. Keys are added in
+//! batches. The summary is enough to decide whether a compare holds for all keys from a given batch up to the last one.
 //!
-//! A batch is identified by the number of records before it.
+//! A batch is identified by the number of records that were added before it.
 use std::{cmp::Ordering, mem::replace};
 
 use crate::{
@@ -60,8 +60,8 @@ impl Operand for Value<'_> {
 }
 
 pub struct Column<T> {
-    /// The candidates for the minimum: each batch whose smallest value is below those of all later batches, with that
-    /// value. The last batch is always one of them.
+    /// Each batch whose minimum is lower than the minimums of all later batches, paired with its minimum. The last
+    /// batch is always listed. The minimum from any batch on is the first item at or after that batch.
     least: Vec<(u32, T)>,
     /// Like `least`, but for the greatest value.
     greatest: Vec<(u32, T)>,
@@ -76,8 +76,8 @@ impl<T: Operand> Column<T> {
         Column { least: Vec::new(), greatest: Vec::new(), unwanted: Unwanted::new(unwanted), taken: 0 }
     }
 
-    /// Adds the records that the column has not seen yet, as one batch. `read` is the number of records so far, and
-    /// `recent` holds the last of them.
+    /// Adds the records that the column has not seen yet, as one batch. `read` is the total number of records read so
+    /// far, and `recent` holds the most recent records, including all unseen ones.
     pub fn catch_up<R>(&mut self, read: u32, recent: &[R], field: impl Fn(&R) -> T) {
         let batch = replace(&mut self.taken, read);
         let mut values = recent[recent.len() - (read - batch) as usize..].iter().map(field);
@@ -100,7 +100,7 @@ impl<T: Operand> Column<T> {
         self.greatest.push((batch, greatest));
     }
 
-    /// Whether all keys from this batch on have the relation to the operand. The batch must exist.
+    /// Whether the field of every key from `first_batch` on stands in `relation` to `operand`. That batch must exist.
     pub fn all_have(&self, relation: Relation, operand: T, first_batch: u32) -> bool {
         let of = |extremes: &[(u32, T)]| extremes[extremes.partition_point(|(batch, _)| *batch < first_batch)].1;
         match relation {
@@ -168,7 +168,7 @@ impl<T: Operand> Unwanted<T> {
     }
 }
 
-/// One bit, chosen by a part of the hash that hardly affects the bucket.
+/// Maps a hash to one of 32 bits. It uses a part of the hash that has little influence on the choice of the bucket.
 fn mark(hash: u64) -> u32 {
     1 << (hash >> 32 & 31)
 }

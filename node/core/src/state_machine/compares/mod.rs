@@ -1,7 +1,7 @@
 //! Decides the compares of a transaction.
 //!
-//! Later entries wait for this, and a nested transaction may have 200,000 compares, or compare all keys thousands of
-//! times. So unless they are few, all are decided together, in the order of keys.
+//! Later log entries wait for the decision, and a nested transaction may have 200,000 compares, or compare all keys
+//! thousands of times. So unless there are only a few compares, all of them are decided together, in the order of keys.
 mod column;
 mod demand;
 mod ranges;
@@ -20,8 +20,8 @@ const SINGLY_MAX: usize = 32;
 
 pub(super) struct Compares<'a> {
     store: &'a Store,
-    /// The remaining transactions that have compares, each with its precomputed result. `None` if compares are decided
-    /// one by one.
+    /// The precomputed results, for the transactions with compares that have not been asked about yet. `None` if
+    /// compares are decided one by one.
     decided: Option<vec::IntoIter<(&'a Txn, bool)>>,
 }
 
@@ -70,7 +70,7 @@ fn decide_all<'a>(store: &Store, txn: &'a Txn, count: usize) -> Vec<(&'a Txn, bo
 #[derive(Default)]
 struct CompareList {
     keys: KeyList,
-    /// The compare for each key in `keys`.
+    /// The compares on single keys, one for each key in `keys`.
     of_keys: Vec<Case>,
     of_ranges: RangeCompares,
     values: KeyList,
@@ -128,7 +128,7 @@ mod tests {
     };
 
     const KEYS: u8 = 24;
-    /// The number of filler keys between two keys that clients compare. They fill several batches.
+    /// The number of extra keys that the test puts between two compared keys, enough to fill several batches.
     const FILLERS: u16 = 600;
 
     fn compare() -> impl Strategy<Value = Compare> {

@@ -14,9 +14,11 @@ use crate::{
     state_machine::command::Relation,
 };
 
-/// The most records that may wait to be added to a column. That few stay in the CPU cache until then.
+/// The most records that may wait to be added to a column. The number is small so that they stay in the CPU cache while
+/// they wait.
 const RECENT_LEN_MAX: usize = 256;
-/// This many borders and their cases are prefetched together, in short loops in which the cache misses overlap.
+/// The number of range borders that are prefetched together with their compares. Prefetching in short loops lets the
+/// cache misses overlap.
 const FETCHED_TOGETHER: usize = 64;
 
 #[derive(Default)]

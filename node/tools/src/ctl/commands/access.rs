@@ -91,7 +91,7 @@ pub const ROLE: Command = group(
     ],
 );
 
-/// Makes a call whose answer has only a header. `done` is its simple form.
+/// Makes a call whose answer has only a header. `done` is the text to print in the `simple` output format.
 async fn change(args: &Args, request: &impl Call, done: &[u8]) -> Result<()> {
     let (client, printer) = connect(args).await?;
     answers::with_fields(printer, &client.call(request).await?, |_| ()).simple(|text| text.raw(&[done])).print()

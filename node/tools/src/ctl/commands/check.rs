@@ -34,7 +34,7 @@ use crate::{
 const PERF_SECONDS: u64 = 60;
 const SLOWEST_SECONDS_MAX: f64 = 0.5;
 const DEVIATION_SECONDS_MAX: f64 = 0.1;
-/// The timeout for each of the deletion, the compaction and the defragmentation.
+/// The timeout for each of the three clean-up calls: the deletion, the compaction and the defragmentation.
 const CLEAN_UP: Duration = Duration::from_secs(30);
 
 struct Size {

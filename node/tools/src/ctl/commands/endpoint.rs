@@ -245,7 +245,7 @@ async fn examine<'a>(options: &Options, endpoint: &'a str) -> Health<'a> {
     let deadline = client.deadline();
     let read = client.call_until(&RangeRequest { key: "health".into(), ..RangeRequest::default() }, deadline).await;
     let took = go::duration(start.elapsed());
-    // A user without permission for this key has still got an answer from a quorum.
+    // "Permission denied" counts as healthy, because it still shows that the member reached a quorum.
     if let Some(Error { text, advice, .. }) = read.err().filter(|error| error.text != DENIED) {
         return Health { endpoint, took, error: text, advice };
     }

@@ -141,7 +141,8 @@ pub fn range_request(args: &Args) -> Result<RangeRequest> {
     };
     let order = match args.text("order").to_uppercase().as_str() {
         "" => SortOrder::None,
-        // Keys are in this order anyway, and without an order a member can stop at the limit.
+        // Send no sort order. Keys come in ascending order anyway, and without a sort order a member can stop reading
+        // at the limit.
         "ASCEND" if target == SortTarget::Key => SortOrder::None,
         "ASCEND" => SortOrder::Ascend,
         "DESCEND" => SortOrder::Descend,
@@ -166,7 +167,7 @@ pub fn range_request(args: &Args) -> Result<RangeRequest> {
     })
 }
 
-/// The least and the greatest revision of this kind; 0 is no bound.
+/// Reads the flags `--min-KIND-rev` and `--max-KIND-rev`. 0 means no bound.
 fn bounds(args: &Args, kind: &str) -> Result<(i64, i64)> {
     let [min, max] = ["min", "max"].map(|bound| args.number(&format!("{bound}-{}-rev", kind.to_lowercase())).max(0));
     if max > 0 && min > max {

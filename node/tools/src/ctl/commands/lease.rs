@@ -148,8 +148,8 @@ async fn keep_alive(args: &Args) -> Result<()> {
     }
 }
 
-/// Renews a lease until it is gone, or may be gone because no member has answered in time. The lease had `ttl` seconds
-/// left at `since`.
+/// Keeps renewing a lease. Returns when the lease is gone, or when it may have expired because no member answered in
+/// time. The lease had `ttl` seconds left at the time `since`.
 pub async fn renew(
     client: &Client,
     id: i64,

@@ -111,7 +111,8 @@ impl Contender<'_> {
         let held = async {
             let put =
                 PutRequest { key: key.clone(), value: self.value.clone(), lease: lease.id, ..PutRequest::default() };
-            // No signal interrupts the put, so that it cannot take effect after the key is deleted.
+            // Do not let a signal interrupt this put. An abandoned put could take effect after the key has been
+            // deleted.
             let created = client.call(&put).await?.header().revision;
             let won = tokio::select! {
                 won = self.wait_for_turn(&client, &key, created) => won?.ok_or_else(expired)?,

@@ -128,9 +128,9 @@ impl Mirror {
         }
     }
 
-    /// Writes to the destination. After the first write, the mirror waits for a destination that is down. A write whose
-    /// outcome is unknown ends the mirror, because after a retry the first attempt could arrive late and overwrite a
-    /// newer value.
+    /// Writes to the destination cluster. The first write has the usual timeout, and later writes wait without a limit
+    /// for a destination that is down. If the outcome of a write is unknown, the mirror ends instead of retrying,
+    /// because the first attempt could still arrive late and overwrite a newer value.
     async fn write(&self, request: &impl Call, writes: usize) -> Result<()> {
         let deadline = if self.writes.get() == 0 { self.destination.deadline() } else { Instant::now() + FOREVER };
         self.destination.call_until(request, deadline).await?;

@@ -98,7 +98,8 @@ fn verdict(comparison: &Comparison) -> Result<()> {
     }
 }
 
-/// The member id in decimal, as `alarm list` prints it. It is accepted only if it is too long to be hexadecimal.
+/// Parses the argument as a decimal member id, which is how `alarm list` prints ids. Returns `None` if the argument is
+/// short enough to be a hexadecimal id.
 fn decimal_id(args: &Args) -> Option<u64> {
     let [id] = args.texts("").ok()?;
     id.parse().ok().filter(|_| id.len() > 16)
@@ -130,7 +131,8 @@ async fn repair(args: &Args) -> Result<()> {
             }
         }
     };
-    // The alarm about member 0 means that it was not clear whose data differs.
+    // If all members now agree, also disarm the alarm for member 0, which is raised when it is unclear whose data
+    // differs.
     for member_id in [id].into_iter().chain(verdict(&after).is_ok().then_some(0)) {
         let (action, alarm) = (AlarmAction::Deactivate.into(), AlarmType::Corrupt.into());
         client.call(&AlarmRequest { action, member_id, alarm }).await?;

@@ -48,7 +48,8 @@ async fn save(args: &Args) -> Result<()> {
             format!("snapshot must be requested to one selected node, not multiple [{}]", options.endpoints.join(" "));
         return Err(Error::new(INTERRUPTED, text).advise("name one member in --endpoints"));
     }
-    // A large snapshot takes long, so the default limit holds only for its first bytes.
+    // A large snapshot takes long, so unless `--command-timeout` is given, only the wait for the first bytes has a
+    // timeout.
     let time = if args.is_given("command-timeout") { options.command_timeout } else { FOREVER };
     let client = Client::new(options).await.map_err(|error| error.with_code(INTERRUPTED))?;
     let mut part = Part::create(&path).map_err(|error| error.with_code(INTERRUPTED))?;

@@ -52,7 +52,7 @@ async fn txn(args: &Args) -> Result<()> {
     if input.has_more() {
         warn(format_args!("{}: the text after the third empty line is ignored", args.program));
     }
-    // The connection of the log-in may have ended while the user typed.
+    // Reconnect, because the connection that was opened for the log-in may have been closed while the user was typing.
     client.disconnect();
     client.call(&request).await?.print(printer)
 }

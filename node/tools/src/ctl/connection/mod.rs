@@ -179,7 +179,8 @@ impl AsyncRead for Greeting {
 impl AsyncWrite for Greeting {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match ready!(Pin::new(&mut self.io).poll_write(cx, bytes)) {
-            // Hide this error, because the read that follows fails too, and has the server's reason.
+            // Hide a write error that occurs before the first read. That read will fail too, and its error includes the
+            // server's reason.
             Err(_) if self.greeting.is_some() => Poll::Ready(Ok(bytes.len())),
             written => Poll::Ready(written),
         }

@@ -1,4 +1,5 @@
-//! Connects through the proxy of `HTTPS_PROXY`. As with gRPC in Go, that also holds for endpoints without TLS.
+//! Connects through the proxy that `HTTPS_PROXY` names. As in gRPC for Go, the proxy is also used for endpoints without
+//! TLS.
 use std::{env, io, net::IpAddr};
 
 use detcd_node::config::without_zone;
@@ -10,7 +11,8 @@ use tokio::{
 };
 
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// grpc-go resolves the proxy as it does a target, so this is the port for every scheme (`proxyURIResolver`).
+/// The port of a proxy whose URL has none. It is the same for every scheme, because grpc-go resolves a proxy's address
+/// like any other target (`proxyURIResolver`).
 const DEFAULT_PORT: u16 = 443;
 
 /// Connects to `host:port`, through the proxy if one applies to it.
@@ -31,7 +33,8 @@ fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// Decides as `useProxy` in Go's package `httpproxy`.
+/// Returns the proxy to use for this host and port, or `None` to connect directly. The rules are those of `useProxy` in
+/// Go's package `httpproxy`.
 fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Intercept> {
     let ip = host.split('%').next().and_then(|ip| ip.parse().ok()).map(|ip: IpAddr| ip.to_canonical());
     if host == "localhost" || ip.is_some_and(|ip| ip.is_loopback()) {
@@ -43,7 +46,8 @@ fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Interc
     if hosts.iter().any(|exception| exempts(exception, &host.to_lowercase(), ip, port)) {
         return None;
     }
-    // The library reads networks as Go does, but not names and ports.
+    // Give `Matcher` only the exceptions that are networks. It treats those as Go does, but differs for names and
+    // ports.
     let host = ip.map_or_else(|| host.to_owned(), |ip| ip.to_string());
     let target = format!("https://{}", address(&host, port)).parse().ok()?;
     Matcher::builder().https(proxy.to_owned()).no(networks.join(",")).build().intercept(&target)
@@ -73,7 +77,8 @@ fn exempts(exception: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
     }
 }
 
-/// As grpc-go's `proxyDial`, this speaks to the proxy without TLS, also if its URL has `https://`.
+/// Opens a tunnel to `target` with HTTP CONNECT. Like grpc-go's `proxyDial`, it talks to the proxy without TLS, even if
+/// the proxy's URL has `https://`.
 async fn tunnel(proxy: &Intercept, name: &str, target: &str) -> io::Result<TcpStream> {
     if !matches!(proxy.uri().scheme_str(), Some("http" | "https")) {
         return Err(io::Error::other("only a proxy with http:// or https:// is supported"));
