@@ -4,7 +4,8 @@ use std::{env, fmt::Write, fs, io, path::Path};
 fn main() -> io::Result<()> {
     let folder = Path::new(&env::var("CARGO_MANIFEST_DIR").expect("cargo sets it")).join("../../scenarios");
     println!("cargo::rerun-if-changed=build.rs");
-    // Only a release build is rebuilt when a scenario changes, because in a checkout the program reads the files.
+    // A changed scenario triggers a rebuild only in release builds. Other builds do not need one, because in a checkout
+    // the program reads the scenario files from disk.
     if env::var("PROFILE").expect("cargo sets it") == "release" {
         println!("cargo::rerun-if-changed={}", folder.display());
     }

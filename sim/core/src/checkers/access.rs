@@ -7,10 +7,12 @@
 //!   permitted in a state in which the lease has these keys. Any other answer must be permitted in some state.
 //! - A denial must be justified in some state. A member need not know a simple token after a restart or a snapshot. As
 //!   in etcd, it also rejects a token as invalid if it times out waiting for the log entry of the login.
-//! - If the request is linearizable, these states include everything that any member had applied before the call.
+//! - For a linearizable request, a state counts only if it includes everything that any member had applied before the
+//!   call.
 //! - A watch is authorized like a serializable read, when it is created. The `watch` checker verifies that its events
-//!   are in its range. A restarted member may authorize it by outdated roles. The watch must then get no events from
-//!   after the roles changed, unless the member has reached a state in which authentication is off again.
+//!   are in its range. A restarted member that is still replaying its log may authorize a watch by outdated roles. Such
+//!   a watch must get no events from after the roles changed, unless the member has reached a state in which
+//!   authentication is off again.
 //!
 //! What it does not see: the expiry of tokens, certificates, and the operator's conf changes.
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,8 +39,8 @@ use crate::{
 
 pub struct Access {
     signs_tokens: bool,
-    /// The minimum time that a member waits for a login to be applied, in simulated nanoseconds. It allows for a clock
-    /// that is off by a quarter.
+    /// The minimum time that a member waits for a login's log entry to be applied before it rejects the token, in
+    /// simulated nanoseconds. The value allows for a clock that is off by a quarter.
     wait_ns: u64,
     now: Nanos,
     replay: LogReplay,
@@ -62,9 +64,10 @@ pub struct Access {
 
 #[derive(Default)]
 struct Member {
-    /// The number of the event at which the member last started or installed a snapshot.
+    /// The sequence number of the event at which the member last started or installed a snapshot. It may have forgotten
+    /// its simple tokens at that moment.
     forgot_at: u64,
-    /// The last index that any member had applied when this one started.
+    /// The last log index that any member had applied when this member started.
     index_at_start: usize,
 }
 
@@ -84,9 +87,9 @@ struct Call {
     token: Option<Token>,
     /// The login that issued the call's token. `None` if the token is forged.
     login: Option<Login>,
-    /// The number and the time of the call's event.
+    /// The sequence number and the time of the event with which the call began.
     called_at: (u64, Nanos),
-    /// The position in [`MemberPasts`] at which the call began.
+    /// The position in the member's recorded past (see [`MemberPasts`]) at which the call began.
     since: usize,
     /// The last index that any member had applied when the call began.
     index: usize,
@@ -288,22 +291,23 @@ impl Access {
         Ok(NOTHING)
     }
 
-    /// Takes a watch that was permitted at `index`. If its user had lost the permission by the time the member started,
-    /// returns the last revision before that loss.
+    /// For a watch that was permitted at log index `index`: if its user had lost the permission by the time the member
+    /// started, returns the last revision before that loss.
     fn last_visible(&self, call: &Call, index: usize) -> Option<i64> {
         let replayed = self.states.get(index..=self.members[call.node].index_at_start)?;
         let is_denied = |state: &&State| !self.has_right(call, &call.request, state);
         replayed.iter().rev().take_while(is_denied).last().map(|state| state.revision)
     }
 
-    /// Whether authentication was off in some state that the member had since the call, ignoring states from before its
-    /// start.
+    /// Whether authentication was off in any state that the member has had since the call began. Old states that it
+    /// passes through while it replays its log after a start do not count.
     fn is_off_again(&self, call: &Call) -> bool {
         let mut moments = self.moments(call, self.members[call.node].index_at_start);
         moments.any(|(_, state)| !state.users.is_enabled)
     }
 
-    /// The states in which the call may have been decided, with their indexes. The member's latest one comes first.
+    /// The model states in which the member may have checked the call's permissions, each with its log index. The
+    /// member's latest state comes first.
     fn moments(&self, call: &Call, index_min: usize) -> impl Iterator<Item = (usize, &State)> {
         let indexes = self.pasts.since(call.node, call.since).iter().rev().map(|member| member.raft.applied as usize);
         // The keys of a lease come from the leader, which may be ahead of this member.
@@ -345,8 +349,8 @@ impl Access {
         self.replay.model.decide(request, caller.as_ref(), state).is_ok()
     }
 
-    /// Decides whether the call is permitted. Asking about a user that does not exist fails with the same error as a
-    /// denial.
+    /// Decides whether the call is permitted in `state`. A `GetUser` for a user that does not exist counts as denied,
+    /// because it fails with the same error as a denial.
     fn decide(&self, call: &Call, caller: Option<&Identity>, state: &State) -> Result<(), Refusal> {
         self.replay.model.decide(&call.request, caller, state)?;
         match &call.request {

@@ -3,8 +3,8 @@
 //! How it checks: it records each member's Raft status after each of the member's events.
 //! - A header has the id of the member and a term that it had during the call. A refusal has etcd's code and text.
 //! - The answer to a request that neither writes nor waits must match the model at one of the indexes that the member
-//!   had applied during the call. So must a refusal. If the request is linearizable, this index is at least what any
-//!   member had applied before the call.
+//!   had applied during the call. A refusal must match the model in the same way. If the request is linearizable, the
+//!   index must be at least the highest that any member had applied before the call.
 //! - The leader answers requests for a lease's remaining TTL. A deposed leader may do so for [`DEPOSED_ELECTIONS`]
 //!   election timeouts.
 //! - A process that has formed a separate cluster answers only requests about itself, with the revision of an empty
@@ -45,7 +45,7 @@ pub struct Answers {
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The position in [`MemberPasts`] at which the call began.
+    /// The position in the member's recorded past (see [`MemberPasts`]) at which the call began.
     since: usize,
     /// The answer must reflect all entries up to this index.
     index_min: u64,
@@ -150,7 +150,8 @@ impl Answers {
         if !self.moments(past).any(|(state, _)| is_at(state)) {
             return Err("a revision that the member had during the call".into());
         }
-        // A member reads its store and its Raft status one after the other.
+        // A member reads its store and its Raft status one after the other, so the Raft status in the answer may come
+        // from another moment of the call than the rest.
         let raft = match &answer.body {
             Body::Status { raft, .. } => past.iter().map(|member| member.raft).find(|own| own == raft),
             _ => None,
@@ -162,7 +163,7 @@ impl Answers {
         })
     }
 
-    /// Looks for a moment during the call at which the answer is right.
+    /// Looks for a moment during the call at which `is_right` holds for the model's state and the member.
     fn find_moment(&self, call: &Call, is_right: impl Fn(&State, &Member) -> bool) -> Result<(), Expected> {
         let past = self.pasts.since(call.node, call.since);
         let is_new = |member: &Member| member.raft.applied >= call.index_min;
@@ -171,7 +172,8 @@ impl Answers {
             request if request.is_about_lease_time() => {
                 self.states[call.index_min as usize..].iter().map(|(_, state)| (state, &leader)).collect()
             }
-            // A member looks at its alarms before it asks the leader, and need not ask if it finds one.
+            // For a health page, a member checks its alarms before it asks the leader. If it finds an alarm, it may
+            // answer without having caught up.
             Request::Maintenance(Maintenance::Page(_)) => {
                 let has_caught_up = past.iter().any(is_new);
                 self.moments(past).filter(|(state, _)| has_caught_up || !state.alarms.is_empty()).collect()

@@ -9,13 +9,13 @@
 //! - Writes at healthy members do not all fail for longer than [`SERVED`].
 //! - Within [`CAUGHT_UP`], a healthy leader commits what it had appended, and a healthy member applies what the leader
 //!   had committed. No further write may be needed for it.
-//! - Within [`ENDED`], the process of a healthy member ends after the member was removed. After a fault, or the end of
-//!   any process, the member's streams may be dead. It opens new ones after the read timeout, and it may learn of its
-//!   removal only through these. A member that has applied nothing is not checked: it may still be asking for its
-//!   cluster.
+//! - Within [`ENDED`] after a healthy member was removed, its process ends. It may need the peers' read timeout on top:
+//!   after a fault or the end of any process, its streams to its peers may be dead, and it may learn of its removal
+//!   only through the new ones that it opens after that timeout. A member that has applied nothing is not checked,
+//!   because it may still be asking its peers for the cluster's members.
 //!
-//! What it does not see: how fast clients are served (see `bounded_latency`), and, while an operator changes the
-//! cluster, anything but the end of removed members.
+//! What it does not see: how fast clients are served (see `bounded_latency`). While an operator changes the cluster, it
+//! checks only that removed members end.
 use std::collections::{BTreeMap, VecDeque};
 
 use detcd_core::event::{NodeEvent, Role};
@@ -37,8 +37,8 @@ use crate::{
 
 const ELECTED: u64 = 8;
 const SERVED: u64 = 8;
-/// The number of failed writes that shows an outage. Fewer prove nothing, because a write also fails if its client's
-/// connection breaks.
+/// The least number of failed writes that counts as an outage. Fewer prove nothing, because a write also fails if its
+/// client's connection breaks.
 const FAILED_MIN: u64 = 5;
 /// A write that fails within this many nanoseconds was never sent, because that is only enough time for a few steps of
 /// the client's own tasks.
@@ -62,10 +62,10 @@ pub struct Availability {
     members: PerNode<Member>,
     /// When a majority last agreed on a leader.
     agreed_at: Nanos,
-    /// The highest term of any member when the healthy members last changed.
+    /// The highest term of any member at the moment when the set of healthy members last changed.
     highest_term: u64,
-    /// Whether members use pre-votes. If they do not, each candidate's term also counts toward `highest_term`, and
-    /// `raft_rules` checks that the candidate had not heard from its leader.
+    /// Whether members use pre-votes. Without pre-votes, the term of each candidate also counts toward `highest_term`,
+    /// and it is left to `raft_rules` to check that the candidate had not heard from its leader.
     has_pre_votes: bool,
     /// Whether the leader was asked to transfer its leadership, or is stepping down because its disk stalls.
     may_step_down: bool,
@@ -73,11 +73,13 @@ pub struct Availability {
     /// timeouts, plus one older entry.
     committed: VecDeque<(Nanos, u64)>,
     checked_at: Nanos,
-    /// The index of an entry that the leader must commit, and a time at which the leader had it.
+    /// The index of the entry that the leader must commit next to pass the check, and a time at which this entry was
+    /// already in the leader's log.
     awaited: (u64, Nanos),
     /// The member and the time of each open write.
     writes: BTreeMap<OpId, (NodeNumber, Nanos)>,
-    /// When each client's first write at each node returned, counted from when that node became healthy.
+    /// For each client and node, when the first of the client's writes returned from the node after the node became
+    /// healthy.
     first_returns: BTreeMap<(u64, NodeNumber), Nanos>,
     /// When a write last succeeded.
     served_at: Nanos,
@@ -231,8 +233,9 @@ impl Availability {
                 return Ok(CHECKED);
             }
         }
-        // A failed write counts if its member was healthy all the time, and if no write has succeeded since it was
-        // called. A write that failed at once was never sent, because its client's connection had broken.
+        // A failed write counts toward an outage if its member was healthy during the whole call, and no write has
+        // succeeded since the call began. A write that failed at once was never sent, because its client's connection
+        // had broken.
         let was_healthy = self.healthy.since(node).is_some_and(|since| since <= called_at);
         let counts = was_healthy && called_at >= self.served_at && called_at < at;
         let Some(quorum_since) = self.healthy.quorum_since(&self.latest_config).filter(|_| counts) else {
@@ -248,8 +251,8 @@ impl Availability {
         Violation::new("the cluster", expected, got).report()
     }
 
-    /// Whether this write was called before any of the client's writes had returned from the node since it became
-    /// healthy.
+    /// Whether this write was called before the client's first write returned from the node. Only returns since the
+    /// node became healthy count.
     fn is_first_write(&mut self, op: OpId, node: NodeNumber, called_at: Nanos, now: Nanos) -> bool {
         let first = self.first_returns.entry((op.client(), node)).or_insert(now);
         if self.healthy.since(node).is_none_or(|since| *first < since) {
@@ -269,8 +272,8 @@ impl Availability {
         }
     }
 
-    /// Whether the leader has just been without a quorum for an election timeout, counted from the last heartbeat
-    /// before that.
+    /// Whether lost packets have recently cut the leader off from a quorum for a whole election timeout. The timeout is
+    /// counted from the last heartbeat before the cut.
     fn was_cut_off(&self, now: Nanos) -> bool {
         let (begun, ended) = self.cut_off;
         ended.min(now).0 + self.heartbeat_ns >= begun.0 + self.election_ns && !self.has_passed(1, ended, now)

@@ -1,18 +1,18 @@
 //! Every call at a healthy member succeeds within a bound.
 //!
-//! How it checks: a missed wake-up does not stop a cluster. It delays a call until the next tick. So a call must return
-//! in time if its member, the leader and a quorum have been healthy for [`SETTLED`] election timeouts before, and stay
-//! so: no fault affects them, and they can talk to each other. Some errors are correct answers all the same: the store
-//! refuses some requests, a learner rejects what only voters answer, and queues that the scenario has shortened are
-//! full now and then.
+//! How it checks: a missed wake-up does not stop a cluster, but only delays a call until the next tick, so the checker
+//! measures each call. A call must return in time if its member, the leader and a quorum have been healthy for
+//! [`SETTLED`] election timeouts before it, and stay healthy. Healthy means that no fault affects them and that they
+//! can talk to each other. Some errors count as correct answers: the store refuses some requests, a learner rejects
+//! what only voters answer, and queues that the scenario has shortened are full now and then.
 //!
 //! A member without a leader must answer, too: with an error, once the request has waited as long as it may
 //! (`request_timeout_ms`). This is checked at members that no fault affects, except partitions between members, if the
 //! client waits that long.
 //!
 //! Healthy connections may also lose bytes, and deliver them late. Time in which the network delays a message that the
-//! call needs does not count ([`NetworkDelays`]). If a client gives up before the remaining time exceeds the bound, the
-//! call is undecided.
+//! call needs does not count ([`NetworkDelays`]). If a client gives up while the time that does count is still within
+//! the bound, the call is undecided.
 //!
 //! Time in which the call waits legitimately does not count either. It may wait for its turn in a lock or an election,
 //! or for the end of an expired lease, which no leader can revoke during a CORRUPT alarm.
@@ -60,10 +60,11 @@ pub struct BoundedLatency {
     started_at: PerNode<Nanos>,
     /// The member that each client currently calls, and the client's first call to that member.
     connected: BTreeMap<u64, (NodeNumber, OpId)>,
-    /// When each client last got an answer. An answer from a member that it had left does not count.
+    /// When each client last got an answer. A late answer from a member that the client has already moved away from
+    /// does not count.
     answered_at: BTreeMap<u64, Nanos>,
-    /// The open `Observe` calls. The client decides when each one returns, so its answer may be much older than its
-    /// return.
+    /// The open `Observe` calls. The client decides when such a call returns, so its answer may have arrived long
+    /// before it returns.
     observers: BTreeSet<OpId>,
     /// Calls at healthy members that have not returned, in the order in which they began.
     calls: VecDeque<Call>,
@@ -80,10 +81,11 @@ struct Call {
     /// to wait for the log entry of the login.
     needs_leader: bool,
     called_at: Nanos,
-    /// Whether the node has restarted since the client's last answer, or was affected by a fault. The client may notice
-    /// only now that its connection is broken.
+    /// Whether the node has restarted, or was affected by a fault, since the client's last answer. If so, the client
+    /// may notice only during this call that its connection is broken.
     is_disconnected: bool,
-    /// How long the call took until `measured_at` without the network's delays, in nanoseconds.
+    /// The call's latency up to `measured_at`, in nanoseconds. Time in which the network delayed the call is not
+    /// included.
     latency_ns: u64,
     measured_at: Nanos,
 }
@@ -113,8 +115,8 @@ impl BoundedLatency {
 
 impl Checker for BoundedLatency {
     fn observe(&mut self, event: &Stamped) -> Finding {
-        // Late calls are checked first, because a call that is late now was already late before this event, which might
-        // excuse it.
+        // Late calls are checked before the event is handled. A call that is late now was already late before this
+        // event, so the event must not excuse it.
         self.check_late_calls(event.at)?;
         let finding = self.update(event);
         self.healthy.observe(event);
@@ -141,7 +143,7 @@ impl BoundedLatency {
                     self.connected.insert(*client, (*node, *op));
                 }
                 let answered_at = self.answered_at.get(client).copied().unwrap_or_default();
-                // A fault that has ended since the last answer may have reset the connection, too.
+                // A fault that has ended since the client's last answer may have reset its connection, too.
                 let unaffected_since = self.healthy.unaffected_since(*node);
                 let is_disconnected =
                     unaffected_since.is_none_or(|since| answered_at < since.max(self.started_at[*node]));
@@ -180,11 +182,11 @@ impl BoundedLatency {
                     return self.returned(&call, outcome);
                 }
             }
-            // The entries of these writes may be in the snapshot. Then the member never learns their answers.
+            // The snapshot may cover the member's open writes. The member then never learns their results.
             Event::Node { node, event: NodeEvent::SnapshotInstalled { .. } } => {
                 self.calls.retain(|call| call.node != *node || !has_entry(&call.request, self.signs_tokens));
             }
-            // These events change which delays count, so the time until now is measured with the old delays first.
+            // These events change which delays count, so latencies up to now are measured first, with the old delays.
             Event::Delayed { .. }
             | Event::Silent { .. }
             | Event::Healthy { .. }
@@ -204,8 +206,8 @@ impl BoundedLatency {
     /// Updates the latency of each call to the current time.
     fn measure(&mut self, now: Nanos) {
         let BoundedLatency { calls, delays, latest_config, healthy, settled_ns, replay, .. } = self;
-        // All other calls are excused, because their member, the leader or the quorum is no longer the one that was
-        // healthy.
+        // Keep only the calls whose member, leader and quorum have stayed healthy since well before the call. All other
+        // calls are excused.
         calls.retain(|call| {
             let serves_since = healthy.serves_since(call.node, latest_config);
             serves_since.is_some_and(|since| since.0 + *settled_ns <= call.called_at.0)
@@ -226,7 +228,8 @@ impl BoundedLatency {
             return Ok(());
         }
         self.measure(now);
-        // The client decides when an `Observe` call returns, so the call is late only if it has heard nothing by then.
+        // The client decides when an `Observe` call returns, so such a call is not checked here. It is late only if the
+        // client has heard nothing by the time it returns.
         match self.calls.iter().find(|call| call.latency_ns > self.bound_ns && !observes(&call.request)) {
             Some(call) => self
                 .violation(call, format!("none within {} ms, until {now}", (now.0 - call.called_at.0) / 1_000_000))
@@ -295,7 +298,8 @@ fn observes(request: &Request) -> bool {
     matches!(request, Request::Concurrency(Concurrency::Observe { .. }))
 }
 
-/// Whether the member first asks all other members for their versions, including members that do not respond.
+/// Whether a member that gets this request first asks all other members for their versions, including members that do
+/// not respond.
 fn asks_all_members(model: &Model, request: &Request) -> bool {
     matches!(request, Request::Auth(request) if request.changes()) && !model.state().users.is_enabled
 }

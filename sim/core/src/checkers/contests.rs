@@ -1,10 +1,10 @@
 //! Only the contender with the oldest key gets a lock, or wins an election.
 //!
 //! How it checks, against the keys in the model:
-//! - At the revision of its answer, the key of a client that gets a lock is the oldest. So these revisions grow from
-//!   holder to holder, and can serve as fencing tokens.
-//! - When a campaign returns, the contender has had its key with its value, and all older keys are gone. As in etcd,
-//!   its own key may be gone, too.
+//! - When a client gets a lock, its key is the oldest one at the revision of the answer. These revisions therefore grow
+//!   from holder to holder, and can serve as fencing tokens.
+//! - When a campaign returns, the contender's key has existed with the contender's value, and all older keys are gone.
+//!   As in etcd, the contender's own key may be gone by then, too.
 //! - An observer sees only leaders and values that existed during its call, in the order in which they occurred.
 //! - A refusal is justified at some moment of the call.
 //!

@@ -1,11 +1,12 @@
 //! One member's disk is enough to recover the cluster. A copy of it, started with `--force-new-cluster`, serves the
 //! state that results from its whole log.
 //!
-//! How it checks: the fault `recovery_drill` records the backup of such a copy. If the cluster applies the copy's last
-//! entry, before or after that, the backup must match the model at this entry.
+//! How it checks: the fault `recovery_drill` starts such a copy and records a backup of it. If the real cluster applies
+//! the copy's last log entry, before or after the drill, the backup must match the model at this entry.
 //!
 //! What it does not see: copies whose last entry the cluster drops, and copies with a conf change that they do not know
-//! to be committed. That change may be their own removal, which they truncate together with all later entries.
+//! to be committed. Such a conf change may be the member's own removal, and the copy then truncates its log from that
+//! entry on.
 use detcd_core::event::NodeEvent;
 
 use super::{

@@ -26,8 +26,8 @@ use crate::history::{Damage, Event, Nanos, NodeNumber, Stamped};
 #[derive(Default)]
 pub struct Durability {
     members: PerMember<Member>,
-    /// The entries that leaders committed. The entry of index 1 is at position 0. The entries of the bootstrap are not
-    /// known.
+    /// The entries that leaders committed, with index 1 at position 0. The entries that bootstrap the cluster are not
+    /// known, and are `None`.
     committed: Vec<Option<CommittedEntry>>,
     /// The entries in `committed` that were acknowledged.
     acknowledged: Vec<Option<CommittedEntry>>,
@@ -156,9 +156,9 @@ impl Durability {
         Ok(CHECKED)
     }
 
-    /// Handles a new commit index. A leader decides what it commits, so the quorum is checked then. A follower only
-    /// repeats what a leader decided. A member that steps down at this very moment may have committed in either role,
-    /// so its commit counts if it is valid and is ignored otherwise.
+    /// Handles a member's new commit index. For a leader, this checks that a quorum has the entry on disk. A follower
+    /// only repeats what a leader decided. A member that steps down at this very moment may have committed in either
+    /// role, so its commit is recorded if it would be valid for a leader, and is ignored otherwise.
     fn committed(&mut self, at: Nanos, node: NodeNumber, index: u64) -> Finding {
         let member = &mut self.members[node];
         let before = std::mem::replace(&mut member.commit, index).min(index);
@@ -173,7 +173,8 @@ impl Durability {
             let got = format!("its log ends at index {}", member.log.memory.len());
             return Violation::new(subject(), "the entry in its log", got).at_index(index).report();
         };
-        // As a follower, the member may have committed an entry of any term.
+        // The member has just stepped down, and may have committed this entry as a follower, which may commit entries
+        // of any term.
         if !decides && last.term != leader_term {
             return Ok(NOTHING);
         }
@@ -254,8 +255,8 @@ impl Durability {
         self.has_last_committed(node, term)
     }
 
-    /// Checks that the log has the last entry that was committed before this term. It then has all earlier ones too
-    /// (see `log_matching`).
+    /// Checks that a new leader's log has the last entry that was committed before `term`. If it has, it also has all
+    /// earlier entries (see `log_matching`).
     fn has_last_committed(&self, node: NodeNumber, term: u64) -> Finding {
         let mut committed = self.committed.iter().enumerate().filter_map(|(position, it)| Some((position, (*it)?)));
         let Some((position, last)) = committed.rfind(|(_, it)| it.term < term) else { return Ok(CHECKED) };

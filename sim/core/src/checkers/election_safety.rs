@@ -3,7 +3,7 @@
 //! How it checks:
 //! - All members that lead in a term or follow a leader in it name the same leader.
 //! - The term that a member hands to its disk never decreases, and its vote within a term never changes. After a crash,
-//!   only what was durable binds the member. It does so even if the member recovers something else.
+//!   the member is held to the term and the vote that were durable, even if it recovers different ones.
 //!
 //! What it does not see: votes that a member grants without handing them to its disk.
 use std::collections::{BTreeMap, VecDeque};
@@ -39,7 +39,7 @@ impl Checker for ElectionSafety {
     fn observe(&mut self, event: &Stamped) -> Finding {
         match &event.event {
             Event::Started { node, member } => self.members.started(*node, *member),
-            // Nothing that was on the disk binds the member any more.
+            // The disk was replaced, so the member is no longer held to the term and the vote that it had written.
             Event::Tampered { node, damage: Damage::Replaced } => self.members[*node] = Member::default(),
             Event::Node { node, event } => return self.node_event(*node, event),
             _ => {}
@@ -67,8 +67,8 @@ impl ElectionSafety {
             NodeEvent::Recovered { term, vote, .. } => {
                 let member = &mut self.members[node];
                 let recovered = HardState { term: term.0, vote: vote.0 };
-                // If the member recovers less than was durable, `durability` reports it. Here it is a violation only if
-                // the member then votes again.
+                // If the member recovers an older term or vote than was durable, `durability` reports it. This checker
+                // reports a violation only if the member then votes again.
                 if may_follow(member.durable, recovered) {
                     member.durable = recovered;
                 }

@@ -3,12 +3,12 @@
 //! How it checks: it runs only in scenarios that expect such an outage. The outage begins when disk faults have stopped
 //! so many voters that the rest are not a quorum. From then on, no new call may be acknowledged, except serializable
 //! reads. If the scenario expects that members stop, the outage must happen at some time. If it expects that members
-//! refuse to start, the outage must last until the end. Otherwise the checker is undecided, because the run proves
-//! nothing.
+//! refuse to start, the outage must last until the end. If the outage does not happen in this way, the checker is
+//! undecided, because the run proves nothing.
 //!
-//! What it does not see: calls that began before the outage. They may still be acknowledged. So may a renewal of a
-//! lease, or a request for its TTL, during one election timeout: the leader answers these by itself for that long, and
-//! `leases` checks that.
+//! What it does not see: calls that began before the outage, which may still be acknowledged. Lease renewals and
+//! requests for a lease's TTL may also succeed during the first election timeout, because the leader answers them alone
+//! for that long. `leases` checks those.
 use std::collections::BTreeSet;
 
 use detcd_core::event::NodeEvent;

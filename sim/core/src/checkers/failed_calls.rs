@@ -1,4 +1,5 @@
-//! No more calls fail than the scenario allows. So a scenario can claim that members stop without failing a call.
+//! No more calls fail than the scenario allows. With this checker, a scenario can claim that stopping members makes no
+//! call fail.
 //!
 //! How it checks: it counts the calls that end with an error, or without an answer. Some errors do not count:
 //! - refusals of a correct store, such as "key not found", and the end of a client's wait for a lock;
@@ -14,8 +15,8 @@ use crate::{
     model::{self, Refusal},
 };
 
-/// The most login errors in a row that are excused. A client may try its own token, then a newer token of another
-/// client, and then a token from a member that restarts.
+/// How many times in a row a client may be told to log in before this counts as a failure. A client may try its own
+/// token, then a newer token of another client, and then a token from a member that restarts.
 const LOG_INS_MAX: u64 = 3;
 
 pub struct FailedCalls {

@@ -2,8 +2,8 @@
 //!
 //! How it checks: it searches for such an order with [`check_history`] when the run is over. It uses only calls and
 //! answers, and no revision or log index, so it is independent of `strict_serializability`. It trusts the nodes in one
-//! thing: a write with an unknown outcome took effect before the first node applied it, or never. Without this, such
-//! writes would make the search too long.
+//! thing: a write with an unknown outcome had taken effect by the time the first node applied it, and has no effect if
+//! no node applies it. Without this assumption, such writes would make the search too long.
 //!
 //! For a transaction, it checks what the transaction says about each key. If a transaction got no answer, each branch
 //! is possible.
@@ -28,18 +28,20 @@ use crate::history::{
     Text, Txn,
 };
 
-/// The search budget for each call, in configurations. A correct history needs little more than one for each call.
+/// How many configurations (states of the search) the search may visit for each call in the history. A correct history
+/// needs little more than one for each call.
 const CONFIGURATIONS_PER_CALL: u64 = 500;
 const CONFIGURATIONS_MIN: u64 = 20_000;
 
-/// The client number under which revocations by leaders are recorded.
+/// The client number under which a leader's revocations of expired leases are recorded.
 const LEADERS: u64 = u64::MAX;
 /// The key was deleted, or did not exist.
 const DELETED: Step = Step::Delete { existed: None, previous: None };
 
 #[derive(Default)]
 pub struct KeyLinearizability {
-    /// Whether nodes report no events. Then a write with an unknown outcome may take effect at any later time.
+    /// Whether the checker gets no events from the nodes. Without them, a write with an unknown outcome may take effect
+    /// at any time after its call.
     is_blind: bool,
     /// Calls that have not returned.
     calls: BTreeMap<OpId, Call>,
@@ -49,7 +51,8 @@ pub struct KeyLinearizability {
     requests: BTreeMap<u64, OpId>,
     /// The keys that clients wanted to attach to each lease.
     leases: BTreeMap<i64, BTreeSet<Text>>,
-    /// Whether an alarm may have been raised so far, or access control enabled. Then any write may be refused.
+    /// Whether an alarm may have been raised, or access control enabled, at any time so far. If so, any write may be
+    /// refused.
     may_refuse: bool,
     /// The keys that members write for lock and election contenders. No call shows when they are written.
     contenders: BTreeSet<Text>,
@@ -123,7 +126,7 @@ impl Checker for KeyLinearizability {
     }
 }
 
-/// Adds each key that a put or a single-key read names. No other key ever exists.
+/// Adds each key that a put or a single-key read names to the keys that are checked. No other key can ever exist.
 fn add_keys(
     request: &Request,
     keys: &mut BTreeMap<Text, Vec<Operation<KeyOp>>>,
@@ -151,7 +154,7 @@ impl KeyLinearizability {
     fn returned(&mut self, event: u64, op: OpId, call: Call, outcome: &Outcome) {
         match (outcome, call.applied_at) {
             (Outcome::Ok(answer), _) if self.is_blind => {
-                // A write comes before the reads of its revision.
+                // The guessed order follows the revisions, and puts a write before the reads that see its revision.
                 let guess = 2 * answer.revision as u64 + u64::from(!call.request.writes());
                 self.add(&call, Some(&answer.body), event, guess);
             }
@@ -170,12 +173,14 @@ impl KeyLinearizability {
         }
     }
 
-    /// Adds a call to the history of each of its keys. It took effect before `returned_at`, probably at `guess`.
+    /// Adds a call to the history of each of its keys. The call took effect before `returned_at`. `guess` is its
+    /// probable place in the order of all calls.
     fn add(&mut self, call: &Call, answer: Option<&Body>, returned_at: u64, guess: u64) {
         let Call { client, called_at, request, .. } = call;
         for (key, history) in &mut self.keys {
             let alternatives = match answer {
-                // It is not known whether the key was still attached to the lease.
+                // It is not known whether the key was still attached to the revoked lease, so the revocation may or may
+                // not have deleted it.
                 _ if let Request::Revoke(Lease { lease }) = request => {
                     let is_candidate = self.leases.get(lease).is_some_and(|keys| keys.contains(key));
                     if is_candidate { vec![vec![DELETED], Vec::new()] } else { vec![Vec::new()] }
@@ -305,7 +310,8 @@ fn unanswered(request: &Request, key: &Text) -> Vec<Vec<Step>> {
     }
 }
 
-/// What the compares of a transaction say about this key. If one of several has failed, it is not known which.
+/// What the compares of a transaction reveal about this key. If a transaction with several compares has failed, it is
+/// not known which compare failed.
 fn compared(txn: &Txn, succeeded: bool, key: &Text) -> impl Iterator<Item = Step> {
     let is_known = succeeded || txn.compares.len() == 1;
     txn.compares.iter().filter(move |_| is_known).filter_map(move |compare| {

@@ -5,9 +5,9 @@
 //! applies that request. The checker compares this moment with the calls of clients. Which keys a revocation deletes,
 //! and that they go in one revision, is checked by `strict_serializability`.
 //!
-//! Times are measured on the members' clocks, including their drift. A leader that has been healthy for [`SETTLED`]
-//! election timeouts past a lease's expiry must have revoked it, within the latency bound for calls. No lease expires
-//! during a CORRUPT alarm.
+//! Times are measured on the members' clocks, including their drift. Once a leader has been healthy for [`SETTLED`]
+//! election timeouts past a lease's expiry, it must revoke the lease within the latency bound for calls. No lease
+//! expires during a CORRUPT alarm.
 use std::collections::BTreeMap;
 
 use detcd_core::event::{NodeEvent, Role};
@@ -35,7 +35,7 @@ pub struct Leases {
     election_ms: u64,
     latency_bound_ms: u64,
     /// Whether some members run an earlier release. If so, each new leader may extend a lease, and not all leaders
-    /// report their answers.
+    /// report their answers to lease requests.
     has_earlier_release: bool,
     replay: LogReplay,
     clocks: Clocks,
@@ -48,8 +48,8 @@ pub struct Leases {
     elected_at: PerNode<Nanos>,
     /// Open `TimeToLive` calls, each with its lease and the lease's last renewal before the call.
     questions: BTreeMap<OpId, (i64, Stamp)>,
-    /// Open `TimeToLive` calls regardless of renewals, each with its lease and the highest TTL in seconds that a leader
-    /// has reported since the call.
+    /// Open `TimeToLive` calls, whether or not their lease has a known renewal. Each has its lease, and the highest
+    /// remaining TTL in seconds that a leader has reported for it since the call began.
     told: BTreeMap<OpId, (i64, Option<i64>)>,
     /// Grants and renewals that have not returned.
     calls: BTreeMap<OpId, Call>,
@@ -73,7 +73,7 @@ struct Call {
     existed: bool,
 }
 
-/// A time, and the number of the event.
+/// The time and the sequence number of an event.
 #[derive(Clone, Copy)]
 struct Stamp {
     at: Nanos,
@@ -88,7 +88,8 @@ struct State {
     granted_at: Nanos,
     /// When the last successful grant or renewal was called.
     renewed: Option<Stamp>,
-    /// The last time that a client tried to renew the lease or got an answer about it, or that a leader renewed it.
+    /// The last time at which a client tried to renew the lease, a client got an answer about it, or a leader renewed
+    /// it.
     touched: Nanos,
     /// When the lease was revoked, and whether that was because it had expired.
     ended: Option<(Stamp, bool)>,
@@ -163,8 +164,9 @@ impl Leases {
         }
     }
 
-    /// Checks the remaining TTL in an answer. A new leader extends each lease by an election timeout. A leader takes
-    /// the time from its last tick, which may be half an election timeout ago. Answers have only whole seconds.
+    /// Checks the remaining TTL in an answer to `TimeToLive`. The check allows for three things. A new leader extends
+    /// each lease by an election timeout. A leader takes the time from its last tick, which may be half an election
+    /// timeout ago. Answers have only whole seconds.
     fn check_time_left(&self, op: OpId, lease: i64, renewed: Stamp, outcome: &Outcome) -> Finding {
         let &Outcome::Ok(Answer { body: Body::TimeToLive { granted: granted @ 1.., left, .. }, .. }) = outcome else {
             return Ok(NOTHING);
@@ -180,7 +182,8 @@ impl Leases {
         Violation::new(subject, expected, format!("{left} s")).about_lease(lease).about_call(op).report()
     }
 
-    /// Records a grant. Other open calls are dropped, because they may be about an earlier lease with this id.
+    /// Records a grant. Other open calls about this lease id are no longer checked, because they may refer to an
+    /// earlier lease with the same id.
     fn granted(&mut self, grant: OpId, index: u64, lease: i64, ttl: i64) {
         self.calls.retain(|op, call| *op == grant || call.lease != lease);
         self.questions.retain(|_, (other, _)| *other != lease);
@@ -189,8 +192,9 @@ impl Leases {
         self.leases.insert(lease, state);
     }
 
-    /// Checks the grace period after an election. A new leader adds an election timeout to a lease's remaining TTL,
-    /// which is at least one second, because the old leader may have gone on renewing it for that long.
+    /// Checks that a new leader has not revoked the lease during the grace period after its election. A new leader adds
+    /// an election timeout to a lease's remaining TTL, because the old leader may have gone on renewing the lease for
+    /// that long. The remaining TTL counts as at least one second.
     fn check_grace(&self, node: NodeNumber, lease: i64, now: Stamp) -> Finding {
         let elected_at = self.elected_at[node];
         let led_ms = (self.clocks.own(node, elected_at, now.at) + RESOLUTION_NS) / MS;
@@ -203,8 +207,8 @@ impl Leases {
         Violation::new(format!("lease {lease:x}"), expected, got).about_lease(lease).between(vec![now.event]).report()
     }
 
-    /// Checks a leader's answer about a lease. A leader that has applied the grant knows the lease until it has applied
-    /// the revocation. A request from before the grant may get either answer.
+    /// Checks a leader's answer about a lease. A leader must know the lease from when it applies the grant until it
+    /// applies the revocation. A request that arrived before the grant may find the lease or not.
     fn told(&mut self, node: NodeNumber, lease: i64, told: LeaseAnswer, asked_at: Nanos, now: Stamp) -> Finding {
         if let LeaseAnswer::TimeLeft { seconds } = told {
             let questions = self.told.values_mut().filter(|(asked, _)| *asked == lease);

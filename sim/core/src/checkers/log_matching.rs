@@ -4,8 +4,8 @@
 //! before it. Every other member must have the same. It checks also that a leader only appends to its log, and that a
 //! committed entry never changes and is the same on all members.
 //!
-//! A member may use a term twice if it forgot it in a crash and no other member has an entry of it: a sole voter
-//! becomes leader before its term is durable, but sends nothing before that.
+//! A member may use a term twice if it forgot the term in a crash and no other member has an entry of that term. This
+//! happens because a sole voter becomes leader before its term is durable, although it sends nothing until then.
 //!
 //! What it does not see: entries that a snapshot replaced.
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::history::{Damage, Event, NodeNumber, Stamped};
 pub struct LogMatching {
     members: PerMember<Member>,
     known: KnownEntries,
-    /// For each term, the only node that appended entries of it; `None` if there are several.
+    /// For each term, the only node that has appended entries with this term. `None` if several nodes have.
     writers: BTreeMap<u64, Option<NodeNumber>>,
     /// The committed log. The entry of index 1 is at position 0.
     committed: Vec<EntryDigest>,
@@ -95,8 +95,8 @@ impl LogMatching {
         Ok(CHECKED)
     }
 
-    /// Forgets the terms after `term` in which no other node has entries, because the node has restarted and knows only
-    /// terms up to `term`.
+    /// Forgets the entries of each term after `term` in which only this node has appended entries. The node has
+    /// restarted and knows only terms up to `term`, so it may use the later ones again.
     fn forget_terms_after(&mut self, node: NodeNumber, term: u64) {
         for (term, _) in self.writers.extract_if(term + 1.., |_, writer| *writer == Some(node)) {
             self.known.forget_term(term);
@@ -135,7 +135,7 @@ impl LogMatching {
             return violation(expected, format!("hash {hash:x}"));
         }
         if entry.chain == 0 {
-            entry.chain = known.chain; // The member's log before the entry is not known.
+            entry.chain = known.chain; // This member's earlier entries are unknown.
         } else if known.chain == 0 {
             *known = entry;
         } else if known.chain != entry.chain {

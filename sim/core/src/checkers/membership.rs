@@ -5,8 +5,8 @@
 //!   from a snapshot or from their files. Snapshots and files also have the ids of removed members.
 //! - A valid conf change adds, removes or changes one member, keeps at least one voter and at most the allowed
 //!   learners, and never adds a removed member.
-//! - A member that stands for election is a voter, according to the entries that it has applied. A member that stops
-//!   because it was removed has been removed.
+//! - A member that stands for election is a voter, according to the entries that it has applied. A member that exits
+//!   saying that it was removed has really been removed.
 //! - The membership in an operator's answer is one that some member had applied, and includes the requested change. A
 //!   leader transfer is acknowledged only if the target became leader.
 //! - A change that was definitely rejected never takes effect.
@@ -49,8 +49,8 @@ struct PendingRequest {
     target_led: bool,
 }
 
-/// What became of the operators' requests, by their numbers. If a member forwards a request to the leader, its log
-/// index is not known.
+/// What became of the operators' requests, keyed by request number. The log index is not known for a request that a
+/// member has forwarded to the leader.
 #[derive(Default)]
 struct Outcomes {
     /// The number of each proposed request, by its id in the log.
@@ -92,7 +92,7 @@ impl Config {
         self.voters.union(&self.learners).copied().collect()
     }
 
-    /// The number of members in which the two memberships differ.
+    /// How many members differ between the two memberships.
     fn distance(&self, other: &Config) -> usize {
         let is_same = |id: &&u64| {
             self.voters.contains(id) == other.voters.contains(id)
@@ -226,7 +226,7 @@ impl Membership {
         Ok(CHECKED)
     }
 
-    /// Checks the membership of a node that continues from a snapshot at this index.
+    /// Checks the membership with which a node continues from a snapshot at this index.
     fn continued(&mut self, node: NodeNumber, how: &str, index: u64, members: &Members) -> Finding {
         let Members { voters, learners, removed } = members;
         let now = Config::new(voters, learners);

@@ -82,7 +82,7 @@ pub struct CheckerConfig {
     pub has_quota: bool,
     /// Whether the scenario makes queues so short that a healthy member rejects requests.
     pub has_short_queues: bool,
-    /// Whether the members are whole nodes, and not only their cores.
+    /// Whether the members are whole nodes with their gRPC services, and not only their cores as in the fast world.
     pub has_services: bool,
     /// Whether clients take locks or campaign in elections.
     pub has_locks: bool,
@@ -95,10 +95,11 @@ pub struct CheckerConfig {
     /// Whether members ask for pre-votes before an election.
     pub pre_vote: bool,
     pub learners_max: usize,
-    /// Whether processes have flags of their own. Then some may ask for pre-votes although `pre_vote` is off.
+    /// Whether each process gets its own random flags. If so, some members may ask for pre-votes although `pre_vote` is
+    /// off.
     pub varies_flags: bool,
-    /// Whether some processes are of an earlier release, which reports fewer events, and breaks some rules that came
-    /// later.
+    /// Whether some processes run an earlier release. It reports fewer events, and does not follow some rules that were
+    /// introduced later.
     pub has_earlier_release: bool,
     /// How the scenario expects the run to end.
     pub expected_outcome: ExpectedOutcome,
@@ -121,8 +122,9 @@ type Make = fn(&CheckerConfig) -> Option<Box<dyn Checker>>;
 /// Every checker by its name. Reports, rows of sweeps and `docs/reference/guarantees.md` use these names, so they do
 /// not change.
 ///
-/// Reports show violations in this order. It begins with the most convincing evidence: a value that a client read and
-/// that no correct store returns. Contradictions in the log, which only an expert can judge, come later.
+/// Reports show violations in the order of this list. The list begins with the most convincing evidence: a value that a
+/// client read and that no correct store returns. Contradictions in the log, which only an expert can judge, come
+/// later.
 pub const CHECKERS: [(&str, Make); 26] = [
     ("strict_serializability", |config| make(strict_serializability::StrictSerializability::new(config))),
     ("key_linearizability", |_| make(key_linearizability::KeyLinearizability::default())),
@@ -161,8 +163,8 @@ pub const CHECKERS: [(&str, Make); 26] = [
     }),
 ];
 
-/// The checkers that see only events that some faults record, or that a member need not send. The scenario decides
-/// whether such events must happen, so these checkers are left out of the results if they had nothing to check.
+/// The checkers that are left out of the results if they had nothing to check. They look only at events that certain
+/// faults record, or at messages that a member need not send, and it is up to the scenario to require such events.
 const OPTIONAL: [&str; 5] = ["watch_progress", "queues", "trials", "copies", "preconditions"];
 
 fn make(checker: impl Checker + 'static) -> Option<Box<dyn Checker>> {
@@ -199,7 +201,7 @@ pub fn of_clients() -> Vec<(&'static str, Box<dyn Checker>)> {
     ]
 }
 
-/// Creates the only checker that does not need the history from the first log entry on.
+/// Creates `election_safety`, the only checker that works on a history that does not begin with the first log entry.
 pub fn election_safety() -> (&'static str, Box<dyn Checker>) {
     ("election_safety", Box::<election_safety::ElectionSafety>::default())
 }

@@ -2,8 +2,8 @@
 //!
 //! How it checks: each entry that is not a client's write must have a reason when it is proposed.
 //! - A transaction must be a step of a `Lock` or `Campaign` call at this member that has not succeeded yet.
-//! - A compaction keeps as much history as the retention says, measured on its member's clock. After the faults,
-//!   compactions go on.
+//! - A compaction keeps as much history as the retention setting requires, measured on the member's own clock.
+//!   Compactions resume once the faults have ended.
 //! - The alarm NOSPACE needs a quota. The alarm CORRUPT is always a violation, because either the alarm is false or the
 //!   members' data differs.
 //!
@@ -29,7 +29,7 @@ use crate::{
     model::concurrency,
 };
 
-/// A leader compacts what is older than the retention within this many retention periods.
+/// A leader must compact the history that is older than the retention period within this many retention periods.
 const COMPACTED_WITHIN: u64 = 3;
 /// A healthy quorum has a leader within this many election timeouts.
 const ELECTED: u64 = 8;
@@ -42,7 +42,7 @@ pub struct OwnWrites {
     revisions: Vec<(Nanos, i64)>,
     /// `Lock` and `Campaign` calls that have not succeeded. A member may work on one after its client has given up.
     entrants: BTreeMap<OpId, (NodeNumber, Concurrency)>,
-    /// The time since which no fault and no alarm has kept the leader from compacting.
+    /// Since when the leader has been free to compact, because neither a fault nor an alarm has prevented it.
     may_compact_since: Option<Nanos>,
 }
 

@@ -6,8 +6,8 @@
 //! - A voter is added only if the connected voters are a quorum even without it. A sole voter may always add one.
 //! - A learner is promoted only by the leader, and only if it has acknowledged [`CAUGHT_UP_PERCENT`] of the leader's
 //!   log.
-//! - A member whose data directory is empty, foreign, or from before its last start exchanges no Raft message with a
-//!   member that has met it in that last run.
+//! - A member whose data directory is empty, belongs to another member, or dates from before its last start exchanges
+//!   no Raft message with a peer that met it during its last run.
 //!
 //! What it does not see: whether a member is right about its connections, which the fault `refused_removal` tests. The
 //! model checks the preconditions of compactions and of all other calls.
@@ -34,13 +34,14 @@ pub struct Preconditions {
 #[derive(Default)]
 struct Member {
     view: OwnView,
-    /// The index of the last entry on the member's disk. `writing` has the last index of each batch that is being
-    /// written.
+    /// The index of the last entry on the member's disk.
     durable: u64,
+    /// The batches that are being written, each as its number and the index of its last entry.
     writing: VecDeque<(u64, u64)>,
-    /// The members that can tell that this member's directory is not the one from its last run. `wrong_since` is the
-    /// event since which that is so.
+    /// The peers that met this member during its last run, and so can tell that its data directory is not the one from
+    /// that run.
     known_to: Vec<MemberId>,
+    /// The sequence number of the event at which the member got the wrong data directory.
     wrong_since: u64,
 }
 
@@ -55,7 +56,8 @@ impl Checker for Preconditions {
                 member.wrong_since = event.sequence;
                 return Ok(CHECKED);
             }
-            // A member whose disk was changed may lose what it knew of the others.
+            // A member whose disk was tampered with may have forgotten which peers it has met, so it can no longer tell
+            // that their directories are wrong.
             Event::Tampered { node, .. } => {
                 let id = MemberId(self.members.id(*node));
                 self.members.iter_mut().for_each(|member| member.known_to.retain(|other| *other != id));

@@ -1,7 +1,8 @@
 //! A full queue accepts nothing more.
 //!
-//! How it checks: the monitor counts the writes and reads without an answer, and the bytes of events that a watch
-//! stream has not taken. It reports each time a queue accepts an item while it is longer than ever before.
+//! How it checks: the monitor measures a member's queues: its unanswered writes, its unanswered reads, and the bytes of
+//! events that a watch stream has not taken yet. It records an event whenever a queue accepts an item while the queue
+//! is longer than ever before.
 //!
 //! What it does not see: the queues for peers and disks, and those outside of the core.
 use detcd_core::limits::Limits;

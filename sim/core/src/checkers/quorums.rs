@@ -4,8 +4,8 @@
 //! How it checks: a voter *vouches* for its leader when it answers a heartbeat, or asks for a read index. A member is
 //! *confirmed* as of the latest moment since which a quorum has vouched, according to the messages that it has
 //! received.
-//! - A member answers a linearizable read only if it is confirmed as of a moment after the call. The answer reflects
-//!   everything that any member had applied by then.
+//! - A member answers a linearizable read only if it is confirmed as of a moment after the call began. The answer
+//!   reflects everything that any member had applied when the call began.
 //! - A leader answers about a lease only if it is confirmed as of one election timeout before the request, on its own
 //!   clock.
 //! - A leader commits an entry only if a quorum has acknowledged it to this leader in its term.
@@ -37,20 +37,22 @@ pub struct Quorums {
     checks_repairs: bool,
     clocks: Clocks,
     members: PerNode<Member>,
-    /// For each pair of members, when one last vouched for the other.
+    /// When each member last vouched for another one, keyed by the sender and the receiver. A member vouches for its
+    /// leader by answering a heartbeat or by asking for a read index.
     vouched: BTreeMap<[MemberId; 2], Moment>,
-    /// For a leader and a member, the moment as of which the leader was confirmed when it last sent that member a read
-    /// index.
+    /// The moment as of which a leader was confirmed by a quorum when it last sent a read index to a member, keyed by
+    /// the leader and that member.
     passed_on: BTreeMap<[MemberId; 2], Moment>,
     reads: BTreeMap<OpId, Read>,
-    /// The highest index that any member has committed, and the highest revision that any has applied.
+    /// The highest index that any member has committed.
     committed: u64,
+    /// The highest revision that any member has applied.
     revision: i64,
     /// The voters after each conf change, by its index.
     configs: BTreeMap<u64, Vec<MemberId>>,
 }
 
-/// The number of an event, and its time.
+/// The sequence number and the time of an event.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Moment {
     event: u64,
@@ -61,12 +63,14 @@ struct Moment {
 struct Member {
     id: u64,
     view: OwnView,
-    /// When each other member last vouched for this one, as far as it has heard during its term as leader.
+    /// When each peer last vouched for this member, according to the messages that this member has received during its
+    /// term as leader.
     heard: BTreeMap<MemberId, Moment>,
     confirmed: Moment,
     /// The revisions and hashes that peers have sent to this member since its start.
     hashes: Vec<(MemberId, (i64, u32))>,
-    /// Up to this event the node's process was in a separate cluster, whose messages are not recorded.
+    /// Until the event with this sequence number, the node's process was in a separate cluster, whose messages are not
+    /// recorded.
     apart_until: u64,
 }
 
@@ -79,7 +83,8 @@ struct Read {
 }
 
 impl Member {
-    /// Updates the moment as of which the member is confirmed. A leader vouches for itself at all times.
+    /// Updates `confirmed`, the latest moment since which a quorum has vouched for this member. A leader vouches for
+    /// itself at all times.
     fn confirm(&mut self, now: Moment) {
         if self.view.leads_in.is_some() {
             let vouched = |id: MemberId| if id.0 == self.id { Some(now) } else { self.heard.get(&id).copied() };
@@ -218,7 +223,8 @@ impl Quorums {
         let Member { id, hashes, .. } = &self.members[node];
         let Some((_, voters)) = self.configs.range(..=index).next_back() else { return Ok(NOTHING) };
         let others: Vec<_> = voters.iter().copied().filter(|voter| voter.0 != *id).collect();
-        // Data without keys has two hashes at one revision, and a peer may report either.
+        // A store without keys has two possible hashes at one revision, and a peer may report either. So two peers
+        // agree if they have any hash in common.
         let agreeing = |(source, (revision, _)): &(MemberId, (i64, u32))| {
             let own = || hashes.iter().filter(|(from, (at, _))| from == source && at == revision);
             Vec::from_iter(

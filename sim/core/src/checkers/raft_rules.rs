@@ -3,7 +3,8 @@
 //! A broken rule loses data only if a crash or an election comes at the worst moment. The rule itself is broken long
 //! before, so this checker finds such bugs early.
 //!
-//! How it checks: it follows what is durable on each member's own disk, and compares what the member tells others.
+//! How it checks: it tracks what is durable on each member's own disk, and compares that with the messages that the
+//! member sends.
 //! - No message has a term that is not durable on its sender's disk. (Only requests for pre-votes, and the answers to
 //!   them, name a later term.)
 //! - A member that asks for votes has voted for itself, and a member that grants a vote has voted for the candidate.
@@ -13,10 +14,10 @@
 //!   majority, if pre-votes are enabled. The target of a leader transfer needs no pre-votes, and gets votes even from
 //!   members that hear from the leader. A member may repeat its vote, and ignores a leader that it knows to be removed.
 //! - A leader has the votes of a majority of the voters that it knows. It commits only up to an entry of its own term.
-//! - A leader appends a conf change only after the one before it is committed. No disk ever has two conf changes that
-//!   it does not know to be committed.
-//! - No other member and no caller learns that a conf change is committed before this is durable on the member that
-//!   says so. If it removes that member, it is durable on another one, too.
+//! - A leader appends a conf change only after the previous one is committed. No disk ever holds two conf changes
+//!   beyond the commit index that is stored on it.
+//! - A member tells a peer or a caller that a conf change is committed only after it has stored that commit index
+//!   durably. If the change removes the member itself, the commit index must be durable on another member, too.
 //!
 //! What it does not see: whether a disk keeps what it reports as durable (see `durability`).
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -36,8 +37,8 @@ use super::{
 };
 use crate::history::{Event, Nanos, NodeNumber, Stamped};
 
-/// How many ticks early an election timeout may end. Two ticks may come right after a message: one that is due, and one
-/// that was queued together with the message.
+/// By how many ticks an election timeout may end early, counted from the last message. Two ticks may come right after a
+/// message: one that is due, and one that was queued together with the message.
 const EARLY_TICKS: u64 = 2;
 
 #[derive(Default)]
@@ -47,7 +48,7 @@ pub struct RaftRules {
     /// Whether members use pre-votes. Without them, a member starts an election where it would otherwise ask for
     /// pre-votes.
     has_pre_votes: bool,
-    /// Whether all members have turned them off.
+    /// Whether all members have pre-votes turned off.
     lacks_pre_votes: bool,
     clocks: Clocks,
     members: PerMember<Member>,
@@ -55,7 +56,7 @@ pub struct RaftRules {
     pre_votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
     /// The members that granted a vote, by the candidate and its term.
     votes: BTreeMap<(u64, u64), BTreeSet<u64>>,
-    /// The members that their leader has asked to take over, each with the term of its election. Such a member needs no
+    /// The targets of leader transfers, each with the term in which it stands for election. Such a member needs no
     /// pre-votes, and gets votes even from members that hear from the leader.
     successors: BTreeSet<(u64, u64)>,
     /// Index and term of each conf change that any member has appended.
@@ -80,11 +81,12 @@ struct Member {
     heard_at: Option<Nanos>,
     /// Like `heard_at`, but not counting appends, which the member drops unread while its disk hangs.
     heartbeat_at: Option<Nanos>,
-    /// Whether a message may have ended the member's term. The member reports that only after all messages that arrived
-    /// at the same time.
+    /// Whether the member has received a message with a higher term, and so may have left its own term. The member
+    /// reports a new term only after it has handled all messages that arrived at the same time.
     may_have_left_term: bool,
-    /// For each vote request, by candidate and term, whether the member must reject it because it was hearing from a
-    /// leader each time the request arrived. The answer may be sent much later, because it waits for the disk.
+    /// For each vote request, keyed by candidate and term: whether the member must reject it, because the member was
+    /// hearing from a leader each time the request arrived. This is stored because the answer waits for the disk, and
+    /// may be sent much later.
     must_reject: BTreeMap<(u64, u64), bool>,
     commit: u64,
     /// What the member's disk will hold once all written batches are durable.
@@ -237,8 +239,8 @@ impl RaftRules {
         let member = &mut self.members[node];
         member.leads_in = (role == Role::Leader).then_some(term);
         member.heard_at = None;
-        // A role is reported after all messages of the same time, including messages that arrived after the tick that
-        // changed it.
+        // A heartbeat from this very instant does not count. A member reports its new role only after all messages of
+        // the same instant, including those that arrived after the tick that changed the role.
         let heartbeat_at = member.heartbeat_at.take().filter(|heartbeat_at| *heartbeat_at < at);
         match role {
             Role::PreCandidate if self.is_recent(node, heartbeat_at, at) => {
@@ -341,7 +343,8 @@ impl RaftRules {
             "vote_response" if !rejects => Some(to.0),
             _ => None,
         };
-        // A member with a later term on its disk never votes in the earlier term again.
+        // A member that has a later term on its disk never votes in the message's term again, so the vote is checked
+        // only if the terms are equal.
         if let Some(vote) = vote
             && durable.term == term
             && durable.vote != vote
@@ -349,7 +352,8 @@ impl RaftRules {
             let got = format!("its disk has a vote for {:x} in term {}", durable.vote, durable.term);
             return broken(node, does(), format!("its vote for {vote:x} on its own disk"), got);
         }
-        // In a later term, the leader to which the entries were promised no longer has any authority.
+        // An acknowledgement from a past term is not checked, because the leader that it goes to no longer has any
+        // authority.
         let is_present = term >= self.members[node].written.term;
         if kind == "append_response" && !rejects && is_present && index.0 > durable.last {
             let (expected, got) = (format!("entry {index} on its own disk"), format!("entries up to {}", durable.last));
@@ -393,7 +397,8 @@ impl RaftRules {
         member.commit = index;
         let is_new = index > self.committed;
         self.committed = self.committed.max(index);
-        // If another member committed this index earlier, it was not this leader's decision.
+        // If another member committed this index earlier, the leader only repeats that decision, so the entry's term
+        // does not matter.
         match (member.leads_in, member.terms.get(index as usize - 1)) {
             (Some(leads_in), Some(term)) if is_new && *term != leads_in => {
                 let expected = format!("an entry of its own term {leads_in}");
@@ -422,8 +427,8 @@ impl RaftRules {
         Ok(CHECKED)
     }
 
-    /// Checks that the disk has at most one uncommitted conf change. `commit` comes from the previous batch, because a
-    /// crash may keep this batch's entries and lose its commit index.
+    /// Checks that the disk holds at most one conf change beyond `commit`. The caller passes the commit index of the
+    /// previous batch, because a crash may keep this batch's entries and lose its commit index.
     fn check_conf_changes_on_disk(&self, node: NodeNumber, persist: u64, commit: u64, last: u64) -> Finding {
         let conf_changes = self.members[node].conf_changes.range(..=last);
         let uncommitted: Vec<_> = conf_changes.filter(|index| **index > commit).collect();

@@ -1,10 +1,11 @@
 //! After the faults end, the cluster recovers within a bound.
 //!
-//! How it checks: the bound begins with [`Phase::Recovery`]. Within it, a running member must lead, a write that began
-//! since then must be acknowledged, and every running member must apply what any member had applied at that moment. At
-//! [`Phase::Over`] all running members must have applied what any member had applied a moment before. The clients have
-//! stopped by then, but leaders still revoke leases. While a fault is still active, because the scenario never repairs
-//! it, a quorum is enough.
+//! How it checks: the time allowed for recovery begins with [`Phase::Recovery`]. Within that time, a running member
+//! must become leader, a write that began in this phase must be acknowledged, and every running member must apply what
+//! any member had applied when that write was acknowledged. At [`Phase::Over`] all running members must have applied
+//! what any member had applied a moment before. The small lag is allowed because leaders still revoke leases after the
+//! clients have stopped. While a fault is still active, because the scenario never repairs it, it is enough if a quorum
+//! meets these conditions.
 //!
 //! What it does not see: how the cluster behaves during the faults (see `bounded_latency` for the time before them).
 use std::collections::VecDeque;
@@ -23,7 +24,7 @@ const LAG_MS: u64 = 1_500;
 pub struct Recovery {
     /// The number of voters in the newest configuration that any member has applied.
     voters: usize,
-    /// The index of the conf change that made this configuration.
+    /// The log index of the conf change that produced the newest configuration.
     config_index: u64,
     bound_ms: u64,
     members: PerNode<Member>,
@@ -34,7 +35,8 @@ pub struct Recovery {
     /// The writes that began after the faults ended, and have not returned.
     writes: Vec<OpId>,
     any_write_called: bool,
-    /// The highest index that any member had applied when the first of these writes was acknowledged.
+    /// The index that members must catch up to. It is the highest that any member had applied when the first write
+    /// after the faults was acknowledged.
     target: Option<u64>,
     is_caught_up: bool,
     /// When each of the most recent indexes was first applied.
@@ -195,14 +197,14 @@ impl Recovery {
         }
     }
 
-    /// Reports a violation if the bound ended before now and the cluster has not recovered.
+    /// Reports a violation if the time allowed for recovery is over and the cluster has not recovered.
     fn check_bound(&self, now: Nanos) -> Result<(), Stop> {
         let Some(begins_at) = self.begins_at else { return Ok(()) };
         if now.0 <= begins_at.0 + self.bound_ms * 1_000_000 || self.is_recovered() {
             return Ok(());
         }
         if self.has_leader && !self.any_write_called {
-            return Ok(()); // Nothing shows whether writes succeed.
+            return Ok(()); // No write was tried, so nothing shows whether writes work.
         }
         let subject = format!("the cluster, {} ms after it could recover", self.bound_ms);
         Violation::new(subject, self.missing(), self.show()).at_index(self.highest_applied()).report()

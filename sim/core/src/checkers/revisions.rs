@@ -1,10 +1,10 @@
 //! Revisions give all clients one order, and a watch misses no change that was acknowledged.
 //!
 //! How it checks, using only what clients see:
-//! - A linearizable answer has at least the revision of each answer that returned before its call. A change has a later
-//!   one.
-//! - A key has one version at a revision, in the answers to puts and ranges, and in the events of watches without a
-//!   filter.
+//! - A linearizable answer has at least the revision of every answer that returned before its call. If the call changes
+//!   the store, its revision is higher.
+//! - The answers to puts and ranges, and the events of watches without a filter, all agree on what a key held at a
+//!   given revision.
 //! - The events of a watch are in order, and include each acknowledged change of its keys, from its start to its last
 //!   event or notification.
 //! - After the faults a write succeeds.
@@ -54,8 +54,9 @@ impl Change {
     }
 }
 
-/// Collects the keys that an answer reports as changed, each with whether its last change is a deletion. A compaction
-/// may remove the earlier changes of one transaction. Returns whether anything has changed, even if the key is unknown.
+/// Collects in `last` the keys that an answer reports as changed, each with whether its last change is a deletion. Only
+/// the last change counts, because a compaction may remove the earlier changes of the same transaction. Returns whether
+/// the request changed anything, even if the answer does not say which key.
 fn changes_of(request: &Request, body: &Body, last: &mut BTreeMap<Text, bool>) -> bool {
     match (request, body) {
         (Request::Put(put), _) => last.extend([(put.key.clone(), false)]),
@@ -220,8 +221,8 @@ mod tests {
         runner::run(&plan, &|_: Duration| {}).history
     }
 
-    /// Runs the checkers for real processes on only the client events of a simulated run. Returns the ones that report
-    /// a violation.
+    /// Runs the checkers that are meant for real processes on a simulated run, giving them only the clients' events.
+    /// Returns the names of those that report a violation.
     fn violated(history: &[Stamped]) -> Vec<&'static str> {
         let mut checkers = Checkers::new(checkers::of_clients());
         history.iter().filter(|it| !matches!(it.event, Event::Node { .. })).for_each(|event| checkers.observe(event));

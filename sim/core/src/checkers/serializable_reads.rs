@@ -27,7 +27,8 @@ use crate::{
 
 #[derive(Default)]
 pub struct SerializableReads {
-    /// Whether to check that new members hold reads back. The fast world lacks the service that does so.
+    /// Whether to check that a new member answers no serializable read before it has caught up. The fast world lacks
+    /// the service that holds these reads back.
     checks_new_members: bool,
     replay: LogReplay,
     /// Calls that have not returned.
@@ -39,7 +40,7 @@ struct Call {
     node: NodeNumber,
     /// How often the node had started when the call began.
     starts: u64,
-    /// The newest answer of the member before this call began.
+    /// The answer with the highest revision that the member had given before this call began.
     newest_before: NewestAnswer,
     /// The request, if it is a serializable read.
     read: Option<Request>,
@@ -48,9 +49,9 @@ struct Call {
 #[derive(Default)]
 struct Member {
     starts: u64,
-    /// Whether the member has started without having seen an election, and has not caught up since.
+    /// Whether the member is new: it started without ever having seen an election, and has not caught up since.
     is_new: bool,
-    /// The newest answer since the last start.
+    /// The answer with the highest revision that the member has given since its last start.
     newest: NewestAnswer,
     /// The highest revision that the member has ever applied. A restart does not reset it, because an answer may arrive
     /// after its sender has restarted.

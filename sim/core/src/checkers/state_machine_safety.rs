@@ -1,12 +1,13 @@
 //! Members that have applied the same number of log entries are in the same state.
 //!
 //! How it checks: the first member to apply an index defines its term, request, revision and digest. All others must
-//! report the same, whether they apply the entry, start from their files or install a snapshot. After a start and a
-//! snapshot, the simulator also compares every version in the store with the model, because a digest that was read from
-//! a file proves nothing about the rest of the file. A preview has no digest, and must agree in all else.
+//! report the same, whether they apply the entry, start from their files or install a snapshot. After a start, and
+//! after a snapshot is installed, the simulator also compares every version in the store with the model, because a
+//! digest that was read from a file proves nothing about the rest of the file. An entry that is only previewed (see
+//! `docs/internals/large-requests.md`) has no digest, but must agree in everything else.
 //!
-//! What it does not see: damage in a store that the member's digest does not cover, before the next start or snapshot.
-//! Reads show it to `strict_serializability` and `serializable_reads`.
+//! What it does not see: damage in a store that the member's digest does not cover, until the member next starts or
+//! installs a snapshot. If clients read the damaged data, `strict_serializability` and `serializable_reads` report it.
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
@@ -27,7 +28,7 @@ pub struct StateMachineSafety {
     states: Vec<AppliedState>,
     /// The last index that each node has applied since it started.
     applied: PerNode<u64>,
-    /// The first preview of each index that no member has applied yet.
+    /// For each index that members have previewed but not applied yet, the state that the first preview reported.
     previews: BTreeMap<u64, AppliedState>,
 }
 

@@ -6,11 +6,11 @@
 //! - An answer, including its revision, is what the model of the store answers at that place in the log.
 //! - A read is at least as new as every answer that returned before the read was called.
 //! - An acknowledged write is applied once, at the index that the member reports. A write that definitely failed is
-//!   never applied, unless the store refused it then, with this error. A write with an unknown outcome is applied once
-//!   or never.
+//!   never applied, unless the model refuses it at that index with the same error. A write with an unknown outcome is
+//!   applied once or never.
 //!
-//! A client that reads an old revision may still get the right value. Such a violation is reported only at the end, if
-//! the checker finds no other, because a wrong value is better evidence.
+//! A client that reads an old revision may still get the right value. Such a violation is reported only at the end of
+//! the run, and only if the checker finds no other violation, because a wrong value is better evidence.
 //!
 //! What it does not see: serializable reads, which may be old (see `serializable_reads`). It trusts the order in which
 //! nodes report to apply the log (`key_linearizability` does not).
@@ -46,16 +46,17 @@ pub struct StrictSerializability {
     compacted: i64,
     /// The id of each node's member.
     members: PerNode<u64>,
-    /// The first read of an old revision with the right value.
+    /// The first read that was answered at an outdated revision but still returned the right value. It is reported only
+    /// if there is no other violation.
     old_revision: Option<Violation>,
 }
 
 struct Call {
     node: NodeNumber,
     request: Request,
-    /// The number of the call's event.
+    /// The sequence number of the event with which the call began.
     called: u64,
-    /// The newest answer that returned before this call began.
+    /// The answer with the highest revision among those that returned before this call began.
     newest_before: NewestAnswer,
     /// The revision of the last compaction that returned before this call began.
     compacted_before: i64,
@@ -68,7 +69,7 @@ struct Call {
 struct Applied {
     index: u64,
     revision: i64,
-    /// Whether the write created this revision.
+    /// Whether the write changed the store, and so created a new revision.
     is_change: bool,
     /// The correct answer to the write.
     answer: Result<Body, Refusal>,
@@ -119,7 +120,7 @@ impl StrictSerializability {
             Event::Return { op, outcome: Outcome::Ok(answer) } => self.answered(event.sequence, *op, answer),
             Event::Return { op, outcome: Outcome::Failed(error) } => self.failed(*op, error),
             Event::Return { op, outcome: Outcome::Unknown(_) } => {
-                // A write may still take effect.
+                // A read with an unknown outcome is forgotten. A write is kept, because it may still take effect.
                 if self.calls.get(op).is_some_and(|call| !call.request.writes()) {
                     self.calls.remove(op);
                 }
@@ -241,8 +242,8 @@ impl StrictSerializability {
 
     fn failed(&mut self, op: OpId, error: &str) -> Finding {
         let Some(call) = self.calls.get(&op) else { return Ok(NOTHING) };
-        // Without an entry, a member refuses a write only if it is invalid or exceeds the quota. `access` checks
-        // denials.
+        // A member may refuse a write without putting it into the log only if the write is invalid or exceeds the
+        // quota. `access` checks denials.
         if let Some(refusal) = Refusal::of(error)
             && call.request.writes()
             && call.applied.is_none()
@@ -294,7 +295,8 @@ impl StrictSerializability {
 }
 
 impl Call {
-    /// Checks a write that definitely failed. It must not be applied, unless the store refuses it with this error.
+    /// Checks a write that definitely failed. The write must not be applied, unless the model refuses it with the same
+    /// error when it is applied.
     fn check_failure(&self, op: OpId, why: &str) -> Finding {
         let Some(Applied { index, revision, answer, .. }) = &self.applied else { return Ok(NOTHING) };
         let expected = match answer {

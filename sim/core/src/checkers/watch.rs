@@ -9,8 +9,8 @@
 //! - In a calm period, a watch is created in time, delivers in time what its member has applied, and ends only when its
 //!   watcher cancels it. A period is calm after some time without an active fault and without a start or stop of a
 //!   member. Learners reject watches. Nothing is late while the network itself delays the connection, or if the watcher
-//!   reads slowly. A new member that has known a leader creates watches only once it serves, because it may lack the
-//!   users.
+//!   reads slowly. A new member that has known a leader creates no watches until it has caught up and serves, because
+//!   it may not have the cluster's users yet.
 //!
 //! What it does not see: late changes outside of calm periods.
 use std::collections::{BTreeMap, VecDeque};
@@ -30,7 +30,8 @@ use crate::{
     history::{self, Event, NO_ANSWER, Nanos, NodeNumber, Phase, Stamped, Watched, WatchedEvent, WatcherId},
 };
 
-/// How long a period must be calm, and how long a response may then take, as a multiple of the latency bound for calls.
+/// The time in which a watch response must arrive, as a multiple of the latency bound for calls. Responses are checked
+/// only after an equally long time without faults and restarts.
 const DELIVERY: u64 = 4;
 /// How often the checker looks for late responses within [`DELIVERY`].
 const LATE_CHECKS: u64 = 8;
@@ -59,7 +60,8 @@ struct OpenWatch {
     node: NodeNumber,
     asked: history::Watch,
     requested_at: Nanos,
-    /// When the client opened the stream. If the member has restarted since then, the client may not have noticed yet.
+    /// When the client opened the watch's stream. If the member has restarted since then, the stream is broken, but the
+    /// client may not have noticed yet.
     stream_since: Nanos,
     /// The next revision to deliver; 0 while the server has not said where the watch begins.
     next: i64,
@@ -72,20 +74,21 @@ struct OpenWatch {
 struct Member {
     is_running: bool,
     started_at: Nanos,
-    /// Whether the member started without having seen an election, and does not serve yet.
+    /// Whether the member is new: it started without ever having seen an election, and does not serve yet.
     is_new: bool,
     has_known_leader: bool,
     /// When the member began to serve, if it was new.
     caught_up_at: Nanos,
-    /// The revisions that the member applied within [`DELIVERY`], and the newest one before.
+    /// The revisions that the member has applied within the last [`DELIVERY`] period, each with its time, plus the
+    /// newest revision before that period.
     applied: VecDeque<(Nanos, i64)>,
 }
 
 impl Checker for Watch {
     fn observe(&mut self, event: &Stamped) -> Finding {
         self.replay.observe(event).map_err(Stop::into_undecided)?;
-        // Late responses are checked first, because they were already late before this event, which may end the calm
-        // period.
+        // Late responses are checked before the event is handled. They were already late before this event, so it must
+        // not excuse them by ending the calm period.
         let mut counts = NOTHING;
         if event.at.0 >= self.late_check_at.0 + self.delivery_ns / LATE_CHECKS
             || matches!(event.event, Event::Phase(Phase::Over))
@@ -199,7 +202,7 @@ impl Watch {
         // A learner that was promoted may not have applied the conf change yet.
         let since = Nanos(watch.requested_at.0.saturating_sub(self.delivery_ns));
         self.latest_config.is_learners_error(watch.node, since, self.delays.end_for_peers(watch.node), reason)
-            || !self.members[watch.node].is_running // Clients also try spare machines.
+            || !self.members[watch.node].is_running // The client may have tried a spare machine.
             || self.has_short_queues && !watch.is_created && reason.contains("too many requests")
             || reason == NO_ANSWER && self.delays.end_for_watcher(watcher, watch.node) >= now
     }

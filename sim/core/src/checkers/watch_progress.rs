@@ -1,9 +1,9 @@
 //! A progress notification comes only when it is due.
 //!
 //! How it checks:
-//! - A stream gets no more answers about its progress than its client has asked for.
-//! - Any other notification is for a watch that wants them. It gets one in each interval at most, on its member's
-//!   clock, and none within an interval after events.
+//! - A stream gets no more responses to progress requests than its client has sent such requests.
+//! - Any other notification goes to a watch that has asked for periodic notifications. The watch gets at most one in
+//!   each progress interval, measured on its member's clock, and none within one interval after it got events.
 //! - No notification has a revision from before the start of its watch. A client that went on from there would get
 //!   changes twice.
 //!
@@ -111,7 +111,8 @@ impl WatchProgress {
         if !watch.wants_progress {
             return Err("none, as it has not asked for them".into());
         }
-        // A member looks at its clock once in a heartbeat interval, and may take as long to notify all of its watches.
+        // One heartbeat interval is added as a tolerance, because a member reads its clock only once in each such
+        // interval, and may take as long to notify all of its watches.
         let since = |then| self.clocks.own(watch.node, then, now) + self.heartbeat_ns + RESOLUTION_NS;
         let intervals = since(watch.asked_at) / (self.interval_ns - RESOLUTION_NS);
         if watch.notifications > intervals {

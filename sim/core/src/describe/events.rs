@@ -1,7 +1,7 @@
 //! Describes events in words, as a subject and what it does. Members appear as their ids, which
 //! [`Names`](super::names::Names) replaces.
 //!
-//! Two events with the same words are the same kind of event, although their numbers may differ.
+//! If the descriptions of two events differ only in their numbers, they are the same kind of event.
 use std::fmt;
 
 use detcd_core::{
@@ -302,8 +302,9 @@ fn rare_node_event(event: &NodeEvent) -> String {
     }
 }
 
-/// The id and the targets in the description of a fault: `NAME/NUMBER [KIND] on TARGETS [(DETAILS)]`. The name is the
-/// user's and may be any text, so the description is read from its end. The faults that a test injects have no id.
+/// Splits the description of a fault, `NAME/NUMBER [KIND] on TARGETS [(DETAILS)]`, into its id (`NAME/NUMBER`) and the
+/// text that lists its targets. The user chooses the name, which may be any text, so the description is parsed from its
+/// end. Returns `None` for faults that a test injects, because they have no id.
 fn parts_of_fault(fault: &str) -> Option<(&str, &str)> {
     fault.rmatch_indices('/').find_map(|(slash, _)| {
         let (number, rest) = fault[slash + 1..].split_once(' ')?;
@@ -313,7 +314,7 @@ fn parts_of_fault(fault: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// The id in the description of a fault, such as `kill/1`. Without an id it is the kind.
+/// The id in the description of a fault, such as `kill/1`. For a fault without an id, returns the fault's kind.
 pub fn id_of_fault(fault: &str) -> &str {
     parts_of_fault(fault).map_or_else(|| fault.split(' ').next().unwrap_or(fault), |(id, _)| id)
 }
@@ -321,7 +322,8 @@ pub fn id_of_fault(fault: &str) -> &str {
 /// The nodes or programs in the description of a fault, such as `f1/1 kill on n2 n3 (torn = true)`.
 pub fn targets_of_fault(fault: &str) -> impl Iterator<Item = &str> {
     let targets = parts_of_fault(fault).map(|(_, targets)| targets);
-    // A test injects a fault into one machine, and may give that any name.
+    // A fault that a test injects has a single machine as its target. The test may give that machine any name, so
+    // everything after " on " is the name.
     let machine = fault.split_once(" on ").map(|(_, machine)| machine).filter(|_| targets.is_none());
     targets.unwrap_or_default().split_whitespace().take_while(|word| !word.starts_with('(')).chain(machine)
 }

@@ -21,7 +21,8 @@ pub struct Names {
     legend: Vec<String>,
     /// How many members have run on each machine.
     counts: BTreeMap<NodeNumber, u64>,
-    /// How many writes members have made by themselves. The seventh is `n3#7` if n3 made it.
+    /// How many writes members have proposed by themselves, without a client's call. The count names these writes: if
+    /// n3 makes the seventh, it is `n3#7`.
     own_writes: u64,
 }
 

@@ -1,7 +1,8 @@
-//! The disk of a core that runs without a node: it takes the batches of the log as they are, and has no files.
+//! The disk for a core that runs without the rest of the node. It stores the log's batches in memory as they are, and
+//! has no files.
 //!
-//! Batches become durable in order. A crash keeps a prefix of the batches that were not durable, and some entries of
-//! the next one.
+//! Batches become durable in order. Among the batches that are not durable yet, a crash keeps some prefix, plus some
+//! entries of the batch that follows this prefix.
 //!
 //! This file uses only the core, because `node/core/tests/scripts` includes this file.
 use std::collections::VecDeque;
@@ -27,7 +28,7 @@ image!(BatchDisk { durable, pending });
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 pub struct Survivors {
     pub batches: u16,
-    /// How many entries of the next batch survive.
+    /// How many entries survive from the first batch that is not kept as a whole.
     pub entries: u16,
 }
 
@@ -62,7 +63,8 @@ impl BatchDisk {
     pub fn outcomes(&self) -> Vec<Survivors> {
         let mut outcomes = Vec::new();
         for (batches, (batch, snapshot)) in (0..).zip(&self.pending) {
-            // A snapshot's record counts only together with the end of its batch.
+            // A batch with a snapshot cannot survive in part, because the snapshot's record counts only if the end of
+            // the batch is on disk, too.
             let most = if snapshot.is_some() { 0 } else { batch.entries.len() as u16 };
             outcomes.extend((0..=most).map(|entries| Survivors { batches, entries }));
         }
@@ -80,8 +82,8 @@ impl BatchDisk {
         }
     }
 
-    /// Stores the snapshot, if the disk knows its entries to be committed. Returns whether it was stored. The last
-    /// `kept` of its entries stay in the log.
+    /// Stores the snapshot, if the commit index on the disk covers it. Returns whether it was stored. The last `kept`
+    /// entries that the snapshot covers stay in the log.
     pub fn checkpoint(&mut self, snapshot: &Snapshot, kept: u64) -> bool {
         let (index, durable) = (snapshot.0.applied(), &mut self.durable);
         let is_possible =
@@ -102,7 +104,7 @@ impl BatchDisk {
     }
 
     fn append(&mut self, entries: Vec<Entry>) {
-        // No member could read its log past a gap.
+        // Entries that would leave a gap in the log are dropped, because no member could read its log past the gap.
         let Some(first) = entries.first().filter(|first| first.index <= self.durable.last().0 + 1) else { return };
         self.durable.entries.truncate((first.index - self.durable.before.0.0 - 1) as usize);
         self.durable.entries.extend(entries);

@@ -1,7 +1,7 @@
 //! An earlier release of the node in the same cluster. `tests/two-versions` builds a simulator that contains one.
 //!
-//! There, the seed decides with which version each machine begins, and each further start of its process takes the
-//! other one. So every fault that restarts a member is also an upgrade, or a downgrade.
+//! In that simulator, the seed decides which version each machine runs first, and each further start of its process
+//! switches to the other version. So every fault that restarts a member is also an upgrade or a downgrade.
 use std::sync::OnceLock;
 
 use detcd_node::{Stop, config::Config, runtime::host::Host};

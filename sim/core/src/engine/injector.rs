@@ -1,8 +1,8 @@
 //! The injector: injects every fault of a schedule at its time, and counts its effects.
 //!
-//! The nodes that a target stands for are chosen when the fault is injected. A fault is retried until its time is over
-//! if there is no target, if it would leave no quorum although the scenario requires one, or if another fault is
-//! adding, removing or replacing the target's member.
+//! The nodes that a target stands for are chosen when the fault is injected. A fault cannot be injected if there is no
+//! target, if it would leave no quorum although the scenario requires one, or if another fault is adding, removing or
+//! replacing the target's member. In these cases it is retried until its time is over.
 //!
 //! Invariants:
 //! - Every fault that was injected ends, at the latest when all faults do.
@@ -67,7 +67,8 @@ pub struct Injector {
     expected_outcome: ExpectedOutcome,
     /// See [`Schedule::lasting`].
     lasting: Vec<PlannedFault>,
-    /// The order in which members are asked to restore the membership. Set only if a fault may change the membership.
+    /// The order in which members are asked when the original membership is restored after the faults. `None` if no
+    /// fault may change the membership.
     membership_order: Option<Order>,
 }
 
@@ -153,8 +154,9 @@ impl Injector {
         self.context.state.lock().early_ends.as_mut().expect("the injector is open").all = true;
     }
 
-    /// Starts a task for each fault when its time has come, and one for all faults of an entry that wait for a trigger.
-    /// That way a fault changes nothing before its time, not even the order in which other tasks run.
+    /// Starts a task for each fault, but only once the fault's time has come. The faults of one entry that wait for a
+    /// trigger share one task. Because no task starts early, a fault changes nothing before its time, not even the
+    /// order in which other tasks run.
     async fn inject_all(self, faults: Vec<PlannedFault>) {
         let mut triggered: BTreeMap<String, Vec<PlannedFault>> = BTreeMap::new();
         for planned in faults.iter().filter(|planned| matches!(planned.start, Start::When { .. })) {
@@ -218,7 +220,8 @@ impl Injector {
         stats.planned
     }
 
-    /// Waits until every fault has ended, and repairs what is left of them. From then on no process may end by itself.
+    /// Waits until every fault has ended, and undoes whatever effects of the faults remain. From then on no process may
+    /// end by itself.
     ///
     /// Returns the machines that should run a member but do not, or that run one but should not. If the scenario
     /// expects that members refuse to start for good, the membership cannot be restored, and the result is empty.
@@ -278,7 +281,7 @@ impl Injector {
         }
     }
 
-    /// Injects the fault as soon as possible. It lasts as long as planned from then on.
+    /// Injects the fault as soon as possible. Its planned duration counts from the moment at which it is injected.
     async fn inject_soon(&self, planned: &PlannedFault) {
         let time = &self.context.time;
         if let Some(targets) = self.wait_for_target(planned, time.now() + PATIENCE).await {
@@ -305,8 +308,8 @@ impl Injector {
         }
     }
 
-    /// Injects the fault at the moment at which a node does what the fault waits for. If it cannot be injected then, it
-    /// waits for the next such moment.
+    /// Injects the fault at the moment at which a node reaches the fault's trigger. If the fault cannot be injected at
+    /// that moment, it waits until the trigger is reached again.
     async fn inject_when_triggered(&self, planned: &PlannedFault) {
         let Start::When { trigger, by, from, until } = planned.start else { unreachable!("it has a time") };
         let Context { time, recorder, .. } = &*self.context;
@@ -470,7 +473,8 @@ impl Injector {
             stats.effective += u64::from(effects > 0);
             stats.effects += effects;
         });
-        // Data that is lost for good stays lost, so this fault never ends.
+        // If the scenario expects members to refuse to start, destroyed data is never restored. No end is recorded for
+        // a fault that destroys data then.
         if self.expected_outcome != ExpectedOutcome::Refuses || !properties.may_destroy_data {
             self.context.recorder.record(Event::Fault {
                 fault: name.clone(),

@@ -12,7 +12,8 @@ pub struct Ops {
     pub acknowledged: u64,
     /// The acknowledged calls that returned while a fault was active.
     pub under_fault: u64,
-    /// The acknowledged calls that returned while no fault was active, but the cluster was still recovering from one.
+    /// The acknowledged calls that returned while no fault was active, but the cluster was still recovering from a
+    /// fault.
     #[serde(default)]
     pub recovering: u64,
     /// Requests that every store refuses, such as reads of a future revision.
@@ -26,7 +27,7 @@ impl Ops {
     pub fn count(history: &[Stamped], election_ms: u64) -> Ops {
         let mut ops = Ops::default();
         let mut active_faults = 0u64;
-        // A stream of a program is one call with many answers.
+        // A program's streaming call may have many answers, but is counted only once.
         let mut answered = BTreeSet::new();
         let mut recovery = Recovery::default();
         for stamped in history {
@@ -53,8 +54,8 @@ impl Ops {
     }
 }
 
-/// Tracks the time after the last fault in which the cluster recovers. It lasts until one election timeout after a new
-/// write has succeeded.
+/// Tracks the period after a fault in which the cluster counts as recovering. The period ends one election timeout
+/// after the first new write has succeeded.
 #[derive(Default)]
 enum Recovery {
     #[default]
@@ -72,7 +73,8 @@ impl Recovery {
             (Recovery::Waits(writes), Event::Return { op, outcome: Outcome::Ok(_) }) if writes.contains(op) => {
                 *self = Recovery::Until(Nanos(at.0 + election_ms * 1_000_000));
             }
-            // It is not known which calls of a program write.
+            // For a program, any answer counts as a successful write, because it is not known which of its calls are
+            // writes.
             (Recovery::Waits(_), Event::Program { what: ProgramEvent::Answer { .. }, .. }) => {
                 *self = Recovery::Until(Nanos(at.0 + election_ms * 1_000_000));
             }

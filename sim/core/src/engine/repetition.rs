@@ -20,7 +20,8 @@ pub fn run(plan: &Plan, progress: &dyn Fn(Duration)) -> Run {
     run
 }
 
-/// Repeats `run` if that is due, and compares the two runs. `execute` must be what made `run` from `plan`.
+/// Repeats a run with guests if it has failed, or at random if it has passed, and compares the two runs. `execute` must
+/// be the function that produced `run` from `plan`.
 pub fn confirm(run: &mut Run, plan: &Plan, execute: impl FnOnce(&Plan) -> Run) {
     let has_failed = run.abort.is_some() || run.checkers.iter().any(|(_, it)| matches!(it, Verdict::Violated(_)));
     let is_drawn = Seed(plan.seed).child("repetition", 0).draws().below(SHARE) == 0;

@@ -88,14 +88,14 @@ pub enum Recording {
     None,
 }
 
-/// A point from which a run diverges from the run with the same plan and no fork.
+/// A point in time from which a run diverges from the original run, which has the same plan but no fork.
 #[derive(Debug, Clone)]
 pub struct Fork {
     pub at: Duration,
     /// The ids of faults that end at the fork, or are no longer injected after it.
     pub without: Vec<String>,
-    /// The seed for message latencies after the fork. With 0 they stay as in the original run, until a missing fault
-    /// changes them.
+    /// The seed for message latencies after the fork. With 0, the latencies are those of the original run, until
+    /// leaving out a fault changes them.
     pub latencies: u64,
 }
 
@@ -148,7 +148,7 @@ impl Plan {
 
 /// The results of a run.
 pub struct Run {
-    /// The hash of the run. Two runs with equal hashes did the same.
+    /// The hash of the run. Two runs with equal hashes behaved identically.
     pub hash: u64,
     /// How many events are in the hash.
     pub events: u64,
@@ -188,8 +188,9 @@ pub struct Shared {
     pub incomplete: Vec<NodeNumber>,
     /// How a replica of the fast world has broken its contract.
     pub breach: Option<String>,
-    /// How a program has failed the run, if one has. `checks` has what the programs' checks found.
+    /// How a user's program has failed the run, if one has.
     pub failure: Option<Abort>,
+    /// What the programs' checks found.
     pub checks: Vec<(&'static str, Verdict)>,
 }
 
@@ -227,7 +228,8 @@ fn collect(shared: &Shared, Ended { simulated, mut abort }: Ended, election_ms: 
         abort = Some(Abort { kind: "incomplete", text });
     }
     let abort = abort.or_else(|| shared.breach.clone().map(|text| Abort { kind: "contract", text }));
-    // A simulation that hangs may hold the lock. Then the report has only the abort.
+    // A simulation that hangs may hold the lock on the record. In that case the report has only the reason for the
+    // abort, without the history or the checkers' results.
     let results = recorder.and_then(|recorder| {
         recorder.try_with(LOCK_TIMEOUT, |record| {
             let history = std::mem::take(&mut record.history);
@@ -428,7 +430,8 @@ pub async fn end_run(cluster: &Cluster, recorder: &Recorder, shared: &Mutex<Shar
     cluster.time.sleep_until(cluster.time.now() + Duration::from_millis(1)).await;
 }
 
-/// Sleeps until this time. If the fork comes before it, message latencies change from then on.
+/// Sleeps until this time. If the run's fork comes earlier, switches to the fork's message latencies at the time of the
+/// fork.
 async fn sleep_until(cluster: &Cluster, until: Duration, fork: Option<&Fork>) {
     let time = &cluster.time;
     if let Some(fork) = fork.filter(|fork| fork.at < until) {

@@ -89,8 +89,8 @@ impl Fault for ClockJump {
 }
 
 impl Injection<'_> {
-    /// Distorts the targets' clocks until the fault ends. Returns how many of them were read in that time, according to
-    /// `reads`.
+    /// Distorts the targets' clocks until the fault ends. Returns how many of the clocks were read during the fault.
+    /// `reads` returns a clock's count of reads.
     async fn distort_clocks(
         &self,
         distort: impl Fn(&SimClock),

@@ -52,7 +52,8 @@ pub struct State {
     pub reconfigurations: u32,
     /// The links that are cut, as (from, to), each with the number of faults that cut it.
     pub cuts: BTreeMap<(IpAddr, IpAddr), u32>,
-    /// Machines whose members a fault adds, removes or replaces. No other fault does so meanwhile.
+    /// The machines on which a fault is currently adding, removing or replacing the member. No other fault may change
+    /// the member on such a machine.
     pub moving: BTreeSet<NodeNumber>,
     /// Machines whose disk no member can use any more. A new member on an empty disk is to replace the old one.
     pub unusable: BTreeSet<NodeNumber>,
@@ -64,8 +65,8 @@ pub struct State {
     pub may_be_downgrading: bool,
     /// Every fault that was injected, by its id.
     pub injected: BTreeMap<String, Injected>,
-    /// Faults that were told to end before their time. `None` if faults cannot be ended early in this run, so that they
-    /// need not check.
+    /// The faults that were told to end early. `None` if this run does not allow ending faults early, which spares the
+    /// faults from polling for it.
     pub early_ends: Option<EarlyEnds>,
 }
 
@@ -103,10 +104,10 @@ pub struct Injection<'a> {
     pub guest: Option<&'a Guest>,
     /// When the fault ends.
     pub end: Duration,
-    /// If this time is before `end`, the fault stops then, as far as it can. Nothing that happens earlier depends on
-    /// it.
+    /// The time at which a fork of the run drops this fault. If that is before `end`, the fault stops early, as far as
+    /// it can. This time has no influence on anything that happens before it.
     pub dropped_at: Duration,
-    /// Decides the sides of a partition, and which members are asked first.
+    /// A random order of the nodes. It decides the sides of a partition, and which members the operator asks first.
     pub order: Order,
     /// The seed for all other random choices of the fault, such as the sectors that a power loss keeps.
     pub seed: Seed,
@@ -131,8 +132,8 @@ impl Context {
         self.time.sleep_until(self.time.now() + duration).await;
     }
 
-    /// Stops these processes. No other fault starts them before [`Context::start`], and no fault is injected that would
-    /// leave no quorum while they are down.
+    /// Stops these processes. No other fault restarts them until [`Context::start`] is called. While they are down, no
+    /// fault is injected that would leave the cluster without a quorum.
     pub fn stop(&self, numbers: &[NodeNumber]) {
         for number in numbers {
             self.cluster.block_start(*number);
@@ -159,8 +160,8 @@ impl Context {
         self.cluster.exit(number).is_some()
     }
 
-    /// Waits until a process has ended because of an error, or has kept running for an election timeout after the
-    /// error. The wait is needed because the process may be paused, or still busy with its previous turn.
+    /// Gives a process time to exit after an injected disk error, since it may be paused or busy. Returns when the
+    /// process has exited. If it keeps running, returns after an election timeout, but not while the process is paused.
     pub async fn wait_for_reaction(&self, number: NodeNumber) {
         while !self.wait_for_exit(number, self.time.now() + self.election).await && self.cluster.is_paused(number) {}
     }

@@ -177,10 +177,12 @@ impl Fault for DiskRollback {
         DESTRUCTIVE
     }
 
-    /// Without a restart, the member cannot tell the old disk from its current one. The old disk is then restored only
-    /// when the other members hold everything that was acknowledged, and a forgotten vote can no longer decide an
-    /// election. After a restart, it is restored once all other members have met the new process, even if that loses
-    /// data. Returns 1 if the restored disk differs from the one that it replaces.
+    /// Rolls the disk back to an earlier copy. Returns 1 if that copy differs from the disk that it replaces.
+    ///
+    /// If the member has not restarted since the copy was made, it cannot tell the copy from its current disk. The
+    /// rollback therefore waits until the other members hold everything that was acknowledged, and a forgotten vote can
+    /// no longer decide an election. If the member has restarted, the rollback happens once all other members have met
+    /// the new process, even if it loses data.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let Context { cluster, recorder, time, .. } = injection.context;
         let (target, disk) = (injection.target(), injection.context.disk(injection.target()));
@@ -214,8 +216,8 @@ impl Fault for DiskRollback {
 }
 
 impl Injection<'_> {
-    /// Damages the disk while the process runs, which may notice at any time. After half of the time the machine
-    /// restarts; `before_start` is called while it is off.
+    /// Damages the disk while the process runs, so the process may notice the damage at any time. Halfway through the
+    /// fault the machine is restarted. `before_start` is called while the machine is off.
     async fn damage_while_running<T>(&self, kind: Damage, damage: impl FnOnce() -> T, before_start: impl FnOnce(T)) {
         let (Context { cluster, recorder, .. }, target) = (self.context, self.target());
         cluster.allow_exit(target, NOTICED);
@@ -240,7 +242,8 @@ impl Injection<'_> {
         cluster.restart(target);
         let until = (time.now() + DETECTION * self.context.election).min(self.end);
         if !self.context.wait_for_exit(target, until).await {
-            // Other faults may cut the member off from the other members, from which it would learn of the damage.
+            // The member may still notice the damage later, because other faults may have cut it off from the peers
+            // from which it would learn of the damage.
             state.lock().undetected.insert(target);
             return;
         }
@@ -259,7 +262,8 @@ impl Context {
         self.is_member(number) && voters.iter().chain(&learners).all(|id| *id == own || have_met.contains(id))
     }
 
-    /// Must be called right before the machine gets a data directory that lacks its current run.
+    /// Records that the machine gets a data directory that does not contain its current run, and which members have met
+    /// that run. Must be called right before the directory is replaced.
     pub fn record_wrong_directory(&self, node: NodeNumber) {
         self.recorder.record(Event::WrongDirectory { node, known_to: self.recorder.have_met(node).into() });
     }
@@ -272,8 +276,8 @@ impl Context {
         }
     }
 
-    /// Once all faults are over, gives every member that has not noticed the damage of its disk a last chance to do so.
-    /// From then on it may not stop because of that.
+    /// Once all faults are over, gives each member whose disk damage is still undetected a last chance to notice it.
+    /// Afterwards the member may no longer stop because of the damage.
     pub async fn wait_for_detection(&self) {
         let undetected = mem::take(&mut self.state.lock().undetected);
         if undetected.is_empty() {

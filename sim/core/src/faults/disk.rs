@@ -232,7 +232,8 @@ impl Fault for DiskFull {
         Some(Effect::FailedWrites)
     }
 
-    /// If only some files are affected, they behave as if they had their own disk quota.
+    /// Fills the disk. If the fault applies to only some files, writes to them fail as if they had a disk quota of
+    /// their own.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let fill = |disk: &SimDisk| match self.files {
             ALL_FILES => disk.limit_capacity(disk.used()),

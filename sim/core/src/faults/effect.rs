@@ -1,4 +1,5 @@
-//! What a fault does outside of the full world: to the core in the fast world, and to real processes.
+//! What a fault does when it is not injected into the full world: in the fast world, which runs only the members'
+//! cores, and on real processes.
 use std::time::Duration;
 
 use crate::fields::Span;
@@ -51,7 +52,7 @@ impl Effect {
     }
 }
 
-/// Converts a span of milliseconds whose random value has already been chosen.
+/// Converts a span of milliseconds to a duration. The span must already have been narrowed to one random value.
 pub(super) fn millis(drawn: Span) -> Duration {
     Duration::from_millis(drawn.min as u64)
 }

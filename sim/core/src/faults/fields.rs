@@ -11,7 +11,8 @@ use crate::{
 
 pub const HOUR_MS: i64 = 3_600_000;
 
-/// Marks a field of a template that has no default, so that every scenario must set it.
+/// The value that marks a field as required in a fault's template. Such a field has no default, so every scenario must
+/// set it.
 pub const REQUIRED: Span = Span { min: 1, max: 0 };
 
 /// What is done with each field that [`Fault::fields`](super::Fault::fields) visits.

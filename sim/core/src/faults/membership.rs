@@ -102,7 +102,8 @@ impl Fault for ReplaceMember {
                 .await;
             effects += u64::from(is_replaced);
         }
-        // A member that was not replaced may still learn of its removal and end.
+        // The member's process may no longer exit as removed once it has been replaced. If the replacement did not
+        // succeed, the old member may still learn of its removal and exit.
         if is_replaced {
             cluster.forbid_exit(target, REMOVED);
         }
@@ -218,8 +219,8 @@ impl Fault for AddWithFlagsOfNewCluster {
         ADDS_MEMBER
     }
 
-    /// Returns 1 if the member refused to create a new cluster. If it creates one although it could have learned of the
-    /// existing cluster from the member that added it, the run ends with a violation.
+    /// Returns 1 if the new member refused to create a new cluster. The run ends with a violation if the member creates
+    /// a cluster although it could have reached the member that added it, and so learned of the existing cluster.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (context, target) = (injection.context, injection.target());
         let Context { cluster, time, .. } = context;
@@ -247,8 +248,8 @@ impl Fault for AddWithFlagsOfNewCluster {
 }
 
 impl Context {
-    /// Waits until a process with the flags of a new cluster has ended, at the latest until this time. Returns whether
-    /// it has. `adder` is a running member of the old cluster.
+    /// Waits until `target`, which was started with the flags of a new cluster, has exited, or at most until `until`.
+    /// Returns whether it has exited. `adder` is a running member of the existing cluster.
     async fn wait_for_refusal(&self, target: NodeNumber, adder: NodeNumber, until: Duration) -> bool {
         let incarnation = self.cluster.incarnation(adder);
         let mut could_ask = true;
@@ -346,7 +347,7 @@ impl Fault for UnknownAddress {
         Properties { targets: Targets::OneNode, moves_members: true, ..Properties::NONE }
     }
 
-    /// Returns 1 if the member ran at the unknown URL until the end.
+    /// Returns 1 if the member kept running until the end of the fault, at a peer URL that the cluster does not know.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (cluster, target) = (&injection.context.cluster, injection.target());
         if !injection.wait_for_data().await {
@@ -365,9 +366,9 @@ fn second_peer_url(number: NodeNumber) -> String {
 }
 
 impl Injection<'_> {
-    /// Waits until the target's member has created its data, at the latest until the fault ends. Returns whether it
-    /// has. An operator cannot move the member before that, because it knows itself only by the URL that
-    /// `--initial-cluster` gives it.
+    /// Waits until the target's member has created its data directory, or at most until the fault ends. Returns whether
+    /// it has. An operator cannot move a member to another URL before that, because without data the member finds
+    /// itself in `--initial-cluster` only by its URL.
     async fn wait_for_data(&self) -> bool {
         let (context, path) = (self.context, Path::new("/data/member/directory.json"));
         while context.disk(self.target()).contents(path).is_err() {

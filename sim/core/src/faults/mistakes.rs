@@ -27,8 +27,8 @@ impl Fault for Reprovision {
         DESTRUCTIVE
     }
 
-    /// Returns 1 if the disk was erased. A member that was added later is skipped, because its flags would make it ask
-    /// to join.
+    /// Returns 1 if the disk was erased. A member that joined after the bootstrap is skipped, because with its flags an
+    /// empty disk would make it ask to join again.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let (cluster, target) = (&injection.context.cluster, injection.target());
         if !cluster.has_initial_flags(target) {

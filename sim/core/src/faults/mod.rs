@@ -56,7 +56,8 @@ pub fn kinds() -> Vec<Box<dyn Fault>> {
     families.into_iter().flatten().collect()
 }
 
-/// The faults that a member may have permanently, while a quorum of the others recovers.
+/// The faults that may stay active until the end of the run on some members, while a quorum of the other members
+/// recovers.
 pub fn lasting() -> Vec<Box<dyn Fault>> {
     let families = [process::lasting(), network::lasting(), disk::lasting()];
     families.into_iter().flatten().collect()
@@ -83,7 +84,7 @@ pub trait Fault: CloneFault + Debug + Send + Sync {
         None
     }
 
-    /// Whether the links stay cut until the end.
+    /// Whether the links that the fault cuts stay cut for the whole duration of the fault.
     fn is_steady(&self) -> bool {
         true
     }
@@ -106,15 +107,16 @@ pub struct Properties {
     pub disables_target: bool,
     /// Whether the target may lose data that it has acknowledged. If it notices, a new member replaces it.
     pub may_destroy_data: bool,
-    /// Whether the target's machine may run a different member afterwards, or none. A machine has at most one such
-    /// fault at a time.
+    /// Whether the fault may leave the target's machine with a different member, or with none. Only one such fault may
+    /// be active on a machine at a time.
     pub moves_members: bool,
     /// Whether the members or their URLs may differ afterwards. The members are restored at the end of the run; an
     /// additional URL may stay.
     pub changes_membership: bool,
     /// Whether an operator changes the members or their leader, so that there may be elections.
     pub reconfigures: bool,
-    /// Whether the target must work as well as it does without the fault, so that it counts as healthy.
+    /// Whether the fault is harmless, so that its target must keep working as well as without it and still counts as
+    /// healthy.
     pub is_harmless: bool,
     /// Whether the target may be the machine of a program.
     pub hits_programs: bool,

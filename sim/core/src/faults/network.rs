@@ -343,14 +343,15 @@ impl Injection<'_> {
         links
     }
 
-    /// The machines at the other ends of these links of a machine.
+    /// The machines at the other ends of the selected `links` of the machine `own`.
     fn others_than(&self, own: IpAddr, links: Links) -> Vec<IpAddr> {
         let nodes = self.context.cluster.numbers().map(|number| node_ip(number.0)).filter(|_| links.nodes());
         let clients = self.context.clients.iter().copied().filter(|_| links.clients());
         nodes.chain(clients).filter(|other| *other != own).collect()
     }
 
-    /// Applies `inject` to each pair of machines at once and then every `period`. Returns the number of effects.
+    /// Calls `inject` for each pair of a target and a machine that it is linked to, first immediately and then every
+    /// `period`. Returns the total number of effects.
     async fn repeat(&self, links: Links, period: Duration, inject: impl Fn(IpAddr, IpAddr) -> u64) -> u64 {
         let (mut effects, time) = (0, &self.context.time);
         while !self.time_left().is_zero() {

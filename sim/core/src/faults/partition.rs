@@ -193,7 +193,7 @@ mod tests {
         check(Shape::Bridge, Links::Nodes, &[(1, 3), (3, 1)]);
     }
 
-    /// This holds from three nodes on. With two nodes, neither side has a majority.
+    /// The test begins with three nodes, because with two nodes neither side of a partition has a majority.
     #[test]
     fn every_uneven_shape_leaves_a_quorum_and_majorities_leave_one_to_each_node() {
         for (name, shape) in SHAPES.into_iter().filter(|(_, shape)| *shape != Shape::Even) {

@@ -1,8 +1,8 @@
 //! Which nodes a fault may target without destroying the last good copy of the data.
 //!
-//! A member that has lost data does not continue with the data that it has left. It stops, and a new member replaces it
-//! with a copy from the others. A good copy is therefore a whole member, and the cluster needs a quorum of them,
-//! because every acknowledged write is on at least one member of any quorum.
+//! A member that has lost data does not continue with the data that it has left. It stops, and is replaced by a new
+//! member that gets its data from the others. So only a member that has lost nothing counts as a good copy. The cluster
+//! needs a quorum of such members, because every acknowledged write is on at least one member of any quorum.
 //!
 //! A fault may be injected if a quorum of the voters remains, counting all other faults that are active. A voter counts
 //! if it runs, is connected and has lost nothing. A member that was given an old disk does not notice its loss, so the
@@ -30,7 +30,8 @@ pub fn quorum_remains(
     voters.iter().any(|&a| voters.iter().filter(|&&b| connected(a, b)).count() >= majority(voters.len()))
 }
 
-/// The largest set of nodes in which no node is divided from another. Empty if it includes no majority of the voters.
+/// The largest set of nodes in which no partition separates any two. Empty if this set does not include a majority of
+/// the voters.
 pub fn healthy(
     voters: &[NodeNumber],
     unaffected: &[NodeNumber],
@@ -84,7 +85,8 @@ impl Context {
         self.recorder.record(Event::Healthy { nodes: nodes.into(), unaffected: unaffected.into(), is_changing });
     }
 
-    /// The working voters that can be stopped while a quorum that includes `except` remains.
+    /// Picks as many working voters as can be stopped while a quorum remains. `except` is never picked, and counts
+    /// toward that quorum.
     pub fn beyond_quorum(&self, except: NodeNumber, order: Order) -> Vec<NodeNumber> {
         let voters = self.voters();
         let works = |voter: &NodeNumber| {
@@ -111,7 +113,7 @@ impl Context {
     }
 }
 
-/// Stands for the machine of a voter that was added and not started yet. It counts as one that is down.
+/// A placeholder for the machine of a voter that was added but not started yet. It counts as a machine that is down.
 const NO_MACHINE: NodeNumber = NodeNumber(0);
 
 #[cfg(test)]

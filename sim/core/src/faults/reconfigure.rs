@@ -17,12 +17,13 @@ use crate::{
 const ATTEMPTS: u32 = 5;
 /// How long a removed member has to learn of its removal and to shut down, before its machine is switched off.
 const SHUTDOWN: u32 = 5;
-/// The minimum time for the second half of a change, such as the return of a replaced member. Otherwise the cluster
-/// would be left without one of its voters, and no other fault could be injected.
+/// The minimum time, in election timeouts, for the second half of a change, such as adding the replacement of a removed
+/// member. Without it the cluster could be left one voter short, and no other fault could be injected.
 const REPAIR: u32 = 10;
 /// How long the membership may take to be restored once all faults are over.
 const RESTORATION: u32 = 60;
-/// How much of the restoration time one machine gets in each turn.
+/// The members are restored one machine at a time. This is how many election timeouts one machine gets before the next
+/// one has its turn.
 const RESTORATION_SLICE: u32 = 5;
 
 /// The ways in which a removed member may exit: it learns of its removal, or finds no member that knows it.
@@ -125,8 +126,8 @@ impl Context {
         members.voters.contains(&id) || members.learners.contains(&id)
     }
 
-    /// Takes the steps needed to make this machine run a member of this kind. Returns whether that succeeded in time. A
-    /// process that is not a member any more is killed, and its disk is wiped.
+    /// Takes the steps needed to make this machine run a member, which joins in the way that `arrival` says. Returns
+    /// whether that succeeded in time. A process that is not a member any more is killed, and its disk is wiped.
     pub async fn ensure_member(&self, machine: NodeNumber, arrival: Arrival, order: Order, until: Duration) -> bool {
         let url: Text = Arc::from(peer_url(machine));
         let mut attempt = 0usize;
@@ -153,7 +154,8 @@ impl Context {
                         self.wait_before_retry().await;
                     }
                 }
-                // A member publishes its name once it has applied the conf change that added it.
+                // The member has not caught up yet: it publishes its name only once it has applied the conf change that
+                // added it.
                 Some(peer) if peer.name.is_empty() => self.wait_before_retry().await,
                 Some(_) => return true,
             }
@@ -167,7 +169,8 @@ impl Context {
         let url: Text = Arc::from(peer_url(machine));
         let learner = arrival != Arrival::Voter;
         self.state.lock().last_added = Some(machine);
-        // The member starts at once, because a cluster of one that has added a voter has no quorum without it.
+        // The new member is started as soon as it is added, because a one-member cluster that has added a voter has no
+        // quorum until that voter runs.
         match self.operator.ask(asked, OperatorRequest::Add { url: url.clone(), learner }).await {
             Ok(peers) => {
                 if let Some(peer) = peers.iter().find(|peer| peer.urls.contains(&url)) {
@@ -178,8 +181,9 @@ impl Context {
         }
     }
 
-    /// The members as the member `asked` lists them. If there is no quorum and the machine is empty, that member's own
-    /// configuration is used, because the machine may belong to an added voter without which there is no quorum.
+    /// Asks the member `asked` for a linearizable list of the members. If that fails and `machine` runs no member,
+    /// falls back to the local configuration of `asked`. The reason is that `machine` may belong to a voter that was
+    /// added but not started, and without which there is no quorum.
     async fn list_members(&self, asked: NodeNumber, machine: NodeNumber) -> Option<Vec<Peer>> {
         match self.operator.list(asked, true).await {
             None if self.cluster.member(machine) == 0 => self.own_members(asked, machine).await,
@@ -187,9 +191,10 @@ impl Context {
         }
     }
 
-    /// The members as the member `asked` knows them. With authentication it lists them only after a login, which needs
-    /// a quorum. If it has just become one of two voters, its log shows that, and the operator knows the URL that was
-    /// requested.
+    /// The members according to the local configuration of the member `asked`. With authentication enabled, listing
+    /// them needs a login, and a login needs a quorum. So if `asked` has just become one of two voters, the list is
+    /// built as an operator would build it: from the member's log output, and from the URL that the operator asked to
+    /// add.
     async fn own_members(&self, asked: NodeNumber, machine: NodeNumber) -> Option<Vec<Peer>> {
         if let Some(peers) = self.operator.list(asked, false).await {
             return Some(peers);
@@ -255,8 +260,9 @@ impl Context {
         false
     }
 
-    /// Starts the member on this machine if it was added but never started. A sole member may add it and lose power
-    /// before it answers. Without the new member there is then no quorum that could remove it.
+    /// Starts the member on this machine if it was added to a one-member cluster but never started. That happens if the
+    /// sole member loses power before it answers the request to add it. Until the new member runs, there is no quorum,
+    /// not even to remove it again.
     async fn start_missing_half(&self, asked: NodeNumber, machine: NodeNumber) {
         let url: Text = Arc::from(peer_url(machine));
         if self.cluster.member(machine) == 0
@@ -289,7 +295,7 @@ impl Context {
     /// machine does. Returns the machines for which that failed.
     ///
     /// One machine may have to wait for another, because a cluster takes one learner at a time and rejects changes
-    /// while too many members are down. Each machine therefore gets a little time, and more of it after the others.
+    /// while too many members are down. The machines therefore take turns, and each turn is short.
     pub async fn restore_membership(&self, order: Order) -> Vec<NodeNumber> {
         let until = self.time.now() + RESTORATION * self.election;
         let mut left: Vec<_> = self.cluster.numbers().collect();

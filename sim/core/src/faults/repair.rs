@@ -62,14 +62,16 @@ impl Fault for Repair {
 }
 
 /// Waits until the repair is over, because a member is not healthy while it waits for a quorum to confirm its data.
-/// Other faults may delay that beyond their own end. The member removes the repair order even if it gives up.
+/// Other faults may delay the repair until after they have ended. The repair is over when the member removes the file
+/// that orders it, which it does even if it gives up.
 async fn wait_for_repair(injection: &Injection<'_>) {
     let context = injection.context;
     let target = injection.target();
     let until = context.end.saturating_add(OVERTIME_MAX).min(injection.dropped_at);
     let dir = context.cluster.config(target).data_dir.join("member");
     let has_order = || context.disk(target).names(&dir).is_ok_and(|names| names.iter().any(|name| name == "repair"));
-    // Another fault may start the member when that fault ends.
+    // A member that is down is worth waiting for until all faults have ended, because another fault may restart it when
+    // that fault ends.
     let may_go_on = || context.time.now() <= context.end || context.cluster.is_running(target);
     while context.time.now() < until && !injection.is_told_to_end() && has_order() && may_go_on() {
         injection.sleep_until((context.time.now() + context.election).min(until)).await;

@@ -269,10 +269,11 @@ pub struct Fields<'a> {
     at: Range<usize>,
     table: &'a DeTable<'a>,
     known: Vec<Known>,
-    /// If set, no file is read and the schema is generated instead. For a table with variants, the number selects the
-    /// variant.
+    /// If set, no file is read and the schema is generated instead. If the table can have several variants, the number
+    /// says which of them to describe.
     describing: Option<usize>,
-    /// Whether the table's variant is unknown. Unknown fields are then not reported as mistakes.
+    /// Whether the file names no known variant for this table. If so, the table's unknown fields are not reported as
+    /// mistakes.
     open: bool,
 }
 
@@ -363,7 +364,7 @@ impl<'a> Fields<'a> {
         self.read(name, doc, &form, default_name, false, chosen).unwrap_or(default)
     }
 
-    /// Like [`Fields::choice`], but the file may also give one of `names`, which is then returned as the error.
+    /// Like [`Fields::choice`], but the file may also give one of `names`. Such a name is returned as `Err`.
     pub fn choice_or_name<T: Copy + PartialEq>(
         &mut self,
         name: &'static str,
@@ -560,7 +561,7 @@ impl<'a> Fields<'a> {
     pub fn finish(self) -> Json {
         let names: Vec<_> = self.known.iter().map(|known| known.name).collect();
         for key in self.table.keys().filter(|key| !self.open && !names.contains(&key.get_ref().as_ref())) {
-            // A field whose name is mistyped is not also reported as missing.
+            // If the unknown field is a misspelling of a known one, the known field is not also reported as missing.
             if let Some(meant) = spelling::nearest(key.get_ref(), names.iter().copied()) {
                 self.source.forget_missing(&format!("{}{meant}", self.path), self.at.start);
             }

@@ -19,7 +19,8 @@ pub fn nearest<'a>(wrong: &str, names: impl IntoIterator<Item = &'a str>) -> Opt
     let is_synonym = |name| SYNONYMS.contains(&(&wrong, name));
     let rate = |name: &'a str| {
         let right = plain(name);
-        // For a text that is far too long, its length serves as the distance, because that is as good and much faster.
+        // If the misspelled text is far too long to match, its length is used as the distance, which is much faster
+        // than computing the real one.
         let distance = if wrong.len() > 2 * right.len() { wrong.len() } else { distance(&wrong, &right) };
         let is_prefix = wrong.len() >= PREFIX_CHARS_MIN && right.starts_with(&wrong);
         let is_near = 3 * distance <= right.len().max(wrong.len()) || is_prefix;

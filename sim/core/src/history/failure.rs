@@ -1,12 +1,14 @@
-//! What failed in a run, without what differs from seed to seed. Equal failures have the same cause, as far as a report
-//! can tell.
+//! Identifies what failed in a run, leaving out the details that differ from seed to seed. Equal failures have the same
+//! cause, as far as a report can tell.
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The kinds of aborts, which may appear in place of a checker's name. The cause then says what happened.
+/// The ways in which a run can be aborted. In a `Failure`, one of these takes the place of the checker's name, and
+/// `cause` says what happened.
 const ABORTS: [&str; 8] = ["panic", "check", "program", "hang", "memory", "exit", "incomplete", "contract"];
-/// Appears in place of a checker's name if a run is undecided. The cause then says what was not checked or not tried.
+/// Takes the place of the checker's name in a `Failure` if the run is undecided. `cause` then says what was not checked
+/// or not tried.
 pub const UNDECIDED: &str = "undecided";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use crate::history::{
     Text, Txn,
 };
 
-/// Converts only the kinds of commands that members have a reason to propose by themselves. If any other command
-/// changes the store, the checkers report an entry that no client wrote.
+/// Converts a command that a member has proposed by itself. Only the kinds of commands that members have a reason to
+/// propose are converted. If any other command changes the store, the checkers report an entry that no client wrote.
 pub fn read(command: &Command) -> Option<Request> {
     let is_own_compare = |compare: &command::Compare| {
         let command::Compare { range, relation, target } = compare;

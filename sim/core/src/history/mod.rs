@@ -243,7 +243,7 @@ pub struct OperationAnswer {
 
 /// The client's reason for giving up a call.
 pub const NO_ANSWER: &str = "no answer in time";
-/// The prefix of the error of a call that has waited for a lock or an election as long as its client wanted.
+/// The prefix of the error that a call gets when its client stops waiting for a lock or an election.
 pub const WAITED_ENOUGH: &str = "DeadlineExceeded";
 /// The prefix of the error of a call that was not sent, because the client could not connect.
 pub const NO_CONNECTION: &str = "no connection";
@@ -318,10 +318,10 @@ pub enum Phase {
 /// How a disk was changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Damage {
-    /// Some bits are wrong, or cannot be read. The member stops, or still has everything that was durable.
+    /// Some bits are wrong, or cannot be read. The member must either stop, or still have everything that was durable.
     Rot,
-    /// The disk has lost writes, or has the content from another time or another member. The member need not keep what
-    /// it promised before.
+    /// The disk has lost writes, or has the content from another time or another member. The member is no longer held
+    /// to its earlier votes and acknowledgements.
     Replaced,
 }
 
@@ -359,13 +359,14 @@ pub enum Event {
         request: u64,
         write: Request,
     },
-    /// The entry of this request names a user. This is recorded when the first member writes it to its disk.
+    /// The log entry of this request names the user on whose behalf it is applied. This is recorded when the first
+    /// member writes the entry to its disk.
     OnBehalf {
         node: NodeNumber,
         request: u64,
         identity: Identity,
     },
-    /// A leader has answered the request about a lease that it got at `asked_at`.
+    /// A leader has answered a request about a lease. It received the request at `asked_at`.
     LeaseAnswer {
         node: NodeNumber,
         lease: i64,
@@ -378,7 +379,8 @@ pub enum Event {
         change: OperatorRequest,
         connected: Box<[u64]>,
     },
-    /// A member adds to a queue that is already longer than ever since its start. `waiting` is that length.
+    /// A member adds an item to a queue that is already longer than at any time since the member started. `waiting` is
+    /// the queue's length before the item is added.
     Queued {
         node: NodeNumber,
         queue: Queue,
@@ -449,7 +451,8 @@ pub enum Event {
     Fault {
         fault: Text,
         on: bool,
-        /// Whether the fault is a trial, which excuses no failure.
+        /// Whether the fault is a trial. A trial must not harm the cluster, so the checkers excuse no failure because
+        /// of it.
         is_harmless: bool,
     },
     /// These nodes are affected by no fault, can all talk to each other, and include a quorum. The list is empty if

@@ -37,18 +37,20 @@ pub enum ProgramEvent {
         peer: Text,
         why: Text,
     },
-    /// `Entered`, `Left`, `Wrote` and `Applied` feed the checks `exclusive`, `fenced` and `applied`. If many writes
-    /// carry the same token, only the first is recorded.
+    /// The program enters an exclusive section. This event and `Left` feed the check `exclusive`.
     Entered {
         check: Text,
     },
     Left {
         check: Text,
     },
+    /// The program writes with a fencing token, which feeds the check `fenced`. If many writes carry the same token,
+    /// only the first is recorded.
     Wrote {
         check: Text,
         token: i64,
     },
+    /// The program applies something, which feeds the check `applied`.
     Applied {
         check: Text,
         what: Text,

@@ -99,10 +99,10 @@ pub struct Range {
     pub count_only: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub sort: Sort,
-    /// The inclusive lower and upper bound on the mod revision, with 0 for no bound. `created` does the same for the
-    /// create revision.
+    /// The inclusive lower and upper bound on the mod revision, with 0 for no bound.
     #[serde(default, skip_serializing_if = "is_default")]
     pub modified: [i64; 2],
+    /// The inclusive lower and upper bound on the create revision, with 0 for no bound.
     #[serde(default, skip_serializing_if = "is_default")]
     pub created: [i64; 2],
 }
@@ -156,7 +156,8 @@ pub struct Txn {
     pub failure: Vec<Request>,
 }
 
-/// A condition that holds if the field of each key in the range has this relation to the value in `field`.
+/// A condition of a transaction. `field` names a field of a key and gives an operand. The condition holds if each key
+/// in the range has the given relation to that operand.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Compare {
@@ -252,8 +253,8 @@ impl Txn {
 }
 
 impl Request {
-    /// Whether the request becomes one entry of the log. A login does not count, because a member may write several for
-    /// it.
+    /// Whether the request becomes exactly one log entry. A login does not count, because a member may write several
+    /// entries for one login.
     pub fn writes(&self) -> bool {
         match self {
             Request::Put(_) | Request::Delete(_) | Request::Compact(_) => true,

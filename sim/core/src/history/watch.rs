@@ -50,8 +50,8 @@ pub enum Watched {
     Created { revision: i64 },
     /// One response: all events of one or more revisions. `revision` is the one in the response's header.
     Events { revision: i64, events: Vec<WatchedEvent> },
-    /// The server has sent all events up to this revision. `is_answer` is set if the response covers the whole stream,
-    /// as the answer to a progress request does.
+    /// A progress notification: the server has sent all events up to this revision. `is_answer` is set if the
+    /// notification is for the whole stream, as the answer to a progress request is, and not for a single watch.
     Progress { revision: i64, is_answer: bool },
     /// The watch has ended. `wanted` says whether the watcher cancelled it, or gave it up because it was denied.
     /// `compacted` is the compact revision if the server says that the watch's next revision was compacted, and

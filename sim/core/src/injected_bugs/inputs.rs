@@ -98,7 +98,8 @@ impl<R: Step> Broken<R> {
             (Bug::IgnoredRenewal, Input::Lease(request)) => {
                 Some(Input::Lease(LeaseRequest { renews: false, ..request }))
             }
-            // Leases expire according to the time in ticks, so this stops their clock.
+            // Leases expire according to the time that the ticks carry, so a constant time keeps them from ever
+            // expiring.
             (Bug::EternalLease, Input::Tick { .. }) => Some(Input::Tick { now: Millis(0) }),
             (Bug::AbruptStop, Input::Stop) => {
                 out.push(Output::Stopped);
@@ -242,7 +243,8 @@ fn learners_to_voters(message: &mut raftpb::Message) {
     }
 }
 
-/// If the command changes keys, returns the preview of a command that changes a different key.
+/// If the command changes keys, replaces its correct preview with the preview of a command that changes a different
+/// key.
 fn with_other_keys(right: Preview, before: &StateMachine) -> Preview {
     let after = right.view(Action::Inspect).filter(|after| after.store.revision() > before.store.revision());
     let Some(after) = after else { return right };

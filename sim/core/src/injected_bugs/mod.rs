@@ -386,8 +386,8 @@ impl fmt::Display for InjectedBug {
 }
 
 impl InjectedBug {
-    /// Whether the bug strikes from the start. All others strike only once a member has seen a second election, like
-    /// bugs in rarely used code.
+    /// Whether the bug is active from the start of the run. All other bugs become active only once a member has seen a
+    /// second election, to imitate bugs in rarely used code.
     fn is_crude(self) -> bool {
         use InjectedBug::*;
         let crude = [
@@ -416,7 +416,8 @@ impl InjectedBug {
         self.is_crude() || term > FIRST_TERM
     }
 
-    /// The scenario of the fast world that finds the bug, if the swarm of the full world is not required to find it.
+    /// For a bug that the swarm of the full world is not required to find, returns the scenario of the fast world that
+    /// finds it.
     pub fn storm(self) -> Option<&'static str> {
         use InjectedBug::*;
         match self {

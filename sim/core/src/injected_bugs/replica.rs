@@ -27,20 +27,20 @@ pub struct Broken<R> {
     leak: Vec<Vec<u8>>,
     /// Outputs held back until the next tick.
     pub(super) held: Vec<Output>,
-    /// Inputs that the replica gets before the next one.
+    /// Inputs that are passed to the replica just before its next regular input.
     pub(super) later: Vec<Input>,
     /// Inputs that wait for the end of a long command. `None` if no long command is running.
     blocked: Option<Vec<Input>>,
-    /// A watch update that the next one overtakes.
+    /// A watch update that is held back, so that the next update overtakes it.
     pub(super) overtaken: Option<WatchUpdate>,
     /// The requests whose answers the bug may lose.
     pub(super) marked: Vec<Ticket>,
     outputs: Vec<Output>,
     pub(super) ticks: u64,
-    /// Counts the occasions, for bugs that strike only on one in several.
+    /// Counts the opportunities for the bug, for bugs that strike only once in several opportunities.
     count: u64,
     next_ticket: u64,
-    /// Whether the bug strikes even before the second election.
+    /// Whether the bug is active from the start, even if it normally waits for the second election.
     is_at_once: bool,
 }
 
@@ -199,9 +199,9 @@ fn by_address(outputs: &mut [Output]) {
     }
 }
 
-/// Undoes the split of a batch before a second conf change. The first part has entries, no fsync, and the commit index
-/// for the first conf change. Its entries move to the next batch, so that this commit index is written after both conf
-/// changes.
+/// A correct replica splits a batch that has two conf changes, so that the first one's commit index reaches the disk
+/// before the second one. This undoes the split. The first part is recognized by having entries but no fsync. Its
+/// entries move to the next batch, so that its commit index is written only after both conf changes.
 fn join_split_batches(outputs: &mut Vec<Output>) {
     let is_split =
         |output: &Output| matches!(output, Output::Persist(batch) if !batch.sync && !batch.entries.is_empty());

@@ -83,8 +83,9 @@ impl Users {
     }
 }
 
-/// Whether the `granted` ranges together contain every possible key of `wanted`. A gap can begin only at the first key,
-/// or right after a granted range. An empty range counts as its first key.
+/// Whether the `granted` ranges together contain every possible key of `wanted`. It is enough to test the first key of
+/// `wanted` and the key right after each granted range, because a gap can begin only there. If `wanted` is an empty
+/// range, only its first key is tested.
 fn cover(granted: &[&Keys], wanted: &Keys) -> bool {
     let is_granted = |key: &str| granted.iter().any(|keys| keys.contains(key));
     let after = |keys: &&Keys| keys.end.clone().unwrap_or_else(|| format!("{}\0", keys.start).into());
@@ -108,7 +109,7 @@ impl Model {
             }
             Request::Maintenance(Status | Members { .. } | Alarms { .. }) => require(caller.is_some(), Refusal::NoUser),
             Request::Maintenance(_) | Request::Compact(_) => users.require_root(caller),
-            // This matters only for a transaction that names no key.
+            // The check for an outdated auth revision matters here only for a read-only transaction that names no key.
             _ if request.reads_keys() => {
                 require(caller.is_none_or(|caller| caller.revision >= users.revision), Refusal::OldRevision)
             }
@@ -133,7 +134,7 @@ impl Model {
                 may(Right::Write, &key).and(may_all(Right::Write, put.lease)).and(may_see_previous(put.previous, &key))
             }
             Request::Delete(it) => may(Right::Write, &it.keys).and(may_see_previous(it.previous, &it.keys)),
-            // Both branches count, whichever is executed.
+            // The caller needs the permissions for both branches, whichever of them is executed.
             Request::Txn(txn) => {
                 txn.compares.iter().try_for_each(|compare| may(Right::Read, &compare.keys))?;
                 txn.success.iter().chain(&txn.failure).try_for_each(|it| self.permits(it, caller, state))

@@ -14,8 +14,8 @@ pub fn of_history(store: &Store, revision: i64, state: &State) -> Result<Body, R
     if revision > 0 && revision < state.compacted {
         return Err(Refusal::Compacted);
     }
-    // When etcd lists the versions that a compaction would keep, it misses a key that this revision deleted and created
-    // again.
+    // This reproduces a quirk of etcd: when it lists the versions that a compaction would keep, it misses a key that
+    // was deleted and created again within this revision.
     let was_deleted = |kv: &KeyValue| store.changes(revision).iter().any(|it| it.is_deletion() && it.key == kv.key);
     let keeps_any = store.live(&Keys::all(), revision).any(|kv| !was_deleted(kv));
     Ok(hash(store, state.compacted, revision, keeps_any))
@@ -27,8 +27,9 @@ pub fn of_compaction(store: &Store, revision: i64) -> Option<Body> {
     Some(hash(store, *store.compactions.get(&revision)?, revision, true))
 }
 
-/// As in etcd, a version from before the last compaction counts only if it is still live at `revision`. If etcd's list
-/// of versions to keep is empty, so that `keeps_any` is false, all of them count.
+/// Hashes the versions up to `revision`. As in etcd, a version from before the last compaction is included only if it
+/// is still live at `revision`. The exception is when `keeps_any` is false, which means that etcd's list of versions to
+/// keep is empty. Then all those versions are included.
 fn hash(store: &Store, compacted: i64, revision: i64, keeps_any: bool) -> Body {
     let is_kept = |kv: &&KeyValue| !keeps_any || store.get(&kv.key, revision) == Some(kv);
     let left = store.live(&Keys::all(), compacted.min(revision)).filter(is_kept);

@@ -36,7 +36,8 @@ fn check(store: &Store, request: &Request, state: &State) -> Result<(), Refusal>
             _ => continue,
         });
     }
-    // etcd crashes if a put needs a key that the same transaction has deleted.
+    // A put that keeps the value or the lease of a key is refused if the same transaction has already deleted that key.
+    // etcd crashes in this case.
     let mut deleted = Vec::new();
     for operation in operations {
         match operation {
@@ -115,7 +116,8 @@ fn range(store: &Store, range: &Range, now: i64) -> Body {
     let is_within = |[least, most]: [i64; 2], revision| revision >= least && (most == 0 || revision <= most);
     kvs.retain(|kv| is_within(range.modified, kv.modified) && is_within(range.created, kv.created));
     let limit = if range.limit > 0 { range.limit as usize } else { usize::MAX };
-    // If a request names a sort field but no order, etcd sorts only what it has read: one key more than the limit.
+    // If a request names a sort field but no sort order, etcd first reads one key more than the limit, and sorts only
+    // these keys.
     if range.sort.order == SortOrder::Unspecified && !range.has_bounds() {
         kvs.truncate(limit.saturating_add(1));
     }

@@ -69,7 +69,7 @@ pub struct State {
 }
 
 impl State {
-    /// A state with the keys of this revision and all their history, and nothing else.
+    /// A state that has the keys of this revision with all their history, but no leases, users or alarms.
     pub fn at(revision: i64) -> State {
         State {
             revision,
@@ -161,7 +161,7 @@ impl Model {
         kv::read(&self.store, request, state)
     }
 
-    /// Whether a member may give `got` instead of `right`, which [`Model::read`] has returned for `state`.
+    /// Whether a member may answer `got`, when [`Model::read`] has returned `right` as the model's answer in `state`.
     pub fn allows(&self, request: &Request, state: &State, right: &Result<Body, Refusal>, got: &Body) -> bool {
         match (request, right, got) {
             // The remaining TTL depends on a clock, so it is not compared.

@@ -17,7 +17,8 @@ pub struct Store {
     versions: Vec<KeyValue>,
     /// For each key, the revision of each of its versions and the version's position in `versions`.
     keys: BTreeMap<Text, Vec<(i64, usize)>>,
-    /// For each revision from the second on, where its versions end and the digest of all versions up to there.
+    /// One element for each revision from the second on. It has the position in `versions` at which the revision's
+    /// versions end, and the digest of all versions up to that position.
     ends: Vec<(usize, Content)>,
     /// Maps the revision of each compaction to the revision of the previous one.
     pub(super) compactions: BTreeMap<i64, i64>,

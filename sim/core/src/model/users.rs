@@ -92,7 +92,7 @@ impl Users {
         Ok(())
     }
 
-    /// Executes a request that counts as a change whenever it succeeds.
+    /// Executes one of the requests that increment the auth revision whenever they succeed.
     fn change(&mut self, request: &Auth) -> Result<(), Refusal> {
         let password_at = self.revision + 1;
         match request {
@@ -131,9 +131,9 @@ impl Users {
         Ok(())
     }
 
-    /// Grants a permission, which replaces one for the same keys. etcd (`RoleGrantPermission` in
-    /// `server/auth/store.go`) compares it only with the first permission that begins at the same key, so a role may
-    /// have the same keys several times.
+    /// Grants a permission to a role, replacing an existing permission for the same keys. etcd (`RoleGrantPermission`
+    /// in `server/auth/store.go`) compares the new permission only with the first existing one that begins at the same
+    /// key, so a role may have the same keys several times.
     fn grant(&mut self, role: &Text, permission: &Permission) -> Result<(), Refusal> {
         let keys = &permission.keys;
         require(!keys.start.is_empty() && keys.contains(&keys.start), Refusal::InvalidManagement)?;

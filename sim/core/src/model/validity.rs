@@ -13,8 +13,9 @@ pub fn check(request: &Request) -> Result<(), Refusal> {
     }
 }
 
-/// Checks the fields of a request. The limit for a nested transaction is `operations_max` minus the length of its
-/// parent's longest list, as in etcd's `checkTxnRequest`.
+/// Checks the fields of a request. A transaction may have at most `operations_max` compares, and as many operations in
+/// each branch. As in etcd's `checkTxnRequest`, the limit for a nested transaction is reduced by the length of the
+/// longest of these three lists in its parent.
 fn check_fields(request: &Request, operations_max: usize) -> Result<(), Refusal> {
     match request {
         Request::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
@@ -57,7 +58,7 @@ fn check_writes(txn: &Txn) -> Result<Written<'_>, Refusal> {
 }
 
 /// Checks that a branch puts each key at most once, and does not both put and delete it. As in etcd, a nested
-/// transaction may delete what an earlier one has put.
+/// transaction may delete a key that an earlier nested transaction has put.
 fn check_branch(operations: &[Request]) -> Result<Written<'_>, Refusal> {
     let deletes = operations.iter().filter_map(|operation| match operation {
         Request::Delete(delete) => Some(&delete.keys),

@@ -34,7 +34,8 @@ impl Queues {
         }
     }
 
-    /// Returns each queue that has accepted an item while it was longer than ever before, with that length.
+    /// Handles the outputs of a step. Returns each queue that has accepted an item while the queue was longer than ever
+    /// before, together with that length.
     pub fn outputs(&mut self, outputs: &[Output]) -> Vec<(Queue, usize)> {
         let mut taken = Vec::new();
         for output in outputs {

@@ -21,7 +21,7 @@ use crate::{
 /// The number of steps between two replays.
 const STEPS: u64 = 499;
 const TIME: Duration = Duration::from_secs(2);
-/// The node whose recordings have their values masked. These recordings are only opened, not replayed.
+/// The node whose flight recorder masks the values. Its recordings are only opened, not replayed.
 const MASKED: NodeNumber = NodeNumber(3);
 
 pub struct ProvenRecorder {
@@ -67,7 +67,7 @@ fn play(player: &mut Player<'_>) -> Result<Vec<Output>, RecordingError> {
 }
 
 /// Checks that a recording that is cut off at any byte is either refused or replayed up to that point, even if its
-/// checksum is valid. This adds to the fuzzer, whose states are less varied than those of a run.
+/// checksum is valid. This complements the fuzzer, whose states are less varied than those of a run.
 fn play_beginning(recording: &[u8]) -> Result<(), RecordingError> {
     let random = u32::from_le_bytes(*recording.last_chunk().expect("it ends with its checksum"));
     let beginning = &recording[..random as usize % recording.len()];

@@ -1,5 +1,5 @@
-//! Records the whole content of a node's store when it did not result from applied entries: after a start, and after
-//! the installation of a snapshot. The checkers compare it with what the applied entries should have led to.
+//! Records the whole content of a node's store whenever the node loads it instead of applying entries: after a start,
+//! and after it installs a snapshot. The checkers compare this content with the result of applying the log.
 //!
 //! It also records the writes that a member makes by itself, because the model must execute them too, and the user that
 //! each entry names. Finally it records decisions about leases and conf changes, for which the node has no events of
@@ -35,12 +35,12 @@ pub struct Witness {
     node: NodeNumber,
     recorder: Recorder,
     calls_are_traced: bool,
-    /// The requests whose users were recorded, by any node. `None` if the run has no users.
+    /// The ids of the requests for which any node has already recorded the user. `None` if the run has no users.
     named: Option<Arc<Mutex<BTreeSet<u64>>>>,
 }
 
-/// Returns a function that creates the witness of each node. A write without a trace id counts as the member's own only
-/// if `calls_are_traced`.
+/// Returns a function that creates the `Witness` of each node. If `calls_are_traced` is set, every client's call has a
+/// trace id, so a write without one is recorded as the member's own.
 pub fn witnesses(
     recorder: &Recorder,
     calls_are_traced: bool,
@@ -70,8 +70,8 @@ impl Witness {
         }
     }
 
-    /// Records the answer to a lease request. The step that answered may also have applied the lease's revocation, so
-    /// that step's own events come first.
+    /// Records the answer to a lease request. It goes into the history after the other events of this instant, because
+    /// the step that answered may also have applied the lease's revocation.
     fn lease(&self, request: LeaseRequest, asked_at: Nanos, answer: &Answer) {
         let told = match answer.result {
             Ok(_) if request.renews => LeaseAnswer::Renewed,
@@ -82,7 +82,7 @@ impl Witness {
         self.recorder.record_last(Event::LeaseAnswer { node: self.node, lease: request.id.0, asked_at, told });
     }
 
-    /// The event for this input, if it is a conf change that has a precondition.
+    /// If this input is a conf change that has a precondition, returns the event to record when the member accepts it.
     fn acceptance(&self, input: &Input) -> Option<Event> {
         let Input::ConfChange { change, peers, .. } = input else { return None };
         let change = match change {

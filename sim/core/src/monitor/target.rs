@@ -100,7 +100,8 @@ pub fn numbers(nodes: usize) -> Vec<NodeNumber> {
     (1..=nodes).map(NodeNumber).collect()
 }
 
-/// A random order of up to seven items. It is one of 7! numbers, a count that every smaller factorial divides evenly.
+/// A random order of up to seven items, encoded as a number below 7!. Every smaller factorial divides 7!, so the orders
+/// of fewer items are equally likely, too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Order(pub u16);
 

@@ -68,7 +68,7 @@ pub struct Trigger {
     pub point: Point,
     /// Which occurrence of the event the trigger waits for, counted from 1.
     pub count: u64,
-    /// If set, events are counted only after this one.
+    /// If set, occurrences of the trigger's event are counted only after the node has reported this other event.
     pub after: Option<Point>,
 }
 

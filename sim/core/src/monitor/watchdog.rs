@@ -149,7 +149,8 @@ pub fn has_panicked() -> bool {
     SHOWN.with_borrow(|shown| shown.as_ref().is_some_and(|shown| shown.panic.lock().is_some()))
 }
 
-/// Runs destructors of a process that has ended. A process that is killed runs none, so their panics mean nothing.
+/// Drops the remains of a simulated process that has ended, and ignores any panics. A real process that is killed runs
+/// no destructors, so panics in them mean nothing.
 pub fn ignore_panics(destructors: impl FnOnce()) {
     show(|shown| shown.ignores_panics.store(true, Relaxed));
     let _ = panic::catch_unwind(panic::AssertUnwindSafe(destructors));
@@ -210,8 +211,8 @@ fn save_panics() {
 }
 
 impl Shown {
-    /// Parks the thread if the simulation was abandoned, because the process may have other runs to do and needs its
-    /// memory for them.
+    /// Parks the simulation's thread if the watchdog has abandoned it, so that it stops allocating. The process may
+    /// need the memory for other runs.
     fn stop_if_abandoned(&self) {
         while self.is_abandoned.load(SeqCst) {
             thread::park();
@@ -253,7 +254,7 @@ impl Shown {
 fn own_frames(backtrace: &str, folder: &Path) -> String {
     let lines: Vec<_> = backtrace.lines().map(str::trim).collect();
     let frames = lines.windows(2).filter_map(|pair| {
-        // The path is relative if it is below the working directory.
+        // A backtrace shows paths below the working directory as relative paths, so they are made absolute.
         let place = folder.join(pair[1].strip_prefix("at ")?);
         let (_, function) = pair[0].split_once(": ")?;
         let function = function.split_once('<').map_or(function, |(name, _)| name);
@@ -272,7 +273,7 @@ fn own_frames(backtrace: &str, folder: &Path) -> String {
     frames.take(FRAMES_SHOWN).map(line).collect()
 }
 
-/// Whether this file of the repository is part of the code that runs a test, rather than of a test.
+/// Whether this file of the repository belongs to the node, the simulator or the test harness, rather than to a test.
 fn is_own(file: &Path) -> bool {
     ["node", "sim", "harness/src"].iter().any(|folder| file.starts_with(folder))
 }
@@ -348,7 +349,7 @@ mod tests {
         assert_eq!(abort(|| ignore_panics(|| panic!("a destructor"))), None);
     }
 
-    /// The test binary has no counting allocator either.
+    /// The test binary has no counting allocator, so this exercises the fallback to resident memory.
     #[test]
     fn memory_that_nothing_counts_is_seen() {
         let bytes = vec![1_u8; 256 << 20];

@@ -27,7 +27,7 @@ use crate::history::{NodeNumber, ProgramEvent, Text};
 
 /// The size of the prefix of a gRPC message, which has a compression flag and the length.
 const MESSAGE_HEAD_BYTES: usize = 5;
-/// The most characters of a text that are kept.
+/// The most characters that are recorded of a text about a call. A longer text is cut off.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// Records the calls of one machine.
@@ -283,7 +283,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Observed<S> {
         let result = Pin::new(&mut self.io).poll_read(cx, into);
         match (&result, &mut self.talk, &into.filled()[before..]) {
             (Poll::Ready(Err(error)), ..) => self.has_failed(error),
-            // A close is the normal end of a connection between programs, and of HTTP/1 without an open call.
+            // The peer has closed the connection. That is normal between two programs, and for HTTP/1 without an open
+            // call, so it is recorded only in the other cases.
             (Poll::Ready(Ok(())), Some(talk), []) if into.remaining() > 0 => {
                 let is_early = talk.sent.parser.is_http2() == Some(true) || !talk.open.is_empty();
                 if is_early {
@@ -312,7 +313,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Observed<S> {
         Pin::new(&mut self.io).poll_flush(cx)
     }
 
-    /// Stops recording, because it is normal for the peer to close the connection after a shutdown.
+    /// Stops recording the end of the connection, because after the program has shut down its side it is normal for the
+    /// peer to close.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.peer = None;
         Pin::new(&mut self.io).poll_shutdown(cx)

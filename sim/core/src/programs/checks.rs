@@ -75,8 +75,9 @@ impl Checks {
         Checks { log, all: Arc::default() }
     }
 
-    /// Returns a check for a test that creates one. The first call gets the check that printed lines have fed so far.
-    /// Each later call gets a new check, to which the name then refers.
+    /// Returns the check for a test that asks to create one with this name. The first such call gets the existing
+    /// check, which printed lines may already have fed. Each later call gets a new check, and the name refers to that
+    /// new check from then on.
     pub fn claim(&self, kind: Kind, name: &str) -> Check {
         let known = self.find(kind, name);
         let check = if known.state.lock().is_claimed { self.create(kind, name) } else { known };
@@ -107,8 +108,8 @@ impl Checks {
         all.iter().for_each(|check| check.leave_as(program));
     }
 
-    /// Returns a report row for each kind of check. A row is undecided if one of its checks never ran, and `why_idle`
-    /// says what that check is waiting for.
+    /// Returns a report row for each kind of check. A row is undecided if one of its checks never ran. `why_idle`
+    /// supplies the explanation for such a check.
     pub fn verdicts(&self, why_idle: impl Fn(Kind, &str) -> String) -> Vec<(&'static str, Verdict)> {
         let mut rows = BTreeMap::new();
         for (kind, name, runs) in self.runs() {
@@ -162,8 +163,8 @@ impl Check {
             .map(|(entry, _)| Entry(*entry))
     }
 
-    /// Enters the section unless the program is already inside, because a log may say repeatedly that its program
-    /// leads.
+    /// Enters the exclusive section, unless the program is already inside. This is for log lines, because a program may
+    /// log repeatedly that it is the leader.
     pub fn enter_once(&self, program: &str) {
         if self.entry_of(program).is_none() {
             self.enter(program);

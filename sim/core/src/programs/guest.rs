@@ -127,8 +127,8 @@ impl Guest {
         self.0.state.lock().running.as_ref().is_some_and(|running| running.pauses == 0)
     }
 
-    /// How many times the guest has exited in a way that proves something. A tolerated error does not count, because
-    /// failing may be all that the program ever does.
+    /// How many times the guest has exited in a way that shows that it works. An exit with an error that the scenario
+    /// tolerates does not count, because the program might do nothing but fail.
     pub(super) fn checked_exits(&self) -> u64 {
         self.0.state.lock().checked_exits
     }

@@ -53,7 +53,8 @@ use crate::{
 
 /// How many machines the programs of a run may have. Their client numbers are below this.
 pub const PROGRAMS_MAX: u64 = 200;
-/// The row of a report that says whether the programs could be run, and exited only in allowed ways.
+/// The name of the report row that says whether the programs could be run, and whether they exited only in allowed
+/// ways.
 pub const PROGRAMS: &str = "programs";
 
 /// The programs of one run. Clones share their state.

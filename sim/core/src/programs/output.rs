@@ -22,7 +22,8 @@ pub struct Reader {
     patterns: Mutex<Vec<(Pattern, bool)>>,
     /// How many lines were compared with a pattern of the checks `never` or `printed`.
     compared: Mutex<u64>,
-    /// The last line whose timing matters, as its instance, its meaning, and its time.
+    /// The last printed line whose timing matters to a check, as the instance that printed it, its meaning, and its
+    /// time.
     last: Mutex<Option<(String, Meaning, Duration)>>,
     checks: Checks,
     log: Log,
@@ -37,7 +38,7 @@ impl Reader {
         Reader { patterns, compared: Mutex::new(0), last: Mutex::default(), checks, log }
     }
 
-    /// Handles a line that `instance` has printed, which is an instance of `program`.
+    /// Handles a line that was printed by `instance`, one of the instances of `program`.
     pub fn read(&self, program: &str, instance: &str, line: &str) {
         if let Some(mark) = find_mark(line) {
             match parse_mark(mark) {
@@ -162,8 +163,8 @@ fn find_mark(line: &str) -> Option<&str> {
     Some(if is_quoted { mark.split('"').next()?.trim_end_matches("\\n") } else { mark })
 }
 
-/// Parses a mark. Text that a logger appends must not become part of it, because then no two lines would refer to the
-/// same thing.
+/// Parses the text of a mark, such as `apply CHECK WHAT`. Extra words make it invalid: if text that a logger appends
+/// became part of the mark, no two lines would refer to the same thing.
 fn parse_mark(mark: &str) -> Option<(Meaning, &str)> {
     let (verb, rest) = first_word(mark);
     let (name, value) = first_word(rest);

@@ -143,7 +143,7 @@ fn parts<'a>(request: &Request, body: Option<&'a Body>, keys: &BTreeSet<Text>) -
     let one = |request| vec![(request, body)];
     match request {
         Request::Put(Put { value: Some(_), .. }) => one(request.clone()),
-        // The format has no such call, and the value stays the same.
+        // A put that keeps the key's value is left out. The format has no such call, and the value does not change.
         Request::Put(_) => Vec::new(),
         Request::Range(range) => {
             let is_get = range.keys.end.is_none() && range.revision <= 0 && !range.serializable;
@@ -237,7 +237,7 @@ mod tests {
             check_text("history.jsonl", &String::from_utf8(text).unwrap(), None, None).unwrap().1
         };
         assert!(matches!(verdict(&done), Verdict::Linearizable));
-        // Without the deletion, the reads after it are wrong.
+        // Without the range deletion, the reads that follow it are wrong.
         assert!(matches!(verdict(&[&done[..3], &done[4..]].concat()), Verdict::Violation(_)));
     }
 }

@@ -1,8 +1,8 @@
 //! The evidence for each violation: what went wrong, and what the clients, the faults and the nodes did just before.
 //!
 //! The earliest violation, panic or end of a process comes first, because it is the closest to the cause. The others
-//! may be its consequences. Two are shown with what happened before them: the first one, and the one that is most
-//! convincing, such as a wrong value that a client read.
+//! may be its consequences. Two of them are shown together with the events that led to them: the earliest one, and the
+//! one that is most convincing, such as a wrong value that a client read.
 use std::{collections::BTreeMap, fmt::Write};
 
 use detcd_core::event::{NodeEvent, Role};
@@ -21,7 +21,8 @@ use crate::{
 
 /// How many of the latest events of each node are shown.
 const EVENTS_SHOWN: usize = 8;
-/// The most events that are shown of a log entry's story. The first and the last ones are kept.
+/// The most events that are shown from the story of a log entry, that is, from the events that led to a violation about
+/// it. A longer story is cut in the middle.
 const STORY_SHOWN: usize = 40;
 /// How many of the latest calls are shown.
 const CALLS_SHOWN: usize = 6;
@@ -96,7 +97,8 @@ fn lead_up(out: &mut String, symptom: &Symptom, run: &Run, with_details: bool) {
         if !story.is_empty() {
             list(out, "what led to this", &shorten(story));
         }
-        // If no single program has failed, the story shows no program's calls.
+        // If the failure cannot be blamed on one program, the story above shows no program's calls, so the last events
+        // of all programs are listed.
         if story::failed_program(history).is_none() {
             list(out, "the last events of programs", &latest_notes(&history[..end]));
         }

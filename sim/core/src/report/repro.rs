@@ -44,7 +44,8 @@ impl Repro {
         let outcome = settings.get("expect").and_then(|expect| expect.get("outcome")).cloned();
         settings.retain(|name, _| !OWN_FIELDS.contains(&name));
         settings.insert("run_ms".into(), Value::Integer(scenario.run_ms as i64));
-        // The repro file is saved in a different folder than the scenario.
+        // The repro file is saved in a different folder than the scenario, so it must name the folder against which the
+        // programs' paths are resolved.
         if !scenario.programs.is_empty() {
             settings.insert("folder".into(), scenario.programs.folder().display().to_string().into());
         }
@@ -75,8 +76,8 @@ impl Repro {
         Repro { found: Found { interleaving, ..self.found.clone() }, ..self.clone() }
     }
 
-    /// The same run with different luck, which means another order of tasks or another seed. A `luck` of 0 gives the
-    /// run itself.
+    /// A variant of the run in which chance decides differently. An odd `luck` changes the order of tasks, and an even
+    /// one changes the seed. A `luck` of 0 gives the run itself.
     pub fn with_luck(&self, luck: u64) -> Repro {
         let Found { seed, interleaving, .. } = self.found;
         let by = luck.div_ceil(2);
@@ -95,7 +96,8 @@ impl Repro {
         self.settings["run_ms"].as_integer().and_then(|ms| ms.try_into().ok()).expect("it was written by this type")
     }
 
-    /// The same run with the shortest recovery phase. It proves nothing about what comes after the faults.
+    /// Returns this run with the shortest possible recovery phase. Such a run proves nothing about recovery after the
+    /// faults.
     pub fn with_short_recovery(&self) -> Repro {
         let mut repro = self.clone();
         let election_ms = self.settings.get("cluster").and_then(|cluster| cluster.get("election_ms")?.as_integer());

@@ -156,7 +156,8 @@ impl Summary {
         let bug = bug.map(|bug| format!(" --inject-bug {bug}")).unwrap_or_default();
         let seed = if self.is_repro { String::new() } else { format!(" --seed {}", self.seed) };
         let command = if self.is_served { "serve" } else { "run" };
-        // Without a file, `serve` names its scenario by the option that makes it.
+        // If `serve` was started without a scenario file, the scenario's name is its `--members` option, which must not
+        // be quoted as one word.
         let is_option = self.is_served && self.scenario.starts_with("--members ");
         let scenario = if is_option { self.scenario.clone() } else { program::quote(&self.scenario) };
         format!("{} {command} {scenario}{seed}{bug}{}", program::name(), self.options)
@@ -195,7 +196,8 @@ fn result(scenario: &Scenario, run: &Run) -> (RunResult, Vec<String>) {
         let why = symptoms.iter().map(|symptom| names.apply(&symptom.to_string()));
         return (RunResult::Violated, why.chain(run.undecided(REPETITION)).collect());
     }
-    // Everything else that is missing is a consequence of the early end.
+    // If the programs could not be run to the end, that is the only reason given. Everything else that the run lacks
+    // follows from its early end.
     if let Some(why) = run.undecided(PROGRAMS) {
         return (RunResult::Undecided, vec![why]);
     }
@@ -236,7 +238,8 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         let why = run.faults.iter().map(|stats| stats.name.clone() + &why_idle(stats, &run.history));
         missing.push(format!("no fault took effect: {}", why.collect::<Vec<_>>().join(", ")));
     }
-    // These checks come after those of the faults, because a fault without effect also explains a lack of calls.
+    // The numbers of calls are checked after the faults' effects, because a fault without effect also explains why too
+    // few calls happened during faults.
     let mut at_least = |what: &str, got: u64, field: &str, min: u64, advice: &str| {
         if got < min {
             missing.push(format!(

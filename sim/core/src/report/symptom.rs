@@ -83,7 +83,7 @@ impl Symptom<'_> {
     pub fn is_of_program(&self, run: &Run) -> bool {
         match self.what {
             What::Abort(Abort { kind: "check" | "program", .. }) => true,
-            // The text begins with the node if one was taking a step.
+            // The text of a panic or a hang begins with a node's name if that node's replica was taking a step.
             What::Abort(Abort { kind: "panic" | "hang", text }) => {
                 !text.starts_with("in n")
                     && run.history.iter().any(|stamped| matches!(stamped.event, Event::Program { .. }))

@@ -76,7 +76,8 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
     let active = if plan.has_programs() { evidence::active_faults(&run.history) } else { BTreeMap::new() };
     for FaultStats { name, kind, planned, injected, effective, .. } in &summary.faults {
         let kind = if name == kind { String::new() } else { format!(" ({kind})") };
-        // Effects are counted at the end of a fault, and a program may end the run before that.
+        // The report also says how many of the entry's faults were still active. Effects are counted only when a fault
+        // ends, and a program may end the run before that.
         let is_own = |fault: &&Text| {
             let id = describe::id_of_fault(fault);
             id.rsplit_once('/').map_or(id, |(entry, _)| entry) == name
@@ -120,7 +121,7 @@ fn facts(out: &mut String, summary: &Summary, plan: &Plan, run: &Run) -> std::fm
     if summary.is_real {
         writeln!(out, "try again {}", summary.replay())?;
     } else {
-        // Two runs with the same hash did the same.
+        // Two runs with the same hash behaved identically.
         writeln!(out, "hash      {} over {} events", summary.hash, summary.events)?;
         writeln!(out, "replay    {}", summary.replay())?;
     }

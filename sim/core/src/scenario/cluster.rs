@@ -6,7 +6,8 @@ use detcd_core::limits::{
 use super::{Clock, Cluster, Disk, ELECTION_MS, limits, upkeep};
 use crate::{fields::Fields, monitor::target::NODES_MAX, world::host::EPOCH};
 
-/// A leader must not lose its leadership when one or two heartbeats are lost.
+/// The least number of heartbeat intervals in an election timeout. A leader must not lose its leadership when one or
+/// two heartbeats are lost.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 
 const NODES_DOC: &str = "The cluster starts with this many members. Their machines are called `n1`, `n2` and so on.";

@@ -9,8 +9,8 @@ use crate::{
     monitor::trigger::event_names,
 };
 
-/// How long a call may take while no fault is active, by default. This is several times what it takes with the slowest
-/// disks and links of the scenarios, and half of the time that clients wait.
+/// The default limit on how long a call may take while no fault is active. It is several times what a call takes with
+/// the slowest disks and links of the scenarios, and half of the clients' timeout.
 const LATENCY_MS: u64 = 500;
 
 const OUTCOMES: [(&str, ExpectedOutcome); 3] = [
@@ -120,8 +120,8 @@ impl Expect {
     }
 }
 
-/// The default for `under_fault_min`. A few short faults at fixed times overlap too few calls to require a share of the
-/// whole run.
+/// The default for `under_fault_min`. It is a share of all calls of the run, but lower if the scenario has only a few
+/// short faults at fixed times, because few calls overlap with those.
 fn under_fault_default(faults: &[FaultEntry], operations: u64, run_ms: u64) -> u64 {
     let planned_ms = |entry: &FaultEntry| match &entry.timing {
         Timing::At(times) => times.len() as u64 * entry.duration_ms.min as u64,

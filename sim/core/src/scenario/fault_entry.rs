@@ -18,8 +18,8 @@ pub struct FaultEntry {
     pub name: String,
     pub fault: Box<dyn Fault>,
     pub target: Target,
-    /// The name of a program's machine that is the target, or of a program of which a random machine is. If this is
-    /// set, `target` is any node.
+    /// Set if the target is a program and not a node. It is the name of one of the program's machines, or the program's
+    /// own name, which stands for a random one of its machines. `target` is then `Target::Any`.
     pub program: Option<String>,
     pub timing: Timing,
     /// How long each injection lasts, in milliseconds. An injection ends before the next one of this entry begins,

@@ -3,7 +3,7 @@ use detcd_core::limits::Limits;
 
 use crate::fields::Fields;
 
-/// Reads a field for each limit. Its default is the largest value.
+/// Reads one scenario field for each limit. A limit's default is also the largest value that a scenario may set.
 macro_rules! limits {
     ($fields:ident, $($name:ident: $doc:literal,)*) => {
         Limits {

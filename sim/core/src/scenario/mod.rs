@@ -117,7 +117,7 @@ pub struct Cluster {
     pub request_bytes_max: usize,
     /// How many obsolete WAL segments stay on disk, and how many obsolete snapshots.
     pub files_kept: usize,
-    /// How many ranges a node reads concurrently, outside of its steps. Further ranges wait.
+    /// How many long ranges a node reads concurrently, outside of its event loop. Further ranges wait.
     pub long_reads: usize,
     pub watch_progress_ms: u64,
     /// How long a node is busy with one turn of its event loop.
@@ -331,7 +331,7 @@ impl Scenario {
 
     fn read(fields: &mut Fields) -> Scenario {
         let claim = fields.text("claim", CLAIM_DOC, true);
-        // Reports and lists show it in one line.
+        // The claim's line breaks are removed, because reports and lists show it on one line.
         let claim = claim.map(|claim| claim.split_whitespace().collect::<Vec<_>>().join(" "));
         let has_found = fields.is_set("found");
         let found = fields.table("found", FOUND_DOC, |fields| Found::read(fields, has_found));

@@ -195,8 +195,8 @@ fn plan_lasting(scenario: &Scenario, seed: Seed) -> Vec<PlannedFault> {
     (1..=seed.draws().between(1, minority as u64)).map(plan).collect()
 }
 
-/// The intervals, in milliseconds, each of which gets one fault. If an interval has no length, its fault starts exactly
-/// then.
+/// The intervals, in milliseconds, in each of which one fault starts. An interval of length zero stands for an exact
+/// start time.
 fn intervals(timing: &Timing) -> Vec<Span> {
     match timing {
         Timing::Every { every_ms, from_ms, until_ms } => {
@@ -354,7 +354,8 @@ mod tests {
             for (seed, schedule) in (0..).zip(&schedules) {
                 assert_eq!(text(&Schedule::new(&scenario, Seed(seed)).faults), text(&schedule.faults), "{name}");
             }
-            // Only random times are certain to differ.
+            // Different seeds are certain to give different schedules only if the scenario has faults with random
+            // times.
             if schedules.iter().all(|schedule| schedule.random.is_empty()) {
                 continue;
             }

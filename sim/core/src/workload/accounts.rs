@@ -40,9 +40,9 @@ pub fn role(number: u64) -> Text {
     if number == 0 { ROOT.into() } else { format!("r{number}").into() }
 }
 
-/// The calls that turn access control on. User n may read and write the keys from number n - 1 on. Even users may read
-/// all keys, and odd users may take locks. With edges, users have [`patchwork`] in place of the first permission. Each
-/// call may be repeated.
+/// The calls that create the users and turn access control on. Each of them may safely be repeated. User n may read and
+/// write the keys from key number n - 1 on, or has the permissions of [`patchwork`] instead if the workload has edge
+/// cases. In addition, even-numbered users may read all keys, and odd-numbered users may take locks.
 pub fn setup(options: &WorkloadOptions) -> Vec<Auth> {
     let mut calls = Vec::new();
     for number in 0..=options.users {

@@ -29,8 +29,9 @@ use crate::{
 
 pub type ChannelError = Box<dyn Error + Send + Sync>;
 
-/// How long etcd's clients wait in silence during a call before they send a ping, and how long they wait for its
-/// answer. `etcdctl` asks for a ping after 2 s, but Go's library waits for 10.
+/// The keepalive settings of etcd's clients: how long a connection with an open call may be silent before they send a
+/// ping, and how long they wait for the answer. `etcdctl` asks for a ping after 2 s, but Go's gRPC library raises that
+/// to 10 s.
 const KEEP_ALIVE: KeepAlive = KeepAlive { interval: Duration::from_secs(10), timeout: Duration::from_secs(6) };
 
 #[derive(Clone)]

@@ -18,10 +18,11 @@ use crate::{
 
 /// The probability with which a burst ends after each of its calls.
 const BURST_END_PERCENT: u64 = 25;
-/// How many times longer than the mean pause the pause after a burst is. This keeps the number of calls a second the
-/// same.
+/// The pause after a burst is this many times the mean pause between calls. That keeps the average number of calls per
+/// second the same as without bursts.
 const BURST_PAUSE: f64 = 100.0 / BURST_END_PERCENT as f64;
-/// The share of calls that carry no token, a forged one, or an earlier one, while users and roles change.
+/// In a run that changes users and roles, the percentage of calls that carry no token, a forged token, or an earlier
+/// token.
 const ODD_TOKEN_PERCENT: u64 = 8;
 /// The pause before a call of the setup is retried.
 const SETUP_PAUSE: Duration = Duration::from_millis(50);
@@ -121,8 +122,8 @@ impl Client {
         while open.next().await.is_some() {}
     }
 
-    /// Turns access control on while the other clients make their calls. A refusal shows that an earlier attempt has
-    /// succeeded.
+    /// Turns access control on while the other clients make their calls. Each call of the setup is retried until it
+    /// succeeds or the store refuses it, because a refusal shows that an earlier attempt has succeeded.
     async fn set_up_users(&mut self, end: &End) {
         for request in accounts::setup(&self.common.options) {
             while !end.has_come(self.time.now()) {

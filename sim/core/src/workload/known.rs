@@ -14,8 +14,8 @@ use crate::{
 
 /// The number of leases that are in use at the same time.
 const LEASES: usize = 6;
-/// The longest TTL of a lease that clients remember, in seconds. With a longer one, a lock whose answer was lost would
-/// never become free.
+/// Clients reuse a lease only if its TTL is at most this many seconds. With a longer lease, a lock whose answer was
+/// lost would never become free.
 const EXPIRING_TTL_MAX: i64 = 1_000;
 
 /// The clients' shared knowledge of the store. Any of it may be outdated.

@@ -29,7 +29,7 @@ pub struct WorkloadOptions {
     pub awaits_greeting: bool,
     /// How many calls a client may have open at the same time, all over one connection.
     pub calls_at_once: u64,
-    /// How long the load rests after each `load_ms` of calls. 0 means that it never rests.
+    /// How long the clients pause after each `load_ms` of calls. 0 means that they never pause.
     pub rest_ms: u64,
     pub load_ms: u64,
     /// Whether keys, values, operands and permissions include edge cases: empty, equal, prefixes of each other, or one

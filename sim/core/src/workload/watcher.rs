@@ -310,8 +310,8 @@ impl WatchClient {
         stream.send(RequestUnion::CreateRequest(create))
     }
 
-    /// Ids that the server would soon choose itself, and that no watch of the stream has. Empty while the server may be
-    /// choosing one.
+    /// Small watch ids that no watch of the stream has, and that the server would soon assign by itself. Empty while a
+    /// request for a watch is unanswered, because the server may be assigning one of them.
     fn free_small_ids(&self, stream: &Stream) -> Vec<i64> {
         if self.watchers.iter().any(|watcher| watcher.state == State::Asked) {
             return Vec::new();
@@ -360,7 +360,7 @@ impl WatchClient {
         if response.compact_revision != 0 {
             stream.compacted.insert(response.watch_id);
         } else if response.canceled && concerned.is_empty() && stream.compacted.remove(&response.watch_id) {
-            // The client has canceled a watch that a compaction was ending.
+            // This confirms the client's cancellation of a watch that a compaction had already ended.
             return Ok(());
         }
         let [at] = concerned[..] else { return Err(format!("there is no watch {}", response.watch_id)) };

@@ -45,7 +45,8 @@ impl Delay {
     }
 }
 
-/// Computes -ln(draw) * mean in integers, because the last bit of a floating-point logarithm differs between platforms.
+/// Computes -ln(x) * mean, where x is `draw` scaled to between 0 and 1. It uses only integers, because the last bit of
+/// a floating-point logarithm differs between platforms.
 fn exponential(mean: u64, draw: u64) -> u64 {
     let draw = draw | 1;
     let halvings = u64::from(draw.leading_zeros());
@@ -79,8 +80,9 @@ pub struct SimClock {
 }
 
 struct ClockState {
-    /// When the rate last changed, in true time. `local_then` is the same moment in the clock's own time.
+    /// The true time at which the clock's rate last changed.
     changed_at: Duration,
+    /// What the clock's own monotonic time was at `changed_at`.
     local_then: Duration,
     /// The clock's own drift: microseconds that it gains in a second of true time, negative if it loses.
     own_ppm: i64,

@@ -44,7 +44,7 @@ pub struct Machine {
     pub net: SimNet,
     pub observer: Arc<dyn WorldObserver>,
     pub seed: Seed,
-    /// How long a computation beside the driver takes.
+    /// How long a computation takes that the node runs in a background thread.
     pub computation: Duration,
 }
 
@@ -88,8 +88,9 @@ struct ObservedProbe {
 }
 
 impl Probe for ObservedProbe {
-    /// Whenever the node reports a batch as persisted, checks that against the disk. The whole WAL must be durable
-    /// then, because the next start reads every segment that exists. Files that the process has removed do not matter.
+    /// Whenever the node reports a batch as persisted, checks against the disk that this is true. The whole WAL must be
+    /// durable at that moment, because the next start reads every segment that exists. Files that the process has
+    /// removed do not matter.
     fn note(&self, event: NodeEvent) {
         let Machine { number, disk, observer, .. } = &self.machine;
         if let NodeEvent::Persisted { persist } = event

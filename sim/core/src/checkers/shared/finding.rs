@@ -75,8 +75,8 @@ impl Stop {
 /// One broken guarantee. The texts complete the sentence "`subject`: expected `expected`; got `got`".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// The event that shows the violation, by its number in the history. If a checker leaves it out, the current event
-    /// is used.
+    /// The sequence number of the event that shows the violation. If the checker does not set it, the event that is
+    /// being checked is used.
     pub event: Option<u64>,
     /// The call, the log entry or the watch that went wrong.
     pub subject: String,

@@ -1,9 +1,10 @@
 //! Tracks the healthy members and their leader. Members are healthy if no fault affects them and they can all talk to
 //! each other.
 //!
-//! After a partition TCP is silent until its next retransmission, or until the member replaces the connection. By
-//! default that happens within [`SETTLED`] election timeouts. With a shorter election timeout it takes more of them,
-//! and the returning member counts as healthy later, by at most that excess.
+//! After a partition, a TCP connection stays silent until its next retransmission, or until the member replaces it.
+//! With default settings, that happens within [`SETTLED`] election timeouts. With a shorter election timeout the
+//! silence may last longer than that. A member that returns from a partition then counts as healthy later, by at most
+//! the difference.
 use std::collections::BTreeMap;
 
 use detcd_core::event::{NodeEvent, Role};
@@ -17,16 +18,18 @@ pub const SETTLED: u64 = 5;
 /// The healthy nodes. Invariant: if any node is healthy, so is a quorum of the voters.
 #[derive(Default)]
 pub struct Healthy {
-    /// By how much a member's wait on a silent connection exceeds [`SETTLED`], in simulated nanoseconds.
+    /// How much longer than [`SETTLED`] election timeouts a member may wait on a silent connection before it replaces
+    /// it, in simulated nanoseconds.
     excess_silence_ns: u64,
-    /// For each pair of nodes, until when their connection is silent, counting only the part that exceeds [`SETTLED`].
+    /// For each pair of nodes, until when their connection counts as silent after a fault. A silence counts for at most
+    /// `excess_silence_ns`, because [`SETTLED`] already allows for the rest.
     silent: BTreeMap<[NodeNumber; 2], Nanos>,
-    /// Since when each node has been healthy without interruption. The time lies in the future while its connections
-    /// are silent.
+    /// Since when each node has been healthy without interruption. The time is in the future while the node waits for a
+    /// connection that is still silent after a fault.
     since: PerNode<Option<Nanos>>,
     /// Since when each node is unaffected by faults, except that a partition may divide it from others.
     unaffected_since: PerNode<Option<Nanos>>,
-    /// When an operator last began or finished a change of the cluster, and whether one is in progress.
+    /// When an operator last began or finished a change of the cluster, and whether a change is in progress now.
     changing: (Nanos, bool),
     /// The latest leader, its term, and since when it leads.
     leader: Option<(u64, NodeNumber, Nanos)>,
@@ -71,9 +74,10 @@ impl Healthy {
         }
     }
 
-    /// Postpones the time from which a node is healthy while one of its connections is silent. Only the end that came
-    /// back later waits, because the other end must keep working with the rest of the cluster. If both came back
-    /// together, the connection counts only for a follower of the other end, or while there is no leader.
+    /// Postpones the time from which a node counts as healthy until its silent connections work again. For each
+    /// connection, only the node that became healthy later is postponed, because the other node must keep working with
+    /// the rest of the cluster. If both became healthy at the same moment, a node is postponed only if the other one is
+    /// the leader, or if there is no leader.
     fn wait_for_silent_connections(&mut self, now: Nanos) {
         self.silent.retain(|_, until| *until > now);
         let leader = self.leader.map(|(_, leader, _)| leader);
@@ -100,12 +104,12 @@ impl Healthy {
         self.since[node].filter(|_| !is_changing).map(|since| since.max(changed_at))
     }
 
-    /// Since when this node is healthy, whatever an operator does.
+    /// Since when this node has been healthy, even if an operator was changing the cluster in that time.
     pub fn since_despite_changes(&self, node: NodeNumber) -> Option<Nanos> {
         self.since[node]
     }
 
-    /// Since when this node is unaffected by faults, although it may be divided from the others.
+    /// Since when no fault has affected this node, apart from partitions that separate it from other nodes.
     pub fn unaffected_since(&self, node: NodeNumber) -> Option<Nanos> {
         self.unaffected_since[node]
     }
@@ -130,7 +134,7 @@ impl Healthy {
         since.get(quorum - 1).copied()
     }
 
-    /// Since when a call at this node should succeed: the node, the leader and a quorum are healthy.
+    /// Since when calls at this node should succeed, because the node, the leader and a quorum have all been healthy.
     pub fn serves_since(&self, node: NodeNumber, config: &LatestConfig) -> Option<Nanos> {
         if config.removed_at(node).is_some() {
             return None;
@@ -139,7 +143,8 @@ impl Healthy {
     }
 }
 
-/// Updates since when a condition has held for each node. `nodes` are the nodes for which it holds now.
+/// Updates `since`, which says for each node since when some condition has held. `nodes` are the nodes for which the
+/// condition holds now.
 fn renew(since: &mut PerNode<Option<Nanos>>, nodes: &[NodeNumber], now: Nanos) {
     let known: Vec<_> = since.iter().map(|(node, _)| node).collect();
     known.into_iter().filter(|node| !nodes.contains(node)).for_each(|node| since[node] = None);
@@ -155,8 +160,8 @@ mod tests {
     const MS: u64 = 1_000_000;
     const NODES: [NodeNumber; 3] = [NodeNumber(1), NodeNumber(2), NodeNumber(3)];
 
-    /// Returns the millisecond since which each node is healthy. The third node comes back after 10 s, and its
-    /// connection to the first is silent until `silent_until_ms`.
+    /// Returns for each of three nodes the time, in milliseconds, from which it counts as healthy. The third node comes
+    /// back after 10 s, and its connection to the first is silent until `silent_until_ms`.
     fn since(election_ms: u64, silent_until_ms: u64) -> [u64; 3] {
         let healthy =
             |count| Event::Healthy { nodes: NODES[..count].into(), unaffected: NODES.into(), is_changing: false };

@@ -17,7 +17,8 @@ pub struct LatestConfig {
     index: u64,
     voters: Vec<u64>,
     learners: Vec<u64>,
-    /// Until when former learners were learners. A removed learner stays a learner for as long as it runs.
+    /// When each former learner stopped being a learner, by member id. A removed learner counts as a learner for as
+    /// long as it runs.
     learner_until: BTreeMap<u64, Nanos>,
     /// Until when each node was a learner according to its own view of the membership.
     own_learner_until: PerNode<Option<Nanos>>,
@@ -72,9 +73,9 @@ impl LatestConfig {
         self.removed.get(&self.members[node]).copied()
     }
 
-    /// Whether `error` is how a learner rejects a request, and the node's member was a learner at some time after
-    /// `since`. A member also counts as a learner while it has not learned of its promotion and the network delays its
-    /// peers' messages.
+    /// Whether `error` is the error with which a learner rejects a request, and the node's member was a learner at some
+    /// time after `since`. A promoted member still counts as a learner if it has not learned of its promotion and the
+    /// network delays its peers' messages.
     pub fn is_learners_error(&self, node: NodeNumber, since: Nanos, delayed_until: Nanos, error: &str) -> bool {
         let id = self.members[node];
         let was_learner = self.learners.contains(&id) || self.learner_until.get(&id).is_some_and(|at| *at >= since);

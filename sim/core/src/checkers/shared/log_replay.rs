@@ -1,8 +1,8 @@
 //! Replays the applied log on the model of the store: at which index each client's write took effect, and its answer.
 //!
-//! A node reports which request it proposes for which call, so a write is found in the log by its request. The first
-//! node that applies an entry, even as a preview, advances the replay. Whether later nodes apply the same is checked by
-//! `state_machine_safety`.
+//! A node reports which request id it proposes for which call, so a client's write can be found in the log by that id.
+//! The replay advances when the first node applies an entry, even if it does so only in a preview (see
+//! `docs/internals/large-requests.md`). `state_machine_safety` checks that later nodes apply the same entry.
 use std::collections::BTreeMap;
 
 use detcd_core::event::NodeEvent;
@@ -23,7 +23,7 @@ pub struct LogReplay {
     writes: BTreeMap<OpId, Write>,
     /// The call behind each request, keyed by the request's id in the log.
     requests: BTreeMap<u64, OpId>,
-    /// The users that entries name, by the request's id.
+    /// The user that each log entry names, keyed by the id of its request.
     identities: BTreeMap<u64, Identity>,
 }
 
@@ -56,8 +56,8 @@ impl LogReplay {
         LogReplay { model, ..LogReplay::default() }
     }
 
-    /// Returns the entry that this event applies for the first time. Stops if the log contradicts the clients' calls or
-    /// the model.
+    /// If this event is the first in which any node applies an entry, returns that entry. Returns an error if the log
+    /// contradicts the clients' calls or the model.
     pub fn observe(&mut self, event: &Stamped) -> Result<Option<AppliedEntry>, Stop> {
         match &event.event {
             Event::Call { op, request, .. } if request.writes() => {

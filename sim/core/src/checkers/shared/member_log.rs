@@ -5,8 +5,9 @@ use detcd_core::types::{Index, MemberId, Term};
 
 /// Identifies a log entry by its term and a hash of its content.
 ///
-/// A term of 0 means that the entry is not known, because a snapshot replaced it or because several entries could be on
-/// the disk. Such an entry equals any other. A chain of 0 means that the entries before it are not known.
+/// A `term` of 0 means that the entry is not known, because a snapshot replaced it or because several entries could be
+/// on the disk. An unknown entry matches any other entry. A `chain` of 0 means that the entries before this one are not
+/// known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryDigest {
     pub term: u64,
@@ -78,8 +79,8 @@ pub struct MemberLog {
     pub memory: Vec<EntryDigest>,
     pub durable: Vec<EntryDigest>,
     pub durable_hard_state: HardState,
-    /// What the member handed to its disk and the disk has not reported durable, in order. A crash keeps any prefix of
-    /// it.
+    /// The writes that the member has handed to its disk and that are not yet reported durable, in order. A crash may
+    /// keep any prefix of them.
     pending: VecDeque<PendingWrite>,
     /// Whether the member has started before.
     has_started: bool,
@@ -172,8 +173,8 @@ impl MemberLog {
         self.repairs.push((index, term));
     }
 
-    /// Whether the recovered log continues from the snapshot of a repair. That is allowed only if it drops no entry
-    /// after the snapshot's last one, and keeps the vote.
+    /// Whether the recovered log continues from a snapshot that a repair has installed. A repair must keep the member's
+    /// vote, and must drop no entry that comes after the snapshot.
     fn is_repaired(&self, recovered: &RecoveredLog) -> bool {
         let (old, new) = (self.durable_hard_state, recovered.hard_state);
         let keeps_vote = new.term > old.term || new.term == old.term && [0, new.vote].contains(&old.vote);
@@ -189,8 +190,8 @@ impl MemberLog {
         self.is_tampered = true;
     }
 
-    /// The log on the disk after the crash. Several prefixes of the pending writes may match what was recovered.
-    /// Entries in which these differ are not known.
+    /// Works out which log was on the disk after the crash. Several prefixes of the pending writes may match what the
+    /// member recovered. Entries in which these candidates differ are marked as unknown.
     fn survivor(&mut self, recovered: &RecoveredLog) -> Option<Vec<EntryDigest>> {
         let (mut log, mut hard_state) = (self.durable.clone(), self.durable_hard_state);
         let mut survivor: Option<Vec<EntryDigest>> = None;

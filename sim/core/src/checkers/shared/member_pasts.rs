@@ -15,14 +15,15 @@ pub struct MemberPasts {
     pasts: PerNode<Vec<Member>>,
     /// Whether a fault has given the member a different data directory.
     has_other_data: PerNode<bool>,
-    /// The last position in the node's past at which it ran as a separate cluster, with an empty store.
+    /// The last position in the node's recorded past at which its process ran as a separate cluster, with an empty
+    /// store.
     own_cluster_at: PerNode<Option<usize>>,
-    /// The position that follows `own_cluster_at`, once that process has ended.
+    /// The position right after `own_cluster_at`. It is set when the process that ran the separate cluster has ended.
     own_cluster_end: PerNode<usize>,
 }
 
 impl MemberPasts {
-    /// The position of the current moment in this node's past.
+    /// The position in this node's recorded past that stands for the current moment.
     pub fn now(&self, node: NodeNumber) -> usize {
         self.pasts[node].len().saturating_sub(1).max(self.own_cluster_end[node])
     }
@@ -31,8 +32,8 @@ impl MemberPasts {
         &self.pasts[node][place..]
     }
 
-    /// Whether this node may run on a copy of that member's directory. Such a node uses that member's id until it
-    /// notices the mistake.
+    /// Whether `node` may be running on a copy of the data directory of `member`. Such a node uses the id of `member`
+    /// until it notices the mistake.
     pub fn may_be_copy_of(&self, node: NodeNumber, member: u64) -> bool {
         self.has_other_data[node] && self.present.iter().any(|(other, present)| other != node && present.id == member)
     }
@@ -70,7 +71,8 @@ impl MemberPasts {
 fn update(member: &mut Member, event: &NodeEvent) -> bool {
     match event {
         NodeEvent::Recovered { term, commit, applied, members, .. } => {
-            // A crash may keep a checkpoint, and lose the record that its entries are committed.
+            // The commit index is at least the applied index, because a crash may keep a checkpoint but lose the WAL
+            // record that says that its entries are committed.
             let committed = commit.0.max(applied.0);
             member.raft = RaftStatus { term: term.0, leader: None, committed, applied: applied.0 };
             set_members(member, &members.voters, &members.learners);
@@ -82,7 +84,7 @@ fn update(member: &mut Member, event: &NodeEvent) -> bool {
         NodeEvent::Committed { index } | NodeEvent::LogRestarted { index, .. } => {
             member.raft.committed = member.raft.committed.max(index.0);
         }
-        // After a preview the member must not answer from an earlier state.
+        // A previewed entry counts as applied, because from then on the member must not answer from an earlier state.
         NodeEvent::Applied { index, .. } | NodeEvent::Previewed { index, .. } => {
             member.raft.applied = member.raft.applied.max(index.0)
         }

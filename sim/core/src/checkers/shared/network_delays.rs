@@ -1,13 +1,14 @@
-//! Tracks which connections the network delays. It retransmits lost bytes, and all later bytes wait for them.
+//! Tracks which connections the network delays. A delay arises when bytes are lost and retransmitted, because all later
+//! bytes wait for them.
 //!
-//! No store can answer before the bytes arrive, so this time does not count against it. A request goes from its client
-//! to a member, from there to the leader, from the leader to a quorum, and back.
+//! No store can answer before the bytes arrive, so the checkers do not count this time against the store. A request
+//! goes from its client to a member, from there to the leader, from the leader to a quorum, and back.
 use std::collections::BTreeMap;
 
 use super::{healthy::Healthy, latest_config::LatestConfig};
 use crate::history::{Event, Host, Nanos, NodeNumber, Stamped, WatcherId};
 
-/// The end of the delay for a member that is not healthy.
+/// A delay that never ends. It stands for the connection to a member that is not healthy.
 const NEVER: Nanos = Nanos(u64::MAX);
 
 #[derive(Default)]
@@ -57,7 +58,8 @@ impl NetworkDelays {
         ends.max().unwrap_or_default()
     }
 
-    /// The time from which the leader reaches enough healthy voters for a quorum without delay, counting itself.
+    /// The time from which the leader can reach a quorum of healthy voters, counting itself, over connections that are
+    /// not delayed.
     pub fn end_for_quorum(&self, leader: NodeNumber, healthy: &Healthy, latest_config: &LatestConfig) -> Nanos {
         let others = latest_config.voters().filter(|voter| *voter != Some(leader));
         let mut ends: Vec<_> = others

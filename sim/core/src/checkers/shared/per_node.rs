@@ -45,7 +45,7 @@ impl<T: Default> IndexMut<NodeNumber> for PerNode<T> {
     }
 }
 
-/// One value for the member on each node. It is lost when another member starts there.
+/// One value for the member on each node. The value is reset when a different member starts on that node.
 #[derive(Debug)]
 pub struct PerMember<T>(PerNode<(u64, T)>);
 

@@ -43,7 +43,7 @@ fn a_restarted_member_gives_no_events_by_rights_that_had_ended() {
     let outdated = [enabling(), start, created].concat();
     assert!(!holds("access", [outdated.clone(), events.clone()].concat()));
 
-    // The permission comes back, which counts once the member knows it.
+    // Access control is disabled again. The watch may get events only once the lagging member has applied that entry.
     let disabled = [outdated, disabling()].concat();
     assert!(!holds("access", [disabled.clone(), events.clone()].concat()));
     assert!(holds("access", [disabled, vec![applied(LAGGING, 4)], events].concat()));
@@ -83,7 +83,7 @@ fn a_call_has_failed_if_its_client_must_log_in_again_and_again() {
     assert!(!holds("failed_calls", (1..=4).map(refused).collect()));
 }
 
-/// The events in which the other member enables access control with the first three entries.
+/// The events in which the member that does not lag enables access control, with the first three log entries.
 pub(super) fn enabling() -> Vec<Event> {
     let requests = [Auth::AddUser(ROOT.into(), "a".into()), Auth::GrantRole(ROOT.into(), ROOT.into()), Auth::Enable];
     let write = |(index, request)| {
@@ -98,7 +98,8 @@ pub(super) fn enabling() -> Vec<Event> {
     [has_a_past].into_iter().chain((1..).zip(requests).flat_map(write)).collect()
 }
 
-/// The events in which root logs in at the other member, and disables access control with the fourth entry.
+/// The events in which root logs in at the member that does not lag, and disables access control with the fourth log
+/// entry.
 fn disabling() -> Vec<Event> {
     let login = OpId::new(1, 1);
     let call = |op, request, token| Event::Call { op, client: 1, node: OTHER, request: Request::Auth(request), token };

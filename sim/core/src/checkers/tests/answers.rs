@@ -301,7 +301,7 @@ fn answer(number: u64, body: Body) -> Event {
     Event::Return { op: OpId(1_000_000 + number), outcome: Outcome::Ok(answer) }
 }
 
-/// Each key has a call without a return during the whole run.
+/// On each key, one call never returns, so there is no moment at which the key has no open call.
 #[test]
 fn key_linearizability_needs_no_moment_without_calls() {
     let puts = || ["k0", "k1", "k2"].into_iter().zip(0..).map(|(key, number)| put(number, key)).collect();

@@ -53,7 +53,8 @@ fn lost_packets_excuse_a_leader_only_if_they_keep_it_from_the_quorum_for_an_elec
 
 #[test]
 fn a_member_that_does_not_catch_up_breaks_availability() {
-    // After one second the member applies nothing. Checkers that compare what members have applied report that, too.
+    // From one second into the run, one member applies nothing more. The checkers that compare what members have
+    // applied report that, too.
     breaks_both(
         AVAILABILITY,
         &["answers", "recovery", "serializable_reads", "state_machine_safety", "watch"],

@@ -76,7 +76,8 @@ struct Batch {
     commit: usize,
 }
 
-/// Something that happens at a certain time. If it is for one process of a member, it has the member's incarnation.
+/// Something that is scheduled to happen at a certain time. An act that is meant for one particular process of a member
+/// carries the incarnation number of that process.
 pub enum Act {
     Next { client: u64 },
     Arrive { op: u64 },
@@ -350,12 +351,13 @@ impl World {
         self.note(to, NodeEvent::Received { from: MemberId(id(from)), kind, term, index, rejects: false });
     }
 
-    /// Makes all other members confirm the leader for a read at `reader`.
+    /// Records the messages with which all other members confirm the leader, for a linearizable read at the member
+    /// `reader`.
     pub fn confirm(&mut self, leader: usize, reader: usize) {
         let others = (0..self.members.len()).filter(|other| *other != leader);
         let answers = others.map(|other| (other, leader, "heartbeat_response"));
         for (from, to, kind) in answers.chain([(leader, reader, "read_index_response")]) {
-            // The message has no term, so that no other checker concludes that the sender's disk is behind.
+            // The message has term 0, so that no other checker concludes that its term is not yet on the sender's disk.
             let (term, index, commit) = Default::default();
             self.note(from, NodeEvent::Sent { to: MemberId(id(to)), kind, term, index, commit, rejects: false });
             self.pass(from, to, kind, 0);

@@ -81,7 +81,8 @@ fn a_cluster_without_a_quorum_acknowledges_nothing() {
             let events = [&ended(kind)[..], &called(request, true)].concat();
             assert!(matches!(verdict(expected_outcome, events), Verdict::Violated(_)), "{expected_outcome:?}");
         }
-        // The call began before the outage, or a member restarts before the return.
+        // An acknowledgement is no violation if the call began before the outage, or if a member restarts before the
+        // call returns.
         let [call, outcome] = called(put(), true);
         let late = [&[call.clone()][..], &ended(kind), std::slice::from_ref(&outcome)].concat();
         holds(expected_outcome, late);

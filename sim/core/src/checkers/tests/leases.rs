@@ -25,8 +25,8 @@ fn is_revoked(history: &History, lease: i64) -> bool {
 
 #[test]
 fn a_lease_that_expires_too_early_is_found() {
-    // The entry that revokes the lease seems to come from a leader, so the client's revocation has an answer but no
-    // entry.
+    // The test makes a client's revocation look like a leader's revocation of an expired lease. The client's call then
+    // has an answer but no log entry, which these other checkers report, too.
     let others = ["strict_serializability", "serializable_reads", "key_linearizability"];
     breaks_both("leases", &others, |history| {
         let revoked = history.done().into_iter().find_map(|done| match done.request {

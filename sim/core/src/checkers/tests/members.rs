@@ -167,7 +167,8 @@ fn a_learner_that_stands_for_election_breaks_membership() {
             voters.retain(|voter| *voter != leader);
             learners.push(leader);
         });
-        // This is a single change only for the last member.
+        // The test applies only if the leader is the last of the three members, because only then is this a change of a
+        // single member.
         leader == MemberId(id(2))
     });
 }

@@ -308,7 +308,8 @@ fn two_votes_in_a_term_break_election_safety() {
 
 #[test]
 fn logs_that_differ_break_log_matching() {
-    // This changes a leader's first entry, because no member acknowledges it.
+    // The test changes the empty entry with which a leader begins its term, because no member acknowledges that entry
+    // to a client.
     let leaders_entry = |history: &History| {
         let bare = |event: &NodeEvent| match event {
             NodeEvent::Applied { index, request: RequestId(0), .. } if index.0 > 3 => Some(*index),
@@ -352,8 +353,9 @@ fn append_at_end(history: &mut History, node: NodeNumber, change: impl Fn(&mut T
     true
 }
 
-/// A sole voter leads in term 2, appends an entry and crashes. It recovers the term `known`, leads in term 2 again and
-/// appends another entry at the same index. `second_appends` says whether another node had the first entry.
+/// A sole voter leads in term 2, appends an entry and crashes. It restarts in the term `known`, leads in term 2 again
+/// and appends a different entry at the same index. If `second_appends` is set, a second node has also appended the
+/// first entry.
 fn led_twice(known: u64, second_appends: bool) -> Verdict {
     let (one, two) = (NodeNumber(1), NodeNumber(2));
     let recovered = |term: u64| NodeEvent::Recovered {
@@ -442,8 +444,8 @@ fn a_quorum_is_one_of_the_current_voters() {
 
 #[test]
 fn a_changed_entry_after_a_restart_breaks_log_matching() {
-    // This holds even if the scenario changes the disk. If the member becomes leader, it also lacks an acknowledged
-    // write.
+    // A changed entry is a violation even if the scenario has tampered with the disk. If the member becomes leader, it
+    // also lacks an acknowledged write, which `durability` reports.
     breaks_both(LOGS, &[DURABILITY], |history| {
         let Some(NodeEvent::Recovered { entries, .. }) = history.recovered(|_| true) else { return false };
         let middle = entries.len() / 2;

@@ -13,8 +13,8 @@ use crate::{
 const OWN: u64 = 11;
 const OTHER: u64 = 12;
 
-/// Checks these events of a member that has two entries of term 1 and knows them to be committed. If `message` is not
-/// empty, the last event must break a rule.
+/// Checks these events for a member that starts with two entries of term 1 and knows them to be committed. If `message`
+/// is not empty, the last event must cause a violation that contains this text.
 #[track_caller]
 fn after_start(events: &[NodeEvent], message: &str) {
     after(&[], events, message);
@@ -159,7 +159,8 @@ fn a_member_that_hears_from_its_leader_grants_no_vote() {
     // The leader transfers its leadership.
     after(&[received("timeout_now", 13, 1)], &hears, "");
     after(&[received("timeout_now", 13, 0)], &hears, "no vote");
-    // The successor's request and its next one arrive together.
+    // The vote request of a leader transfer's target arrives together with the target's next request, a pre-vote for a
+    // later term.
     let asked_again = [received("pre_vote", OTHER, 3), sent("pre_vote_response", 3, 0, 0)];
     after(&[received("timeout_now", 13, 1)], &[&hears[..3], &asked_again].concat(), "");
     after_start(&[&hears[..3], &asked_again].concat(), "no vote");
@@ -189,7 +190,8 @@ fn the_leader_of_a_term_that_has_just_ended_is_not_heard() {
     for kind in ["pre_vote", "pre_vote_response"] {
         after_these(&[received(kind, 14, 2)], "no vote");
     }
-    // The member has ignored the request, and still answers in its term.
+    // The member still answers in its old term, which shows that it has ignored the vote request. So it still hears
+    // from its leader.
     after_these(&[received("vote", 14, 2), sent("heartbeat_response", 1, 0, 0)], "no vote");
 }
 

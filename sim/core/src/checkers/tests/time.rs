@@ -143,8 +143,8 @@ fn a_late_answer_breaks_bounded_latency() {
     });
 }
 
-/// In a calm period, an answer comes 100 ms late. The network delays some connections for a time from the call on.
-/// Returns the verdict on each history.
+/// Makes an answer come 100 ms late, in a period without faults. The network delays the given connections for
+/// `duration_ms` from the start of the call. Returns the verdict on each history.
 fn late_with_delays(duration_ms: u64, connections: impl Fn(&Parties) -> Vec<(Host, Host)>) -> Vec<Verdict> {
     let verdicts = (0..SEEDS).filter_map(|seed| {
         let mut history = super::correct(seed);

@@ -13,7 +13,8 @@ use crate::history::{
 };
 
 const CANCELLED: &str = "cancelled";
-/// The time before which no member counts as having been healthy for long.
+/// Until this time, no member has been healthy for long enough that the checkers require it to serve. Members may
+/// reject requests until then.
 const SETTLED_MS: u64 = 2_000;
 /// A client gives up a call after this many milliseconds.
 const TIMEOUT_MS: u64 = 1_000;
@@ -31,8 +32,9 @@ pub struct State {
 
 pub struct Op {
     client: u64,
-    /// The member that the call was sent to, and the member's incarnation; 0 before the call arrives.
+    /// The member that the call was sent to.
     pub at: usize,
+    /// The incarnation of the member's process that received the call, or 0 before the call arrives.
     incarnation: u64,
     request: Request,
     /// The request's id in the log.

@@ -215,8 +215,8 @@ fn calm_watches(history: &History) -> Vec<(WatcherId, usize, usize)> {
     watches
 }
 
-/// In a calm period, the server ends a watch for this reason. `before` changes the history before the watch. Returns
-/// the verdict on each history.
+/// Makes the server end a watch for this reason, in a period without faults. `before` may change the history before the
+/// watch begins. Returns the verdict on each history.
 fn ended(reason: &str, before: impl Fn(&mut History, WatcherId, NodeNumber, usize)) -> Vec<Verdict> {
     let verdicts = (0..SEEDS).filter_map(|seed| {
         let mut history = super::correct(seed);
@@ -245,7 +245,7 @@ fn learners_may_reject_watches() {
     let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds { .. });
     let verdicts = ended(refused, a_learner);
     assert!(verdicts.iter().all(holds), "{verdicts:?}");
-    // A voter gives this reason, or a learner gives another one.
+    // It is a violation if a voter ends the watch with a learner's error, or if a learner ends it for any other reason.
     for verdicts in [ended(refused, |_, _, _, _| ()), ended("the stream ended", a_learner)] {
         assert!(!verdicts.iter().any(holds), "{verdicts:?}");
     }

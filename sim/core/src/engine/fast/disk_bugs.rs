@@ -22,7 +22,7 @@ pub struct DiskBug {
     bug: Option<InjectedBug>,
     node: NodeNumber,
     syncs: u64,
-    /// What is really on the disk, if that is less than the member was told.
+    /// What is really durable, if the bug has skipped an fsync and the member believes that more is durable.
     really: Option<Recovered>,
     /// The older snapshot that a power loss brings back.
     earlier_snapshot: Option<Snapshot>,
@@ -83,7 +83,8 @@ impl DiskBug {
         if let Some(really) = self.really.take() {
             *durable = really;
         }
-        // The log entries after the earlier snapshot have been removed, so no entry follows it.
+        // The power loss brings back the earlier snapshot. The log entries that followed it have already been removed,
+        // so the log is empty.
         if let Some(snapshot) = self.earlier_snapshot.take() {
             let before = (snapshot.0.applied(), snapshot.0.applied_term());
             let hard_state = HardState { commit: before.0, ..durable.hard_state };

@@ -114,8 +114,8 @@ impl World {
         self.record_healthy();
     }
 
-    /// Counts the lost or delayed messages of the targets. For a partition all nodes count, because it may cut links
-    /// between other nodes too.
+    /// Counts the lost or delayed messages from and to the targets. For a partition, the messages of all nodes count,
+    /// because a partition may also cut links between nodes that are not targets.
     fn disturbed(&self, planned: &PlannedFault, targets: &[NodeNumber]) -> u64 {
         let is_divided = planned.fault.cut().is_some();
         self.nodes()

@@ -28,7 +28,7 @@ use crate::{
 
 /// The assumed size of an entry in the WAL.
 const ENTRY_BYTES: u64 = 100;
-/// A checkpoint leaves fewer than this many of the entries that it covers in the log.
+/// After a checkpoint, the log keeps fewer than this many of the entries that the checkpoint covers.
 const KEPT_ENTRIES_BOUND: u64 = 4;
 const MILLION: i64 = 1_000_000;
 
@@ -38,10 +38,11 @@ pub struct Machine {
     disk_bug: DiskBug,
     pub process: Option<Running>,
     starts: u64,
-    /// The number of faults that keep the process from starting. `pauses` counts those that keep it from running, and
-    /// `stalls` those that keep its disk from completing an fsync.
+    /// The number of faults that keep the process from starting.
     pub start_blocks: u32,
+    /// The number of faults that pause the process.
     pub pauses: u32,
+    /// The number of faults that keep the disk from completing an fsync.
     pub stalls: u32,
     /// The delay that faults add to each fsync.
     pub sync_delay: Duration,
@@ -55,14 +56,15 @@ pub struct Running {
     inbox: VecDeque<Work>,
     outputs: Vec<Output>,
     busy_until: Duration,
-    /// Whether a [`Due::Turn`] is in the queue. `is_syncing` says the same of a [`Due::Synced`].
+    /// Whether a [`Due::Turn`] for this process is in the event queue.
     has_turn: bool,
+    /// Whether a [`Due::Synced`] for this process is in the event queue.
     is_syncing: bool,
     /// The time on the process's clock, and the true time at which it had that value.
     clock: (Duration, Duration),
     /// Snapshots from a leader that are neither installed nor dropped.
     pub received: BTreeMap<Index, Snapshot>,
-    /// A checkpoint that is waiting until the disk knows its entries to be committed.
+    /// A checkpoint that waits until the commit index on the disk covers it.
     checkpoint: Option<Snapshot>,
 }
 
@@ -105,8 +107,9 @@ impl Machine {
         self.process.is_some() && self.pauses == 0
     }
 
-    /// The rate of the machine's clock, which is at least half speed. Drifts add up, and a tick is scheduled only once,
-    /// so a clock that almost stood still would never tick again.
+    /// The rate of the machine's clock, in parts per million. It is never below half speed. The drifts of several
+    /// faults add up, and a tick is not rescheduled when the rate changes, so a clock that almost stood still would
+    /// never tick again.
     fn rate_ppm(&self) -> i64 {
         (MILLION + self.drift_ppm).max(MILLION / 2)
     }
@@ -273,7 +276,7 @@ impl World {
         self.iterate(process);
     }
 
-    /// Handles everything in the inbox. What arrives meanwhile waits for the next turn.
+    /// Handles everything in the process's inbox. Inputs that arrive meanwhile wait for its next turn.
     fn iterate(&mut self, process: Process) {
         if self.machine(process.node).pauses > 0 {
             return;

@@ -54,7 +54,7 @@ pub struct Setup {
     pub seed: Seed,
     /// The seed that decides how long everything takes.
     pub timing: Seed,
-    /// The time at which the run forks, and the seed that decides the timing from then on.
+    /// The time at which this run diverges from the original run, and the seed that decides the timing from then on.
     pub fork: Option<(Duration, Seed)>,
     pub recorder: Recorder,
     pub wrap: Wrap,
@@ -93,7 +93,8 @@ struct World {
     troubles: Troubles,
 }
 
-/// One process of a machine. Events that are due for an earlier process are dropped.
+/// Identifies one of the processes that run on a machine one after another. Events that are due for a process that has
+/// ended are dropped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Process {
     node: NodeNumber,
@@ -102,13 +103,14 @@ struct Process {
 
 enum Due {
     Tick(Process),
-    /// The process is no longer busy.
+    /// The process is no longer busy, and can take the next turn of its event loop.
     Turn(Process),
     Synced(Process, PersistId),
     Applied(Process, Box<LongCommand>),
     Input(Process, Box<Input>),
     Message(Box<Message>),
-    /// A snapshot arrives. It comes with the sender that waits for the result, unless it is a duplicate.
+    /// A snapshot arrives at a member. The first field is the sending process, which waits for the result. It is `None`
+    /// for a duplicate.
     Snapshot(Option<Process>, Box<(Message, Snapshot)>),
     NextCall(u64),
     Arrives(OpId),

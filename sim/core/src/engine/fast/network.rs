@@ -17,7 +17,7 @@ use crate::{
 
 /// A duplicate message is late by up to this many election timeouts.
 const COPY_ELECTIONS_MAX: u32 = 3;
-/// The sender learns of one in this many lost messages, as if its connection was reset.
+/// For one in this many lost messages, the sender is told of the loss, as if its connection had been reset.
 const NOTICED_ONE_IN: u64 = 4;
 
 /// What faults do to the links. Nodes are counted from 1.

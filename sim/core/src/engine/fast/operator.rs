@@ -24,7 +24,7 @@ pub struct Operator {
 }
 
 struct Job {
-    /// The position of the job's fault in the schedule.
+    /// The position in the schedule of the fault that this job carries out.
     fault: usize,
     target: NodeNumber,
     /// The remaining steps. A conf change is retried until it succeeds, and a transfer is tried once.
@@ -48,7 +48,7 @@ impl Operator {
 
 impl World {
     pub(super) fn begin_transfer(&mut self, fault: usize, target: NodeNumber) {
-        // If the target is the leader, the next machine takes over instead.
+        // The leadership goes to the target. If the target is already the leader, it goes to the next machine instead.
         let leads = self.recorder.leader() == Some(target);
         let to = if leads { NodeNumber(target.0 % self.machines.len() + 1) } else { target };
         let steps = [Step::Transfer(self.machine(to).member)].into();
@@ -119,7 +119,8 @@ impl World {
         let Some(job) = self.operator.job.as_mut().filter(|job| is_last && job.waits_until.is_some()) else { return };
         job.waits_until = None;
         self.recorder.record(returned(ticket, &result));
-        // A transfer is tried once. For a conf change, these errors mean that an earlier attempt has succeeded.
+        // A leader transfer is done after one attempt, whatever its result. A conf change is also done after these
+        // errors, which mean that an earlier attempt has succeeded.
         let is_done = matches!(
             (&job.steps[0], result),
             (_, Ok(_))

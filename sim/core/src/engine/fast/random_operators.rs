@@ -28,7 +28,7 @@ pub struct RandomOperators {
     /// Whether the operators have made any request.
     have_begun: bool,
     open: BTreeMap<Ticket, Step>,
-    /// The member that each empty machine gets if it is added.
+    /// For each empty machine, the member that will run on it if the request to add that member succeeds.
     newcomers: BTreeMap<NodeNumber, Member>,
 }
 

@@ -13,8 +13,8 @@ use crate::{
     world::seed::Seed,
 };
 
-/// The number of outcomes of a watcher's random choice in each round. Three of them are to cancel the watch, to move to
-/// another node, and to ask for progress. The others do nothing.
+/// In each round, a watcher picks one of this many actions at random. One cancels the watch, one moves to another node,
+/// and one asks for progress. The others do nothing.
 const CHOICES: u64 = 24;
 
 pub struct Watcher {

@@ -35,8 +35,8 @@ impl Fault for Downgrade {
 
     /// Returns 1 if the cluster version was lowered and raised again.
     ///
-    /// After a request without an answer nothing is known, because its entry may be applied at any later time. So each
-    /// of these faults begins only if the one before it has run to completion.
+    /// If a request gets no answer, the state of the downgrade is unknown, because the request's entry may be applied
+    /// at any later time. A `downgrade` fault therefore begins only if the previous one has run to completion.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let state = &injection.context.state;
         if std::mem::replace(&mut state.lock().may_be_downgrading, true) {
@@ -45,7 +45,8 @@ impl Fault for Downgrade {
         let may_begin = refuse_mistakes(injection).await.is_some();
         let is_done = may_begin && go_down_and_up(injection).await.is_some();
         if may_begin && !is_done {
-            // This leaves the cluster as it was, if the cluster can be reached.
+            // The downgrade stopped halfway. Cancelling it puts the cluster back as it was, if the cluster can be
+            // reached.
             let url = client_url(injection.target());
             let timeout = CANCEL_ELECTIONS * injection.context.election;
             request("CANCEL", "").make(injection.context.operator.net(), &url, timeout).await;

@@ -17,33 +17,37 @@ use tower::ServiceExt;
 
 use crate::{workload::Channel, world::executor};
 
-/// The trace id of all these requests. Without one, a write would look like one that the member makes by itself.
+/// The trace id that all these requests carry. Without a trace id, a write would look like a write that the member
+/// makes by itself.
 const TRACE: u64 = 1 << 62;
 /// The HTTP/2 connection preface, followed by an empty SETTINGS frame.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
-/// A connection counts as left open once it has been silent for the timeout divided by this number.
+/// A connection counts as left open by the member once it has been silent for this fraction of the timeout: 5 means one
+/// fifth.
 const QUIET_DIVISOR: u32 = 5;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
 pub struct Exchange {
-    /// What to send: `POST /v3/kv/range` over HTTP/1, `GRPC /etcdserverpb.KV/Range`, HTTP/2 `FRAMES` after the preface,
-    /// or raw `BYTES`. The last two are followed by a description.
+    /// What to send. It is `POST /v3/kv/range` for HTTP/1, `GRPC /etcdserverpb.KV/Range` for gRPC, `FRAMES` for HTTP/2
+    /// frames after the preface, or `BYTES` for raw bytes. `FRAMES` and `BYTES` are followed by a description of what
+    /// is sent.
     pub send: String,
     pub headers: BTreeMap<String, String>,
-    /// The first bytes of the body, in hexadecimal with optional spaces. They are followed by `body`, and then by
-    /// `spaces` spaces.
+    /// The first bytes of the body, in hexadecimal with optional spaces. The rest of the body is the text in `body`,
+    /// followed by as many space characters as `spaces` says.
     pub hex: String,
     pub body: String,
     pub spaces: usize,
-    /// Repeated texts. `$NAME` in `hex` or `body` stands for the given number of copies of the text, separated by
-    /// commas. The text may contain later names. After that, each `####` stands for the next number, from 0000 on.
+    /// Texts to repeat, as a count and a text for each name. `$NAME` in `hex` or `body` is replaced with that many
+    /// copies of the text, separated by commas. A text may itself contain names that sort after its own. Finally, each
+    /// `####` is replaced with a running number, starting at 0000.
     pub lists: BTreeMap<String, (usize, String)>,
     /// Whether to send the body as one compressed gRPC message.
     pub gzip: bool,
     /// How many lines of an endless answer are read.
     pub lines: Option<usize>,
-    /// How many bytes are read of an endless answer without lines.
+    /// How many bytes to read from an endless answer that has no lines.
     pub bytes: Option<usize>,
 }
 
@@ -63,7 +67,8 @@ impl Exchange {
         Exchange { send: format!("GET {path}"), ..Exchange::default() }
     }
 
-    /// Whether a closed connection counts as an answer. If so, a fault can forge that answer.
+    /// Whether the exchange sends raw bytes or frames, so that a closed connection counts as an answer. Another fault
+    /// that closes the connection can then be mistaken for the member's answer.
     pub fn is_bare(&self) -> bool {
         self.send.starts_with("BYTES") || self.send.starts_with("FRAMES")
     }

@@ -43,7 +43,7 @@ enum Port {
     Clients,
     Peers,
     Metrics,
-    /// The client port, if the member limits what browsers may do.
+    /// The client port, for a request that is sent only if the member is configured to limit what browsers may do.
     Browsers,
 }
 
@@ -123,7 +123,8 @@ async fn try_row(injection: &Injection<'_>, row: &Row, names: &Names) -> Option<
     };
     let before = Surroundings::of(injection);
     let mut answer = make(injection, &exchange, row.to).await.map(|told| told.text);
-    // Only a member that is healthy now has to answer.
+    // If there is no answer, the request is repeated, but only if `/health` succeeds. A member that is not healthy now
+    // need not answer.
     if answer.is_none() {
         make(injection, &Exchange::get("/health"), Port::Clients).await.filter(|told| told.text.starts_with("200"))?;
         answer = make(injection, &exchange, row.to).await.map(|told| told.text);

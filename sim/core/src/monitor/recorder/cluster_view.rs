@@ -29,14 +29,15 @@ pub struct Members {
 struct Node {
     member: u64,
     term: u64,
-    /// The entries that the node holds in memory are those after `before`, up to `last`. Those up to `durable` are on
-    /// its disk.
+    /// The index before the first log entry that the node holds in memory.
     before: u64,
+    /// The index of the last entry in the node's log.
     last: u64,
+    /// The index of the last entry that is on the node's disk.
     durable: u64,
-    /// Batches that are being written to disk, each with the log's last index at its start.
+    /// The batches that are being written to disk, each as its number and the log's last index when the write began.
     writing: VecDeque<(u64, u64)>,
-    /// The members whose current process has opened a stream to this node that has not been lost since.
+    /// The peers that have a working stream to this node, opened by their current process.
     peers: BTreeSet<u64>,
 }
 
@@ -108,7 +109,7 @@ impl ClusterView {
         self.nodes.get(number.0).is_some_and(|node| self.latest_config.1.learners.contains(&node.member))
     }
 
-    /// The members that are connected to this node's process, and so remember its run.
+    /// The members that are connected to this node's current process, and therefore remember that this process has run.
     pub fn have_met(&self, number: NodeNumber) -> Vec<u64> {
         let own = self.nodes.get(number.0).map_or(0, |node| node.member);
         self.nodes.iter().filter(|node| node.peers.contains(&own)).map(|node| node.member).collect()

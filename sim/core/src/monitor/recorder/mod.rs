@@ -2,7 +2,7 @@
 //!
 //! The [`Recorder`] observes the simulated world, and the clients, the operator and the fault injection report to it,
 //! too. Each event goes
-//! - into the run's hash ([`run_hash`]), so that two runs with the same hash did the same,
+//! - into the run's hash ([`run_hash`]), so that two runs with the same hash behaved identically,
 //! - into the history, where the checkers see it at once,
 //! - into the view of the cluster ([`cluster_view`]), from which fault injection chooses its targets,
 //! - to the triggers ([`triggers`]) that start a fault at a chosen event.
@@ -113,7 +113,8 @@ impl Recorder {
         self.0.lock().record(event);
     }
 
-    /// Adds an event to the history after all others of this moment. Neither the hash nor the triggers get it.
+    /// Adds an event to the history after all other events of the current simulated instant. The event does not go into
+    /// the hash, and sets off no trigger.
     pub fn record_last(&self, event: Event) {
         let mut record = self.0.lock();
         if !record.closed && !record.without_history {
@@ -165,8 +166,8 @@ impl Recorder {
         self.0.lock().cluster_view.is_learner(node)
     }
 
-    /// Resolves at the moment at which a node that matches `target` reaches the trigger's point. Only what the node
-    /// does after this call, and after its last start, counts.
+    /// Returns a receiver that resolves at the moment at which a node that matches `target` reaches the trigger. Only
+    /// events that come after this call, and after the node's last start, count toward the trigger.
     pub fn wait_for(&self, trigger: Trigger, target: Target) -> oneshot::Receiver<NodeNumber> {
         self.0.lock().triggers.wait_for(trigger, target)
     }
@@ -257,7 +258,8 @@ impl Record {
             Event::OperatorCall { change, what, .. } => self.add("asked", *change, what),
             Event::OperatorReturn { change, outcome } => self.add("told", *change, outcome),
             Event::Fault { fault, on, .. } => self.add("fault", u64::from(*on), &**fault),
-            // These events follow from the faults, and from what the nodes send and receive.
+            // These events are not hashed, because they follow from the faults and from what the nodes send and
+            // receive.
             Event::Healthy { .. }
             | Event::Silent { .. }
             | Event::Drift { .. }

@@ -1,4 +1,4 @@
-//! The run's hash: two runs with the same hash did the same, in the same order and at the same simulated times.
+//! The run's hash. Two runs with the same hash had the same events, in the same order and at the same simulated times.
 //!
 //! Each event goes into a rolling hash, with its time. At regular intervals a number from the executor's random
 //! generator goes in, too. The executor uses that generator whenever it chooses the next task, so this covers the order

@@ -18,8 +18,8 @@ pub struct Triggers(Vec<Waiter>);
 struct Waiter {
     trigger: Trigger,
     target: Target,
-    /// How often each node has reached the trigger's point. A node has no count until it has reached the trigger's
-    /// `after` point.
+    /// How often each node has reported the event that the trigger waits for. If the trigger has an `after` event, a
+    /// node has no count until it has reported that event.
     counts: BTreeMap<NodeNumber, u64>,
     sender: oneshot::Sender<NodeNumber>,
 }
@@ -56,7 +56,8 @@ impl Triggers {
 }
 
 impl Waiter {
-    /// Counts a point that a node has reached. Returns the node's new count, if it has one.
+    /// Records that a node has reported the event `point`. Returns the node's new count, or `None` if there is no count
+    /// for it.
     fn reached(&mut self, node: NodeNumber, point: Point) -> Option<u64> {
         let counts = u64::from(self.trigger.point == point);
         match self.counts.get_mut(&node) {

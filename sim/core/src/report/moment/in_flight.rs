@@ -12,8 +12,9 @@ use crate::history::Nanos;
 pub struct InFlight {
     /// The messages in flight, by the ids of the sender and the receiver.
     links: BTreeMap<(u64, u64), VecDeque<Message>>,
-    /// The links with a new stream on which nothing has arrived yet. A message that was sent without a stream is lost,
-    /// but may look the same as one that arrives.
+    /// The links that have a new stream on which nothing has arrived yet. They need special care, because a message
+    /// that was sent while the link had no stream is lost, but may look exactly like one that is sent on the new
+    /// stream.
     new: BTreeSet<(u64, u64)>,
 }
 

@@ -47,7 +47,7 @@ pub struct Node {
     pub term: u64,
     /// The id of the leader, or 0 if the member knows none.
     leader: u64,
-    /// The log in memory holds the entries after `before` up to `last`.
+    /// The index before the first log entry that the member holds in memory. The entries in memory go up to `last`.
     before: u64,
     last: (u64, u64),
     commit: u64,

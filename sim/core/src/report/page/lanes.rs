@@ -1,5 +1,5 @@
-//! The lanes of a user's programs on the page. Events are identified by their positions in the timeline. An end of 0
-//! means that there is no end.
+//! The lanes in which the page's timeline shows a user's programs. Events are identified by their positions in the
+//! timeline. If the end of a span is 0, the span does not end.
 use std::collections::BTreeMap;
 
 use serde::Serialize;
@@ -11,8 +11,9 @@ pub struct Lane {
     name: Text,
     /// Each process, with its start and its end.
     processes: Vec<[usize; 2]>,
-    /// Each request with its answer, and the outcome: 0 if it was answered, 1 if it failed, 2 if neither. A further
-    /// answer on a stream is a call without length.
+    /// Each call, as the event of its request, the event of its answer, and its outcome: 0 if it was answered, 1 if it
+    /// failed, 2 if neither. Each further answer on a stream appears as a call that begins and ends with the same
+    /// event.
     calls: Vec<[usize; 3]>,
     holds: Vec<Hold>,
     printed: Vec<usize>,

@@ -77,8 +77,9 @@ struct Violation {
 
 #[derive(Serialize)]
 struct Fault {
-    /// The event with which the fault begins. `end` is the event with which it ends, or 0 if it does not end.
+    /// The event with which the fault begins.
     begin: usize,
+    /// The event with which the fault ends, or 0 if it does not end.
     end: usize,
     text: String,
     kind: String,

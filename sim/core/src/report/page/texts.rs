@@ -1,14 +1,15 @@
-//! Stores many texts in little space. Most texts of a run differ from others only in their numbers, and most numbers
-//! only a little from the one before. So a text becomes the number of its template and the differences of its numbers.
+//! Stores many texts in little space. Most texts of a run differ from other texts only in their numbers, and each
+//! number is usually close to the one before. So a text is stored as the index of its template, which is the text
+//! without its numbers, plus the differences between its numbers and those of the previous text with that template.
 use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-/// The placeholder for a number in a template. It is replaced wherever it occurs in a text, because a user's texts may
-/// contain it.
+/// The placeholder for a number in a template. A user's text may contain this character, so it is replaced with U+FFFD
+/// there first.
 const PLACE: char = '\u{1}';
-/// The most digits of a number. JavaScript's exact integers have 15 digits, and one of them is needed to mark leading
-/// zeros.
+/// The most digits that a number may have. JavaScript represents integers of 15 digits exactly, and one digit is
+/// reserved for marking leading zeros.
 const DIGITS_MAX: usize = 14;
 
 #[derive(Default, Serialize)]

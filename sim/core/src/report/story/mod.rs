@@ -39,7 +39,8 @@ pub fn of_violation<'a>(history: &'a [Stamped], violation: &Violation) -> Vec<&'
         (None, None, None) => return of_calls(before, &violation.events, violation.lease),
     };
     let mut numbers: BTreeSet<_> = story.iter().map(|event| event.sequence).collect();
-    // The story is empty, for example because no member has the entry yet.
+    // If no events were found, for example because no member has the entry yet, the story is built around the
+    // violation's own event.
     let Some(begin) = numbers.first().copied() else { return of_calls(before, violation.event.as_slice(), None) };
     let members = story.iter().filter_map(|event| match describe::event(&event.event) {
         (Subject::Node(node), _) => Some(node),
@@ -130,7 +131,7 @@ struct Story {
     members: BTreeMap<NodeNumber, Member>,
     /// The call of each request.
     calls: BTreeMap<RequestId, u64>,
-    /// The call that the entry belongs to. It is set between the acknowledgement and the answer.
+    /// The call that the entry belongs to, from when a member acknowledges the entry until the client gets the answer.
     waiting: Option<u64>,
     /// Whether any member has appended the entry.
     has_begun: bool,
@@ -172,7 +173,8 @@ impl Story {
         let index = Index(self.index);
         let member = self.members.entry(node).or_default();
         match event {
-            // An entry at an earlier index removes this one, because the log now ends there.
+            // Appending at this index or an earlier one truncates the log, which removes the entry that the story is
+            // about.
             NodeEvent::Appended { index: at, .. } | NodeEvent::LogRestarted { index: at, .. } if *at <= index => {
                 let changes = *at == index || member.has_it;
                 *member = Member { has_it: *at == index, ..Member::default() };

@@ -9,8 +9,9 @@ use crate::{
     programs::MARK,
 };
 
-/// How many of the last turning points are shown. `OWN_SHOWN` is how many other events of the failed program are.
+/// How many of the last turning points, such as faults and changes of a holder, are shown.
 const TURNS_SHOWN: usize = 10;
+/// How many other events of the failed program are shown.
 const OWN_SHOWN: usize = 5;
 /// How many lines are shown for each program that the failure names.
 const PRINTED_SHOWN: usize = 3;
@@ -34,7 +35,7 @@ pub fn of_programs(history: &[Stamped]) -> Vec<&Stamped> {
     numbers.into_iter().filter_map(|number| history.get(number as usize)).collect()
 }
 
-/// If the last event applies something, returns all events that have applied the same thing.
+/// If the last event is a program's `Applied` event, returns all events in which a program has applied the same thing.
 fn applied_twice(before: &[Stamped]) -> impl Iterator<Item = &Stamped> {
     fn applied(stamped: &Stamped) -> Option<&ProgramEvent> {
         match &stamped.event {
@@ -56,7 +57,7 @@ fn last_lines<'a>(history: &'a [Stamped], before: &'a [Stamped]) -> impl Iterato
     let words = format!(" {} ", why.replace(',', " "));
     let shown = move |program: &str| if words.contains(&format!(" {program} ")) { PRINTED_SHOWN } else { 0 };
     let mut left = BTreeMap::new();
-    // The last event is the one that fails.
+    // The last event is skipped, because it is the one that fails the check.
     before.iter().rev().skip(1).filter(move |stamped| match &stamped.event {
         Event::Program {
             program,

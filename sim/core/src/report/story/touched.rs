@@ -100,9 +100,9 @@ impl<'a> About<'a> {
     }
 }
 
-/// The numbers of the events that grant, renew or revoke the leases of a story. These are `lease` and the leases that
-/// the story's requests name. If the story is about the content of the store, they also include leases that have its
-/// keys and end during it.
+/// The sequence numbers of the events that grant, renew or revoke the leases that matter to a story. These leases are
+/// `lease` and the ones that the story's requests name. If the story is about the content of the store, a lease also
+/// matters if one of the story's keys is attached to it and it is revoked during the story.
 pub fn leases(history: &[Stamped], story: &BTreeSet<u64>, lease: Option<i64>, is_about_store: bool) -> Vec<u64> {
     let mut about = About::new(history, story);
     about.leases.extend(lease);

@@ -1,6 +1,6 @@
-//! Runs in which the leader fails just after a member that has missed writes comes back. The remaining members are a
-//! bare quorum, so the election needs the vote of a member that cannot win it. Random faults would give such a member
-//! time to catch up.
+//! Runs in which the leader fails just after a member that has missed writes comes back. The remaining members are only
+//! just a quorum, so the election needs the vote of the lagging member, which cannot win the election itself. Random
+//! faults rarely produce this, because they give such a member time to catch up.
 use super::{Election, bursts::frame, fault_list};
 use crate::world::seed::Seed;
 

@@ -1,5 +1,5 @@
-//! Runs whose load comes in bursts, with a fault at a chosen moment of each. A steady, moderate load hides two kinds of
-//! bugs: few calls fall into a short window, and the next call heals a stall.
+//! Runs whose load comes in bursts, with a fault at a chosen moment of each burst. A steady, moderate load hides two
+//! kinds of bugs: those with a window so short that few calls fall into it, and stalls that the next call ends.
 use super::{
     Election, fault_list, scaled,
     settings::{LOG_TAILS, limits, member_options},
@@ -25,7 +25,8 @@ pub fn orderly(seed: u64) -> String {
     let bursts = 7;
     let starts = (1..bursts).map(|burst| burst * cycle_ms + draw.between(20, load_ms - 50)).collect::<Vec<_>>();
     let on = draw.one_of(&["leader", "rolling"]);
-    // A client whose many concurrent calls are all told to log in would seem to be locked out.
+    // In a run with users, each client makes one call at a time. If a client's many concurrent calls were all told to
+    // log in, the `failed_calls` checker would take it to be locked out.
     let clients = if draw.chance(25) { "clients = 30, users = 2" } else { "clients = 10, calls_at_once = 20" };
     let lines = [
         frame(&mut draw, election, bursts * cycle_ms, &[3, 3, 4, 5, 5]),
@@ -66,8 +67,8 @@ pub fn quiet(seed: u64) -> String {
     lines.join("\n")
 }
 
-/// The settings for the times, the members and their links. No limit is small, because a burst would then take longer
-/// than a call may.
+/// The part of the scenario that sets its durations, its members and their links. No limit of the members is lowered,
+/// because with low limits a burst would take longer than the latency bound allows.
 pub fn frame(draw: &mut Draw, election: Election, run_ms: u64, nodes: &[u64]) -> String {
     let Election(ms) = election;
     let log_tail_bytes = draw.one_of(&LOG_TAILS[2..]);

@@ -29,7 +29,8 @@ const FAULTS: [&str; 18] = [
 pub fn draw(seed: u64) -> String {
     let mut draw = Seed(seed).child("fast swarm", 0).draws();
     let nodes = draw.one_of(&[3, 3, 3, 4, 5, 5, 7]);
-    // As in the swarm of the full world, only the heartbeats of a quick scenario are slow.
+    // As in the swarm of the full world, everything in a "quick" scenario is fast except the heartbeats. A call that
+    // has to wait for a heartbeat then exceeds the latency bound.
     let is_quick = draw.chance(15);
     let ms = if is_quick { 500 } else { draw.one_of(&[100, 200, 500]) };
     let heartbeat_ms = if is_quick { 100 } else { ms / draw.one_of(&[5, 5, 10]) };
@@ -93,7 +94,8 @@ fn workload(draw: &mut Draw, ms: u64, run_ms: u64) -> String {
     format!("workload = {{ {} }}", fields.join(", "))
 }
 
-/// Picks the faults. The first one ends terms, in order to trigger the bugs that wait for a second election.
+/// Picks the faults. The first one forces new elections, because most injected bugs become active only after a second
+/// election.
 fn faults(draw: &mut Draw, ms: u64) -> String {
     let count = draw.between(1, 5);
     let fault = |number: u64| {

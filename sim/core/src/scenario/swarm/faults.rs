@@ -115,7 +115,7 @@ pub const TRIGGERS: [&str; 12] = [
 
 pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec<String> {
     let mut faults: Vec<String> = Vec::new();
-    // The fault lasts up to `most` election timeouts each time, with at least `pause` more between two.
+    // A recurring fault lasts up to `most` election timeouts each time. At least `pause` more pass in between.
     let timed = |draw: &mut Draw, fault: &str, on: &str, most: u64, pause: u64| {
         let every = (most + pause + draw.between(1, 5)) * election.0;
         let fault = scaled(fault, election);
@@ -132,7 +132,7 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         let fault = draw.one_of(&DESTRUCTIVE);
         let on = draw.one_of(&["any", "follower"]);
         let most = draw.between(12, 16);
-        // A leader gets no old disk that it cannot recognise, because the others may not have all of its data.
+        // A rollback that the member cannot detect spares the leader, because others may lack some of its data.
         let on = if fault.ends_with("'disk_rollback'") { "follower" } else { on };
         faults.push(timed(draw, fault, on, most, 0));
     } else {
@@ -150,7 +150,7 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
                 fault
             };
             let fault = if nodes < 3 { format!("{fault}, keep_quorum = false") } else { fault.to_owned() };
-            // A small cluster serves no client during these faults, so they take at most half of the time.
+            // A cluster of one or two nodes serves nothing during these faults, so they get at most half the run.
             let most = most.min(longest);
             faults.push(timed(draw, &fault, on, most, if nodes < 3 { stopping * most } else { 0 }));
         }
@@ -172,12 +172,12 @@ pub fn draw(draw: &mut Draw, nodes: u64, spares: u64, election: Election) -> Vec
         }
         if spares > 0 && draw.chance(50) {
             let fault = draw.one_of(&ADDING);
-            // A voter that never starts would cost a small cluster its quorum.
+            // In a cluster of one or two nodes, adding a voter that never starts would destroy the quorum.
             let fault = if nodes < 3 && fault == "kind = 'add_without_start'" { ADDING[0] } else { fault };
             faults.push(timed(draw, fault, "spare", 20, 0));
         }
     }
-    // A run without any effect of a fault would prove nothing.
+    // A run in which no fault has an effect proves nothing, so add a fault that is sure to have one.
     if !faults.iter().any(|fault| is_sure(fault)) {
         faults.push(timed(draw, "kind = 'reset_connections', links = 'all', period_ms = [1E, 5E]", "any", 2, 0));
     }
@@ -191,8 +191,9 @@ fn target(draw: &mut Draw, nodes: u64) -> &'static str {
     }
 }
 
-/// Picks at most one trial. A quick scenario has none, because long requests would delay other calls beyond its bound.
-/// A run with users has none either, because trials do not log in and would be denied.
+/// Picks at most one trial, which is a fault that must not harm the cluster. `is_left_out` rules it out. That is needed
+/// in a scenario with a tight latency bound, because a trial's long requests would delay other calls beyond the bound.
+/// It is also needed in a run with users, because trials do not log in and would be denied.
 pub fn trial(draw: &mut Draw, Election(ms): Election, run_ms: u64, is_left_out: bool) -> Vec<String> {
     if is_left_out || !draw.chance(40) {
         return Vec::new();

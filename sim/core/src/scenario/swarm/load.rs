@@ -29,7 +29,8 @@ pub struct Load {
     pub nodes: u64,
     pub users: Users,
     pub is_quick: bool,
-    /// Whether clients may rest. They may if there are so many faults that some occur outside the rests.
+    /// Whether the clients may pause their load now and then. They may if the run has so many faults that some will
+    /// occur outside the pauses.
     pub may_rest: bool,
     /// Whether there is a quota, so that the data must stay small.
     pub has_quota: bool,
@@ -53,10 +54,11 @@ impl Load {
             (false, true) => draw.one_of(&[4, 7, 10, 16]),
             (false, false) => draw.one_of(&[1, 3, 6, 10, 50]),
         };
-        // A run with a focus, like one with users, has the most calls, so that enough are left for the other checkers.
+        // A run may focus on one kind of request. Such a run, like a run with users, gets the highest number of calls,
+        // so that enough calls of other kinds remain for the other checkers.
         let has_focus = draw.chance(35);
-        // A small cluster whose clients rest also has the most calls, because it is down for half of the remaining
-        // time.
+        // A cluster of one or two nodes whose clients pause also gets the highest number of calls, because the cluster
+        // is down for half of the time in which the clients are active.
         let calls =
             if has_focus || is_busy || users.count > 0 || rests && nodes < 3 { 1_000 } else { draw.between(400, 600) };
         let often: &[&str] = if users.count > 0 {
@@ -67,7 +69,8 @@ impl Load {
             &[]
         };
         vec![
-            // There are enough clients that some avoid a member that a fault affects until the end.
+            // There are enough clients that some of them are connected to healthy members, even if one member has a
+            // fault until the end of the run.
             format!("clients = {}", if is_busy { 14 } else { draw.between(5, 10) }),
             // With few members, a single watcher might try only spare machines.
             format!("watchers = {}", draw.between(if nodes < 3 { 3 } else { 1 }, 4)),
@@ -75,11 +78,12 @@ impl Load {
             format!("keys = {keys}, edges = {has_edges}"),
             // Short runs have more calls a second, so that all runs have some hundreds of them.
             format!("ops_per_second = {}", calls * 1_000 / run_ms),
-            // Most clusters have recovered by the time at which this rate applies. Small ones need the full rate,
-            // because they may have been down for a long time.
+            // This rate applies late in the recovery phase, when most clusters have already recovered. Clusters of one
+            // or two nodes keep the full rate, because they may have been down for a long time.
             format!("late_rate_percent = {}", if nodes < 3 { 100 } else { 20 }),
             format!("calls_at_once = {at_once}"),
-            // In half of the other runs the clients wait long enough to hear why a member cannot serve them.
+            // Busy clients time out quickly. In half of the other runs, the clients wait long enough to get the error
+            // with which a member says why it cannot serve them.
             format!("timeout_ms = {}", if is_busy { 3 } else { draw.one_of(&[5, 12]) } * ms),
             format!("keep_alive_ms = {}", 10 * ms),
             format!("rest_ms = {}", if rests && may_rest { draw.between(1, 5) * ms } else { 0 }),
@@ -104,8 +108,8 @@ const MIX: [(&str, [u64; 3], u64); 8] = [
     ("compact", [1, 1, 4], 300),
     ("contest", [0, 0, 40], 300),
     ("maintenance", [4, 8, 16], 300),
-    // Calls that disarm an alarm come on top of these. With a higher weight, an alarm would refuse nearly every write,
-    // and the run would prove nothing.
+    // This weight does not include the calls that disarm an alarm. With a higher weight, nearly every write would be
+    // refused because of an alarm, and the run would prove nothing.
     ("alarm", [0, 0, 2], 20),
     ("rare", [4, 8, 20], 300),
 ];

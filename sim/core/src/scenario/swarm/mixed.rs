@@ -14,8 +14,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
     let mut draw = draws("cluster");
     let nodes = draw.one_of(theme.map_or(&[1, 2, 3, 3, 3, 3, 4, 5, 5, 7], |theme| theme.nodes));
     let spares = theme.map_or_else(|| draw.between(0, 2), |theme| theme.spares).min(7 - nodes);
-    // In a quick scenario only the heartbeats are slow. A task that misses a wake-up waits for the next heartbeat,
-    // which exceeds the latency bound.
+    // In a "quick" scenario everything is fast except the heartbeats. A task that misses a wake-up then waits for the
+    // next heartbeat, which exceeds the latency bound and so reveals the bug.
     let is_quick = draw.chance(if theme.is_some() { 8 } else { 20 });
     let election = Election(if is_quick { 500 } else { draw.one_of(&[100, 100, 200, 200, 500]) });
     let run_ms = draw.between(40, 80) * election.0;
@@ -27,7 +27,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         Some(theme) => theme.draw(&mut draws("faults"), election),
         None => faults::draw(&mut draws("faults"), nodes, spares, election),
     };
-    // A few faults could all fall into the clients' rests. Such a run would prove nothing.
+    // The clients may pause only if there are many faults. A few faults could all fall into the pauses, and such a run
+    // would prove nothing.
     let may_rest = faults::occurrences(&faults, run_ms) >= 10;
     let is_busy = theme.is_some_and(|theme| theme.is_busy);
     let load = Load { election, run_ms, nodes, users, is_quick, may_rest, has_quota, is_busy };
@@ -56,8 +57,8 @@ pub fn draw(seed: u64, theme: Option<&Theme>) -> String {
         speeds(&mut draws("speeds"), election, is_quick),
         format!("workload = {{ {} }}", load.draw(&mut workload, at_once).join(", ")),
         fault_list(&faults),
-        // It is unknown how many calls are acknowledged under such faults, but there must be some if the cluster can
-        // spare a node.
+        // With random faults, the number of calls that succeed during a fault cannot be predicted. At least one must
+        // succeed if the cluster can tolerate the loss of a node.
         format!(
             "expect = {{ acknowledged_min = 100, under_fault_min = {}, must_take_effect = [] }}\n",
             u8::from(nodes >= 3)

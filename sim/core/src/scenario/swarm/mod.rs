@@ -81,7 +81,8 @@ mod tests {
             if let Err(error) = Scenario::parse("swarm", &text) {
                 panic!("seed {seed}: {error}\n{text}");
             }
-            // A run of drills picks its scripts only when it runs.
+            // Two seeds may give the same text for a run of drills, because such a run picks its scripts only while it
+            // runs.
             let has_drills = text.contains("cluster.nodes = 1\n");
             assert!(has_drills || texts.insert(text), "seed {seed} draws the scenario of another seed");
         }
@@ -107,7 +108,7 @@ mod tests {
                 let kind = format!("kind = {}", fault["kind"]).replace('"', "'");
                 fault.get("keep_quorum").is_some() && STOPPING.iter().any(|fault| fault.starts_with(&kind))
             };
-            // The average downtime, in thousandths of the run.
+            // The average downtime that each fault causes, in thousandths of the run.
             let down = faults.clone().filter(stops).map(|fault| {
                 let duration = fault["duration_ms"].as_array().expect("a range").iter().map(number).sum::<i64>() / 2;
                 1_000 * duration / number(&fault["every_ms"])
@@ -116,7 +117,7 @@ mod tests {
             assert!(!is_small || down.sum::<i64>() <= 500, "seed {seed}: {:#?}", drawn["faults"]);
 
             let occurrences = faults.map(|fault| number(&drawn["run_ms"]) / number(&fault["every_ms"]));
-            // The faults of a run with bursts are timed to meet them.
+            // In a run with bursts of load, the faults are timed to coincide with the bursts.
             let has_bursts = drawn["workload"].get("load_ms").is_some();
             let rests = !has_bursts && drawn["workload"].get("rest_ms").is_some_and(|ms| number(ms) > 0);
             assert!(!rests || occurrences.sum::<i64>() >= 10, "seed {seed}: {:#?}", drawn["faults"]);
@@ -147,7 +148,8 @@ mod tests {
             let text = draw(seed);
             let drawn: toml::Table = text.parse().expect("valid TOML");
             let run_ms = drawn["run_ms"].as_integer().expect("an integer") as u64;
-            // Only a storm repeats a fault so often. Its members have peers, and keep them busy with elections.
+            // Only a storm of elections repeats a fault 100 times or more. Its faults surely have an effect, because
+            // its members have peers and keep them busy with elections.
             let is_of_storm = |fault: &str| {
                 ["'latency'", "'pause'"].iter().any(|kind| fault.contains(kind))
                     && occurrences(&[fault.to_owned()], run_ms) >= 100
@@ -171,7 +173,8 @@ mod tests {
     fn every_listed_fault_is_drawn() {
         let all: String = (0..3_000).map(draw).collect();
         for fault in MILD.iter().chain(&STOPPING).chain(&OPERATOR).chain(&ADDING).chain(&DESTRUCTIVE) {
-            // This is the fault's text up to its first random value, or all of it.
+            // The text to search for is the fault's text up to its first range of values, or the whole text if it has
+            // no range.
             let end = |start: &str| format!("{start}, on = ");
             let start = fault.split_once(" = [").map_or_else(|| end(fault), |(start, _)| format!("{start} = ["));
             // In small clusters, `keep_quorum` is written between the fault and its target.

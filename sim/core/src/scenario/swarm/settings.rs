@@ -69,14 +69,15 @@ pub fn limits(
     ];
     for (name, small) in SMALL_LIMITS {
         let value = draw.one_of(&small);
-        // A snapshot may swallow the answer to a large write, and the next write waits for that answer. No bound
-        // applies to that, so this limit is small only with the longest log tail, where snapshots are rare.
+        // A member that installs a snapshot may never answer a long write that the snapshot covers, and the next write
+        // waits for that answer. No latency bound covers this wait. So `parallel_write_work_max` is lowered only
+        // together with the longest log tail, which makes snapshots rare.
         let may_be_small = name != "parallel_write_work_max" || log_tail_bytes == LOG_TAILS[3];
-        // These limits let only one write pass in each round trip. A hundred writes at once would take longer than the
-        // bound, through no fault of the store.
+        // When these two limits are low, only one write passes in each round trip. A hundred concurrent writes would
+        // then exceed the latency bound, through no fault of the store.
         let overloads = ["parallel_write_work_max", "uncommitted_bytes_max"].contains(&name) && calls_at_once > 4;
-        // A leader pauses for two ticks after a long write during which a tick has passed. If that is common, ten
-        // writes exceed the bound.
+        // A leader pauses for two ticks after a long write if a tick has passed during that write. With slow
+        // computations this is common, and ten writes then exceed the latency bound.
         let is_too_slow = name == "parallel_write_work_max" && computation_us > 1_000;
         if draw.chance(small_percent) && may_be_small && !overloads && !is_too_slow {
             limits.push(format!("{name} = {value}"));
@@ -87,8 +88,8 @@ pub fn limits(
 
 pub const LOG_TAILS: [u64; 4] = [64, 1_024, 8_192, 1_048_576];
 
-/// Limits, each with some small values. A limit is left out if it would make a healthy member drop messages, or reject
-/// all writes for a long time.
+/// The limits that a run may lower, each with some small values. The list leaves out limits whose small values would
+/// make a healthy member drop messages, or reject all writes for a long time.
 pub const SMALL_LIMITS: [(&str, [u64; 3]); 16] = [
     ("step_work_max", [1, 3, 16]),
     ("parallel_write_work_max", [1, 3, 16]),

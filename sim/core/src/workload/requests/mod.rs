@@ -268,8 +268,8 @@ impl Drawing<'_> {
                     if self.draw.chance(75) {
                         self.put(key)
                     } else {
-                        // A range may include keys that the transaction also puts, and then the transaction is
-                        // rejected.
+                        // Some deletions cover a range. If the range includes a key that the transaction also puts, the
+                        // store rejects the transaction.
                         let keys =
                             if self.draw.chance(25) || self.is_at_edge(40) { self.span() } else { Keys::one(key) };
                         Request::Delete(Delete { keys, previous: self.draw.chance(50) })

@@ -38,7 +38,8 @@ impl Wire {
                 let response = kv().put(self.marked(convert::put(put))).await?.into_inner();
                 answer(response.header, convert::put_answer(response))
             }
-            // A learner must answer a serializable range, and rejects streams.
+            // Serializable ranges never use RangeStream, because a learner must answer them and a learner rejects
+            // streams.
             Request::Range(range) if self.channel.streams_ranges && !range.serializable => {
                 Box::pin(self.stream_range(range)).await
             }
@@ -58,7 +59,8 @@ impl Wire {
                 let request = pb::CompactionRequest { revision, physical };
                 answer(kv().compact(self.marked(request)).await?.into_inner().header, Body::Compact)
             }
-            // These futures are boxed, because the future of each call has room for the largest one.
+            // These large futures are boxed. Otherwise the future of every call would be as large as the largest of
+            // them.
             Request::Concurrency(request) => Box::pin(concurrency::send(self, request)).await,
             Request::Maintenance(request) => Box::pin(maintenance::send(self, *request)).await,
             Request::Auth(request) => Box::pin(auth::send(self, request)).await,

@@ -73,10 +73,11 @@ pub fn config(number: NodeNumber, options: &ClusterOptions, initial_cluster: &[I
     if options.is_monitored { monitored(number, config) } else { config }
 }
 
-/// Gives one process values of its own for the flags in which members may differ. Each value keeps the promises that
-/// the checkers derive from the scenario.
+/// Gives one process its own random values for the flags that may differ between members. No value breaks an assumption
+/// that the checkers derive from the scenario's settings.
 pub fn vary(config: &mut Config, is_first_process: bool, draw: &mut Draw) {
-    // A member refuses to start if its cluster has more learners than its limit, and a new cluster has none.
+    // Only a machine's first process may get a lower learner limit. A member refuses to start if its cluster has more
+    // learners than its limit, and a new cluster has no learners.
     if is_first_process {
         config.learners_max = draw.between(1, config.learners_max as u64) as usize;
     }
@@ -84,7 +85,8 @@ pub fn vary(config: &mut Config, is_first_process: bool, draw: &mut Draw) {
     config.checkpoint_entries = draw.one_of(&[config.checkpoint_entries, None, Some(50), Some(1_000)]);
     config.segments_kept = draw.one_of(&[config.segments_kept, 1, 5]);
     config.snapshots_kept = draw.one_of(&[config.snapshots_kept, 1, 5]);
-    // Some trials send a request that is a few kilobytes too large, and expect that it is refused.
+    // The request size limit is raised only slightly, because some trials send a request that is a few kilobytes too
+    // large and expect it to be refused.
     config.request_bytes_max += draw.below((config.request_bytes_max as u64 / 8).min(2_000)) as usize;
     config.quota_bytes = config.quota_bytes.map(|quota| quota + draw.below(quota));
     config.lease_checkpoint_ms = config.lease_checkpoint_ms.filter(|_| draw.chance(70));

@@ -61,7 +61,7 @@ pub struct ClusterOptions {
     pub drift_ppm_max: u32,
     /// How long a process is busy with each turn of its node. It does nothing else meanwhile.
     pub turn: Delay,
-    /// How long a computation beside the driver takes.
+    /// How long a computation takes that the node runs in a background thread.
     pub computation: Duration,
     /// The client URL that the member of each machine advertises, if it is not the one at which the member listens.
     pub advertised: Vec<String>,
@@ -124,7 +124,7 @@ struct ProcessState {
     /// The pauses that are in force. The process continues when the last one ends.
     pauses: Vec<PauseId>,
     last_pause: PauseId,
-    /// The turn that the process is busy with.
+    /// The number of the event loop turn that the process is currently busy with.
     turn: Option<u64>,
     /// The number of faults that prevent a start of the process.
     start_blocks: u32,
@@ -535,7 +535,8 @@ async fn run_process(node: Node) {
         let allowed = state.allowed_exits.iter().any(|kinds| kinds.contains(&kind));
         state.exit = Some(Exit { kind, reason, allowed });
     } else if state.running {
-        // This imitates the daemon, which replaces its process with a new one.
+        // A process that exits for a repair is restarted at once, like the daemon, which replaces its process with a
+        // new one.
         let member = state.member;
         state.turn = None;
         drop(state);

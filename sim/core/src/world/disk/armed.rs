@@ -143,8 +143,9 @@ impl Faults {
         self.ignored_one_in > 0 && self.syncs.is_multiple_of(self.ignored_one_in)
     }
 
-    /// The `errno` with which this operation fails, if it does. All matching faults with an end time count the
-    /// operation. A fault for the next operations is not used up if another one already makes this operation fail.
+    /// The `errno` with which this operation fails, if it does. Every matching fault with an end time counts the
+    /// operation as affected. A fault that is limited to a number of operations is not used up if another fault already
+    /// makes this operation fail.
     pub fn error_for(&mut self, io: IoKind, paths: &[&str], at: Duration) -> Option<i32> {
         let mut error = None;
         for fault in &mut self.errors {

@@ -55,8 +55,8 @@ impl Change {
     }
 }
 
-/// How much a power loss destroys of one file's pending changes. The two extremes have a probability of their own,
-/// because they would be unlikely with many sectors.
+/// How much of one file's pending changes a power loss destroys. Losing everything and losing nothing are cases of
+/// their own, because they would be unlikely if each of many sectors were decided separately.
 enum Loss {
     Everything,
     Nothing,
@@ -162,7 +162,7 @@ impl Content {
     /// Writes the dirty sectors as they are now, and the length. Clean changes in other sectors stay pending.
     fn sync_dirty(&mut self) {
         let mut dirty = written_sectors(&self.pending[self.clean..]);
-        // A sector that was cut off and not written again is a hole, so there is nothing to write.
+        // A sector that was truncated away and not written again is a hole, so there is nothing to write for it.
         dirty.retain(|sector| self.allocated.contains(sector * SECTOR / BLOCK));
         let bytes: Vec<_> = dirty.iter().map(|sector| self.read(sector * SECTOR, SECTOR as usize)).collect();
         let left =
@@ -299,8 +299,8 @@ impl Content {
         lost
     }
 
-    /// Makes durable the first `lengths` lengths and, for each sector, as many of its first writes as `versions` says.
-    /// Drops everything else.
+    /// Makes the first `lengths` pending changes of the file's length durable. For each sector, also makes as many of
+    /// its first pending writes durable as `versions` says. Drops all other pending changes.
     fn keep_versions(&mut self, mut versions: BTreeMap<u64, u64>, lengths: usize) {
         let (mut durable, pending) = (mem::take(&mut self.durable), mem::take(&mut self.pending));
         let mut len = durable.len();

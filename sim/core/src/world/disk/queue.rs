@@ -73,8 +73,9 @@ pub struct Job<W> {
     pub due: Duration,
     called: Duration,
     cost: Duration,
-    /// Whether stalls delay this operation, and whether one did.
+    /// Whether a stall of the disk delays this kind of operation.
     stalls: bool,
+    /// Whether a stall has delayed this operation.
     stalled: bool,
 }
 

@@ -85,7 +85,7 @@ impl Tree {
         let dir = |entries: &BTreeMap<String, Entry>| Dir { live: entries.clone(), durable: entries.clone() };
         self.dirs = listing.iter().map(|(id, entries)| (*id, dir(entries))).collect();
         self.dirs.entry(ROOT).or_default();
-        // Numbers of directories are never reused, and those in the listing count as used.
+        // Directory ids are never reused, so new ids must be higher than all ids in the listing.
         self.last_dir = self.last_dir.max(*self.dirs.last_key_value().expect("the root always exists").0);
     }
 

@@ -42,7 +42,7 @@ impl<'a, T> MainTask<'a, T> {
         self.state.stage.store(RUNS, Release);
         let waker = Waker::from(self.state.clone());
         match self.future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            // Nothing can wake the task any more.
+            // The stage is not reset to waiting, so that nothing can wake the finished task.
             Poll::Ready(result) => self.result = Some(result),
             Poll::Pending => {
                 if self.state.stage.swap(WAITS, AcqRel) == WOKEN_WHILE_IT_RUNS {

@@ -129,7 +129,7 @@ impl Executor {
     }
 }
 
-/// Ends the tasks that are left, because they keep each other in memory.
+/// Kills the remaining tasks, which would otherwise leak because they hold references to each other.
 impl Drop for Executor {
     fn drop(&mut self) {
         if thread::panicking() {

@@ -6,9 +6,9 @@
 //! Invariants:
 //! - Another thread only leaves a task's waker here. The simulation's thread wakes the task, when no other one is
 //!   ready.
-//! - Simulated time is never ahead of real time. If the machine is too slow, simulated time falls behind and makes up
-//!   for [`CATCH_UP_MAX`] at most. If it made up for more, it would run faster than the clocks of clients, and a lease
-//!   could end before its client can renew it.
+//! - Simulated time is never ahead of real time. If the machine is too slow, simulated time falls behind, and later
+//!   catches up by at most [`CATCH_UP_MAX`]. If it caught up by more, it would run faster than the clocks of clients,
+//!   and a lease could end before its client can renew it.
 use std::{
     future::poll_fn,
     pin::pin,
@@ -56,8 +56,8 @@ fn real_ns() -> i128 {
 }
 
 impl Outside {
-    /// Waits in real time for the next timer or for another thread, and lets as much simulated time pass. Returns false
-    /// if the simulation does not keep pace.
+    /// Waits in real time until the next timer is due or another thread wakes a task, and advances simulated time
+    /// accordingly. Returns false at once if the simulation is not keeping pace with real time.
     pub fn wait(&self, timers: &Timers) -> bool {
         let mut state = self.state.lock();
         loop {
@@ -138,7 +138,7 @@ impl Wake for Messenger {
     }
 }
 
-/// The result of a future that other threads may wake. The simulation must keep pace until then.
+/// Awaits a future that other threads may wake. The simulation must keep pace with real time until the future is done.
 pub async fn from_outside<T>(future: impl Future<Output = T>) -> T {
     let (outside, mut future) = (Process::current().world().outside.clone(), pin!(future));
     let mut messenger: Option<(Waker, Waker)> = None;

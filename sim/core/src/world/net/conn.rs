@@ -179,7 +179,7 @@ impl Conn {
         }
         fabric.count_held_back(pipe.back, 1);
         if self.ends[1 - side].writer.is_some() {
-            // The writer asks for a larger window, and gets no response.
+            // The blocked writer sends window probes, and gets no response because the link back is cut.
             self.lose_contact(1 - side, false, fabric);
         }
     }
@@ -317,7 +317,8 @@ impl Conn {
             }
             let waiting = pipe.waiting(now);
             if pipe.back == link || waiting.is_some() {
-                // A reset that is in flight gets lost, and one that this side has not caused yet is never sent.
+                // The cut cancels a scheduled reset. Either the reset is in flight and gets lost, or the segment that
+                // would cause it never arrives.
                 end.scheduled_failure.take_if(|failure| failure.kind == io::ErrorKind::ConnectionReset);
             }
             let is_in_flight = pipe.queue.back().is_some_and(|last| last.arrives > now);
@@ -347,7 +348,8 @@ impl Conn {
             }
             return;
         };
-        // The kernel also answers probes for a process that has closed its end.
+        // An end that its process has closed does not count as gone for a keepalive probe, because the kernel still
+        // answers probes for it.
         let gone = !(is_open || is_closed && waiting.is_probe);
         let is_planned = waiting.until != NEVER;
         if is_planned || fabric.is_cut(pipe.link) || (gone && !fabric.is_powered(self.ends[1 - side].host)) {
@@ -493,8 +495,8 @@ impl Conn {
         self.schedule_failure(side, at, io::ErrorKind::ConnectionReset, fabric);
     }
 
-    /// Records that what this side sends can no longer be answered, so that the connection times out unless that
-    /// changes. If the side `is_idle`, its kernel sends only keepalive probes.
+    /// Records that what this side sends gets no answer any more, so that the connection times out unless contact is
+    /// restored. If `is_idle` is set, the side's kernel sends only keepalive probes.
     fn lose_contact(&mut self, side: Side, is_idle: bool, fabric: &mut Fabric) {
         if self.has_failed(side) || (is_idle && !self.is_open(side)) {
             return;
@@ -509,7 +511,8 @@ impl Conn {
         self.schedule_failure(side, unanswered.since + timeout, io::ErrorKind::TimedOut, fabric);
     }
 
-    /// When something last arrived, or when an idle end last got an answer to a probe.
+    /// When this idle side last heard from the other end: the arrival of the last segment, or the last answered
+    /// keepalive probe after that.
     fn last_probe(&self, side: Side, fabric: &Fabric) -> Duration {
         let heard_at = self.pipes.iter().map(|pipe| pipe.last_arrival.min(fabric.now)).max().unwrap_or_default();
         let into_pause =
@@ -517,7 +520,8 @@ impl Conn {
         fabric.now - Duration::from_nanos(into_pause as u64)
     }
 
-    /// Whether anything has arrived at this idle side, although its probes were not answered.
+    /// Whether this idle side has received anything from the other end since its keepalive probes stopped being
+    /// answered.
     fn has_heard(&self, side: Side, fabric: &Fabric) -> bool {
         let (inbound, since) = (&self.pipes[1 - side], self.pipes[side].unanswered.map(|unanswered| unanswered.since));
         let repeats = inbound.waiting(fabric.now).is_some() && !fabric.is_cut(inbound.link);

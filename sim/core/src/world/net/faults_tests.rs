@@ -169,7 +169,7 @@ fn blocked_writer_waits_while_acknowledgements_are_held_back() {
             if heals {
                 test.net.restore_link(ip(1), ip(2));
                 other.far.read_exact(&mut [0; 200]).await.unwrap();
-                // The writer asks for a larger window after 6,200 ms.
+                // The writer sends its next window probe after 6,200 ms.
                 assert_elapsed(&test, read, ms(6_204));
                 writer.await.unwrap().unwrap();
             } else {
@@ -521,8 +521,8 @@ fn overlapping_link_faults_are_removed_and_counted_separately() {
         assert!(stats(2, 1).lost > 0);
         test.net.remove_faults();
         let LinkStats { lost, .. } = stats(2, 1);
-        // `lost` does not count the losses from `loss_ppm`, and `held_back` does not count delays due to a machine that
-        // is off.
+        // The counter `lost` does not include the link's normal losses (`loss_ppm`). The counter `held_back` does not
+        // include delays that are caused by a machine that is off.
         test.net.set_link(ip(2), ip(1), Some(LinkParams { loss_ppm: 1_000_000, ..exact().link }));
         near.write_all(b"x").await.unwrap();
         test.net.set_link(ip(2), ip(1), None);

@@ -36,7 +36,8 @@ pub struct Pipe {
     pub queue: VecDeque<Segment>,
     /// Bytes that count against the window: sent, and not yet acknowledged as read.
     pub unread: usize,
-    /// The part of `unread` that was read, while a cut link holds back the acknowledgement.
+    /// The bytes that the reader has read, but that still count in `unread` because a cut link holds back their
+    /// acknowledgement.
     pub read_unacked: usize,
     pub last_arrival: Duration,
     pub detector: SnapshotDetector,

@@ -47,7 +47,8 @@ impl ProcessNet {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         let ip: IpAddr = host.parse().map_err(|_| invalid())?;
         match ip {
-            // The data directories of real clusters use such addresses for their members.
+            // Loopback addresses in 127.77.0.0/16 do not mean this machine, because the data directories of real etcd
+            // clusters use them as the addresses of their members.
             IpAddr::V4(own) if own.octets()[..2] == [127, 77] => Ok((ip, port)),
             _ if ip.is_loopback() || ip.is_unspecified() => Ok((self.ip, port)),
             IpAddr::V4(_) => Ok((ip, port)),
@@ -97,8 +98,8 @@ impl ProcessNet {
         Err(io::ErrorKind::TimedOut.into())
     }
 
-    /// Waits for the next connection attempt. It reports the delay in parts, because the caller may give up before
-    /// then.
+    /// Waits until `attempt`, the time of the next connection attempt. The delay is reported to the observer in steps
+    /// of `part`, because the caller may give up before the attempt.
     async fn wait_for_attempt(&self, to: IpAddr, attempt: Duration, part: Duration) -> io::Result<()> {
         let time = &self.shared.time;
         loop {

@@ -123,7 +123,7 @@ fn an_idle_end_stays_open_while_it_hears_the_other_one() {
         let reading = executor::spawn(async move { near.read_u8().await });
         test.wait(ms(900_000)).await;
         assert!(!reading.is_finished());
-        // Then the other end gives up. It takes five more minutes to notice that.
+        // The sending end now gives up retransmitting. The reading end needs five more minutes to notice that.
         test.wait(ms(24_600 + 330_000)).await;
         assert!(reading.await.unwrap().is_err());
     });

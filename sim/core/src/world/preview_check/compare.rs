@@ -64,8 +64,8 @@ fn status(view: &StateMachine, state: &StateMachine) -> Result<(), String> {
     same("the image of users and roles", image::to_bytes(&view.auth), image::to_bytes(&state.auth))
 }
 
-/// Compares the leases. A preview may wrongly deny the permission for a lease, because the gate then asks the state
-/// machine.
+/// Compares the leases. It is not an error if the preview denies a permission for a lease that the state machine
+/// grants, because after a denial the member checks the state machine, too.
 fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     let ids = |state: &StateMachine| Vec::from_iter(state.leases.iter().map(|(id, _)| id));
     if let Some(view) = preview.view(Action::ListLeases) {
@@ -83,7 +83,8 @@ fn leases(preview: &Preview, state: &StateMachine) -> Result<(), String> {
     Ok(())
 }
 
-/// The views of a range that the preview offers to a read, to a compare, and to each branch of a transaction.
+/// Asks the preview for a view of this range in four ways: for a read, for a transaction's compare, and for a read in
+/// each of a transaction's two branches.
 pub fn views(preview: &Preview, range: &KeyRange) -> [Option<Arc<StateMachine>>; 4] {
     let compare = Compare { range: range.clone(), relation: Relation::Equal, target: Target::Version(0) };
     let read = Range { range: range.clone(), options: RangeOptions::default(), keys_only: false, serializable: false };

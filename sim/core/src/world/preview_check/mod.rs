@@ -7,8 +7,8 @@
 //!
 //! A read or write of keys that the long command does not name must get its answer from the preview.
 //!
-//! Only the size of the store may lag. This is in `world` because isolated machines use it, too. `--log previews=debug`
-//! shows each comparison.
+//! Only the store's size may be outdated in a preview. This module is in `world` because isolated machines use it, too.
+//! `--log previews=debug` shows each comparison.
 mod compare;
 mod waiting;
 
@@ -26,12 +26,13 @@ use detcd_node::driver::Step;
 
 pub struct PreviewCheck<R> {
     replica: R,
-    /// The shadow exists from the first previewed entry until the member's own state machine advances.
+    /// A clone of the member's state machine, which applies each entry as soon as the preview has. It exists from the
+    /// first previewed entry until the member's own state machine advances.
     shadow: Option<StateMachine>,
     /// The shadow's digests, for the entries that the member has not applied yet.
     digests: BTreeMap<Index, Digest>,
-    /// The entries of the long command, each keyed by the index before it. They are kept here because a snapshot may
-    /// replace the log before their preview comes.
+    /// The log entries of the long command, each keyed by the index that precedes it. They are copied here because a
+    /// snapshot may replace the log before their preview is ready.
     entries: BTreeMap<Index, Entry>,
     /// The keys that the long command names in its writes.
     written: Vec<KeyRange>,
@@ -73,7 +74,8 @@ impl<R: Borrow<Replica>> PreviewCheck<R> {
                 }
                 Output::Note(NodeEvent::SnapshotInstalled { .. }) => {
                     self.shadow = None;
-                    // The digest of a snapshot may begin at another index.
+                    // The shadow's digests cannot be compared any more, because the snapshot's digest may have been
+                    // computed from a different starting index.
                     self.digests.clear();
                 }
                 _ => {}

@@ -37,8 +37,8 @@ pub fn written(before: &StateMachine, command: &Command) -> Vec<KeyRange> {
     ranges
 }
 
-/// Checks that the preview offers each gap between the `written` keys to all kinds of reads, and its first key to a put
-/// and to a deletion.
+/// Checks that calls on keys outside the `written` ranges need not wait. For each gap between these ranges, the preview
+/// must serve all kinds of reads of the gap, and a put and a deletion of the gap's first key.
 pub fn calls(preview: &Preview, written: &[KeyRange]) -> Result<(), String> {
     let offered = |gap: KeyRange| {
         let waits =

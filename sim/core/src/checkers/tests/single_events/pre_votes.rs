@@ -8,7 +8,8 @@ use super::story::{Story, TERM};
 
 const RULES: &str = "raft_rules";
 
-/// The tick that ends a member's wait may come in the same turn as a heartbeat, and before it.
+/// The tick that ends a member's election timeout may be handled just before a heartbeat that arrives at the same
+/// instant.
 #[test]
 fn a_heartbeat_of_the_same_instant_does_not_forbid_pre_votes() {
     let persist = PersistId(1);

@@ -12,7 +12,7 @@ use crate::{
 
 const QUORUMS: &str = "quorums";
 
-/// Adds a read at this member, which returns revision 1 after the events of `meanwhile`.
+/// Adds a read at this member. The events that `meanwhile` adds happen during the read, which then returns revision 1.
 fn read(before: Story, member: u64, meanwhile: impl FnOnce(Story) -> Story) -> Story {
     let request = Request::Range(Range::new(Keys::all()));
     let called = before.then(Event::Call { op: OpId(1), client: 0, node: node(member), request, token: None });

@@ -1,4 +1,4 @@
-//! Tests with progress notifications that are true, but not due.
+//! Tests with progress notifications that have a correct revision, but are sent when none is due.
 use detcd_core::{
     event::NodeEvent,
     types::{Digest, Index, RequestId, Revision},

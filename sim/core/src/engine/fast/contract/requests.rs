@@ -29,7 +29,7 @@ pub struct Requests {
     ticks: u64,
     request_ticks: u64,
     conf_change_ticks: u64,
-    /// The open requests, each with its deadline.
+    /// The open requests, each with its deadline in ticks.
     open: BTreeMap<Ticket, (Request, u64)>,
     /// The index and revision of an `Acknowledged` event whose answer has not followed yet.
     acknowledged: Option<(Index, Revision)>,
@@ -40,7 +40,7 @@ pub struct Requests {
 #[derive(Debug, Clone, Copy)]
 enum Request {
     Write,
-    /// A read, which must see this index.
+    /// A read, whose answer must reflect the log up to this index.
     Read(Index),
     ConfChange,
     Transfer(MemberId),

@@ -22,11 +22,12 @@ pub struct Storage {
     last_batch: PersistId,
     /// The last batch with an fsync, until that batch is durable.
     awaited: Option<PersistId>,
-    /// The events that announce the next batch and its entries.
+    /// The event with which the replica has announced its next batch.
     announced: Option<NodeEvent>,
+    /// The term and hash of each entry that the replica has reported as appended and not yet put into a batch.
     appended: BTreeMap<Index, (Term, u64)>,
-    /// Whether the member is a pre-candidate and has not waited for its disk since it became one. Otherwise its
-    /// requests may be older than its log.
+    /// Whether the member is a pre-candidate and has not had to wait for its disk since it became one. Only then must
+    /// its pre-vote requests match its log. Otherwise they may describe an earlier state of the log.
     is_log_at_rest: bool,
     /// The state of the state machine, as the replica last reported it.
     state: State,
@@ -85,8 +86,8 @@ impl Storage {
         }
     }
 
-    /// Checks that a checkpoint is possible now, because after each iteration a driver may write the state machine to
-    /// disk as its only snapshot.
+    /// Checks that a checkpoint of the state machine would be valid now. This must hold after every iteration, because
+    /// a driver may write the state machine to disk as its only snapshot after any of them.
     pub fn allows_checkpoint(&self, machine: &StateMachine) -> Kept {
         require(self.received.is_empty(), || "neither installs nor drops a snapshot".into())?;
         require(state_of(machine) == self.state, || "is in another state than it has reported".into())?;
@@ -156,7 +157,8 @@ impl Storage {
                 let term = Term(raftpb::Message::decode(&bytes[..]).expect("it was just encoded").log_term());
                 require((index, term) == self.last_entry, || format!("wrongly claims a log up to {index}/{term}"))
             }
-            // In a later term the entry may have been replaced.
+            // The acknowledgement is checked only if the disk has no later term, because a later leader may have
+            // replaced the entry.
             "append_response" if !message.rejects() && durable.hard_state.term <= message.term() => {
                 require(index <= durable.last(), || format!("accepts entry {index} before it is on its disk"))
             }

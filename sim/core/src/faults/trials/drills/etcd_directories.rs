@@ -15,7 +15,7 @@ use crate::world::addresses::node_ip;
 /// The clusters, each with a name such as `3.5.1-promoted`.
 pub static CLUSTERS: LazyLock<Vec<(String, EtcdCluster)>> = LazyLock::new(unpack);
 
-/// What a cluster served last, and its files.
+/// A real etcd cluster: the data that it last served, and its members' files.
 #[derive(Deserialize)]
 pub struct EtcdCluster {
     pub members: Vec<EtcdMember>,

@@ -35,7 +35,7 @@ use crate::{
     },
 };
 
-/// The share of the rounds whose copy has files of format 1.
+/// The percentage of rounds in which the copy's files are first converted to format 1.
 const FORMAT_1_PERCENT: u64 = 20;
 
 #[derive(Debug, Clone)]
@@ -121,8 +121,9 @@ impl<'a> DiskCopy<'a> {
         script.play(stage).await;
     }
 
-    /// Starts the copy without faults. This is not a script, because the state of the cluster decides what is correct.
-    /// Returns `None` if the copy's log does not make it a member yet, or no longer does.
+    /// Starts the copy for the first time, without faults. This is code and not a script, because the correct result
+    /// depends on the state of the cluster. Returns `None` if, according to the copy's log, the member has not been
+    /// added yet or has been removed.
     async fn start_without_trouble(&self) -> Option<FirstStart> {
         let context = &self.injection.context;
         let node = self.injection.target();
@@ -135,7 +136,8 @@ impl<'a> DiskCopy<'a> {
         let is_member = cluster.voters.contains(&self.member) || cluster.learners.contains(&self.member);
         member.start_with(&[Flag::ShortDials]).await;
         let recovered = member.wait_until_recovered().await;
-        // A new member with an empty log asks its peers first.
+        // The copy may refuse to start, because a new member with an empty log first asks its peers for the cluster and
+        // cannot reach them.
         let got = recovered.as_ref().err().map_or("starts", String::as_str);
         stage.record("as it is", "starts | refuses: cannot join the cluster…", got);
         let NodeEvent::Recovered { commit, last, entries, applied, members, .. } = recovered.ok()? else { return None };

@@ -98,7 +98,7 @@ pub async fn write(disk: &SimDisk, own: i64, members: &[i64], changes: &Changes)
     }
 }
 
-/// Records in the directory that all members once had the same data as this one.
+/// Marks the directory as confirmed, which records that all members once had the same data as this member.
 pub async fn confirm(disk: &SimDisk, own: i64) {
     identify(disk, own as u64, Beginning::Joined).await.confirm(Index(0)).await.expect("the disk has no fault");
 }

@@ -38,8 +38,8 @@ pub struct Script {
     /// The flags of all members.
     #[serde(default)]
     pub flags: Vec<Flag>,
-    /// Whether the members once had the same data, and have recorded that. Only then does a data check repair one of
-    /// them.
+    /// Whether the members' directories record that all members once had the same data. A data check repairs a member
+    /// only if they do.
     #[serde(default)]
     pub confirmed: bool,
     /// The files of the first member.

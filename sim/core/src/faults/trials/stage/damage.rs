@@ -32,15 +32,16 @@ const PAGE_BYTES: u64 = 4_096;
 /// The size of a bbolt page's header and the descriptors of its first rows.
 const PAGE_HEAD_BYTES: u64 = 80;
 
-/// Does random damage that a member must notice, unless it does not need the damaged bytes. Returns a description of
-/// the damage.
+/// Damages a random file in a random way, and returns a description of the damage. A member must notice the damage,
+/// unless it does not need the damaged bytes.
 pub async fn anything(disk: &SimDisk, draw: &mut Draw) -> String {
     let segments = list(disk, LOG).await;
     let snapshots = list(disk, SNAPSHOTS).await;
     let all = [&segments[..], &snapshots, &[DIRECTORY_ID.into()]].concat();
     let file = draw.one_of(&all);
     let len = disk.contents(&file).map_or(0, |bytes| bytes.len() as u64);
-    // A log that lost its end looks like one whose last write was interrupted.
+    // The last WAL segment is never removed or truncated, because a member could not tell that from an interrupted
+    // write.
     let may_be_lost = Some(&file) != segments.last();
     let path = file.display();
     match draw.below(15) {
@@ -86,7 +87,7 @@ async fn rewrite_segment(disk: &SimDisk, segment: &Path) -> String {
             Record::Crc(crc) => writer = Writer::new(crc),
             Record::Metadata(metadata) => writer.begin(&mut bytes, metadata, Some(Default::default())),
             Record::State(state) => writer.state(&mut bytes, state),
-            // Such a record comes from etcd 3.4.
+            // A snapshot record without a `conf_state` comes from etcd 3.4, and is left out.
             Record::Snapshot(record) if record.conf_state.is_none() && record.index.0 > 0 => {}
             Record::Snapshot(record) => writer.snapshot(&mut bytes, &record),
             Record::Entry(mut entry) => {

@@ -48,7 +48,7 @@ pub fn fail_path(disk: &SimDisk, end: &str) {
     }
 }
 
-/// Changes the directory as if the member had started this many times, and had each time exited before a peer accepted
+/// Changes the directory as if the member had started `starts` times, and had exited each time before any peer accepted
 /// it.
 pub async fn count_starts(disk: &SimDisk, starts: u64) {
     for start in 0..starts {
@@ -88,11 +88,12 @@ pub async fn interrupt_install(member: &Member) {
 fn newest_snap(member: &Member) -> Result<(Term, Index), String> {
     let mut files = names(member.machine.disk(), SNAPSHOTS);
     files.retain(|name| !name.ends_with(".tmp"));
-    // Only the operator removes what an earlier repair has kept.
+    // A `before-repair.db` that came with the copied disk may stay, because only an operator removes this file.
     files.retain(|name| name != "before-repair.db" || !member.inherited.contains(name));
     let (snaps, others): (Vec<_>, Vec<_>) = files.iter().partition(|name| snap::parse_name(name).is_some());
     let is_tidy = others == ["db"] && snaps.len() <= member.config.snapshots_kept + 1;
-    // An inherited file may belong to a snapshot that the member has received and never used.
+    // Snapshot files that came with the copied disk are ignored. They may belong to a snapshot that the member received
+    // and never used.
     let own = snaps.into_iter().filter(|name| !member.inherited.contains(name));
     own.filter_map(|name| snap::parse_name(name)).max().filter(|_| is_tidy).ok_or_else(|| format!("leaves {files:?}"))
 }

@@ -49,8 +49,8 @@ pub enum Flag {
     UrlWithoutPort,
     UrlWithoutScheme,
     AcceptOldCopy,
-    /// The member gives up a dial after 1 ms. This matters for a copy with a repair order, which first dials its peers,
-    /// although none of them is on the stage.
+    /// The member gives up dialing a peer after 1 ms. This matters for a copied disk that holds a repair order, because
+    /// the member then dials its peers first, and none of them runs on the stage.
     ShortDials,
     /// WAL segments have 3 MiB.
     LargeSegments,

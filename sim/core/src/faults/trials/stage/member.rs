@@ -29,8 +29,8 @@ const START_AND_STOP: Duration = Duration::from_millis(15);
 const IO: [(IoKind, u64); 4] = [(IoKind::Read, 20), (IoKind::Write, 20), (IoKind::Sync, 30), (IoKind::Entry, 50)];
 /// Enough time for a member to apply its log.
 const APPLYING: Duration = Duration::from_millis(2);
-/// The size of one large value. Together the values are a little more than 2 MiB, and members read and write 1 MiB at a
-/// time.
+/// The size of one large value. The large values add up to a little more than 2 MiB, so that they exceed the 1 MiB that
+/// members read and write at a time.
 const LARGE_VALUE_BYTES: u64 = 720_000;
 const LARGE_VALUES: u64 = 3;
 
@@ -105,11 +105,13 @@ impl Member {
             return format!("a power loss {after:?} after the start");
         }
         let (io, most) = draw.one_of(&IO);
-        // Small numbers are preferred, because the few operations before the first checkpoint are the most varied.
+        // Choose how many disk operations succeed before one fails. Small numbers are preferred, because the few
+        // operations before the first checkpoint are the most varied.
         let earlier = draw.below(most).min(draw.below(most));
         let is_full = draw.chance(20);
         if is_full {
-            // With a little room an empty file still fits, and the WAL is repaired in place.
+            // The disk is either completely full or has a little room. With a little room, an empty file still fits and
+            // the WAL is repaired in place.
             let room = draw.one_of(&[0, self.config.segment_bytes / 2]);
             self.machine.disk().limit_capacity(self.machine.disk().used() + room);
         }
@@ -149,7 +151,8 @@ impl Member {
         }
     }
 
-    /// Returns the outcome of a start, with a remark if the member wrongly claims that nothing was changed.
+    /// Returns `outcome`, the result of a start. If the member claims there that "nothing was changed" although its
+    /// files have changed, the text gets a prefix that says so.
     pub async fn with_changes(&self, outcome: String) -> String {
         if outcome.contains("nothing was changed") && damage::fingerprint(self.machine.disk()).await != self.fingerprint
         {

@@ -93,7 +93,8 @@ impl<'a> Stage<'a> {
     /// The positions of these members in `members`.
     pub fn select(&self, on: On) -> Vec<usize> {
         let all = self.members.len();
-        // The newcomer does not count, so that the seed still chooses the same voter.
+        // A member that joined during the script is not counted, so that the seed chooses the same voter before and
+        // after it joins.
         let is_first_voter = |member: &&Member| !member.is_learner && member.ip != node_ip(NEWCOMER.0);
         let voters = self.members.iter().filter(is_first_voter).count();
         let one_of = |count: usize| self.seed.child("chosen", 0).draws().below(count as u64) as usize;
@@ -137,7 +138,8 @@ impl<'a> Stage<'a> {
     }
 
     fn fill_in(&self, text: &str) -> String {
-        // The names are replaced in reverse order, because a name sorts after the names that are its prefixes.
+        // The names are replaced in reverse order, so that a longer name is replaced before any name that is a prefix
+        // of it.
         self.names.iter().rev().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
     }
 
@@ -261,7 +263,8 @@ impl<'a> Stage<'a> {
         let mut machine = self.net.machine(CHECKING, node_ip(CHECKING.0));
         machine.disk().restore(&disk.image());
         machine.disk().set_capacity(check.free_bytes.map(|free| disk.used() + free));
-        // If the peer URLs are wrong, only this entry leads to the cluster.
+        // `--initial-cluster` lists the first member, because that is the only way to find the cluster if the peer URLs
+        // in the data directory are wrong.
         let first = InitialMember { name: "m1".to_owned(), peer_urls: vec![peer_url(NodeNumber(1))] };
         let config = Config { initial_cluster: vec![first], ..self.members[at].config_with(&check.flags) };
         let findings = move_check::check(&config, &machine.new_host(&config), check.memory_bytes).await;

@@ -18,8 +18,8 @@ pub struct Step {
     pub port: Option<u16>,
     /// The result that the action or the exchange must have.
     pub answer: String,
-    /// Whether the result describes a random fault, and is not compared with an answer. Reports of later steps then
-    /// mention it.
+    /// Whether the step's result only describes a random fault. Such a result is not compared with `answer`, but is
+    /// mentioned in the reports of later steps.
     pub note: bool,
     /// A name for the step's result. In later answers, `$` followed by this name stands for the result.
     pub define: Option<String>,
@@ -92,8 +92,8 @@ pub enum Action {
     /// Waits until the member serves or exits. The result is `serves` and the answers separated by `; `, or `refuses:`
     /// and the error.
     Ask(Vec<Question>),
-    /// Puts more data than a member reads or writes at a time. The result is what the question `keys` must answer if
-    /// the member had no keys before.
+    /// Puts more data than a member reads or writes at a time. The step's result is the answer that the question `keys`
+    /// must give afterwards, provided that the member had no keys before.
     PutLargeValues,
     /// Reports what `detcd check-move` finds on a copy of the member's disk.
     CheckMove(MoveCheck),
@@ -118,14 +118,16 @@ pub enum Action {
     Create(String),
     /// Copies the member's disk.
     Copy,
-    /// Restores the disk from the last `Copy`, and forgets the notes. The member must not be running.
+    /// Restores the disk from the last `Copy`, and forgets the results of earlier `note` steps. The member must not be
+    /// running.
     PutBack,
-    /// Changes the member's directory as this many short starts would.
+    /// Changes the member's directory as if the member had started this many times, and had exited each time before any
+    /// peer accepted it.
     CountStarts(u64),
     /// Writes the member's directory as `etcdutl snapshot restore` does, for a cluster of all members.
     Restore(Backup),
-    /// Renames the member's `db` as if it were a snapshot from a leader, and the member had crashed after recording it
-    /// in the WAL. The member must not be running.
+    /// Renames the member's `db` to simulate a crash during the installation of a leader's snapshot, after the snapshot
+    /// was recorded in the WAL. The member must not be running.
     InterruptInstall,
 
     /// Reports the names of the files in `member` and `member/snap`.
@@ -134,8 +136,8 @@ pub enum Action {
     Count,
     /// Reports whether the member's `db` contains this text.
     FindInDb(String),
-    /// Reports the members in the last `.snap` file that the member wrote. If some files should be gone, it reports
-    /// `leaves` and the files instead.
+    /// Reports the members in the last `.snap` file that the member wrote. If the member has left files that it should
+    /// have removed, the result is `leaves` and a list of files instead.
     ReadSnap,
 }
 
@@ -209,7 +211,7 @@ mod tests {
     use super::*;
     use crate::world::seed::Seed;
 
-    /// The numbers of the played steps, for each way to play them.
+    /// Every way in which these steps can be played, each as the numbers of the played steps.
     fn ways(steps: &str) -> Vec<String> {
         let steps: Vec<Step> = read_scripts("test", &format!("scripts = [{steps}]"));
         validate("test", &steps);

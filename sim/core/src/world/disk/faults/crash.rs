@@ -15,8 +15,8 @@
 //! If the caller chooses nothing before the next process starts, everything that is not durable is lost.
 //!
 //! A mask describes the outcome of a power loss. Bit `i` is set if item `i` of the list from `pending` is kept. Bit 63
-//! is for all items from there on. A sector is kept with all that was written to it. Its earlier versions need no bits,
-//! because they are outcomes of earlier crash points.
+//! stands for item 63 and all later items. A sector that is kept has all of its pending writes. Its earlier versions
+//! need no bits, because they are outcomes of earlier crash points.
 use std::{collections::BTreeMap, fmt, io, sync::Arc};
 
 use super::image::Image;

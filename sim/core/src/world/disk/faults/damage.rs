@@ -110,7 +110,8 @@ impl SimDisk {
         })
     }
 
-    /// Applies `with` to a file. Its event, if it returns one, says what was damaged. Returns whether there was one.
+    /// Damages a file by calling `with` on its content. `with` returns an event that describes the damage, or `None` if
+    /// it did none. Returns whether the file was damaged.
     fn damage(&self, path: &Path, with: impl FnOnce(&mut Content, Arc<str>) -> Option<DiskEvent>) -> io::Result<bool> {
         self.0.with(|state, now| {
             state.complete_due(now);

@@ -102,7 +102,7 @@ impl DiskState {
         let file = |layer: &DurableFile| Inode { content: Content::new(layer.clone()), ..Inode::default() };
         self.files = image.0.files.iter().map(|(number, layer)| (*number, file(layer))).collect();
         self.update_paths();
-        // Numbers of files are never reused, and those in the image count as used.
+        // File ids are never reused, so new ids must be higher than all ids in the image.
         self.last_file = self.last_file.max(self.files.last_key_value().map_or(0, |(file, _)| *file));
         self.stats.restores += 1;
         self.events.push(DiskEvent::Restored { digest: image.digest() });

@@ -41,8 +41,8 @@ impl DiskState {
 
     pub fn power_loss(&mut self, now: Duration, rng: &mut impl Rng) {
         self.complete_due(now);
-        // Writes in flight count as not synced. A sync in flight needs no treatment: the data that the power loss keeps
-        // below may be what the sync has written.
+        // Writes in flight become unsynced writes. A sync in flight needs no special handling, because the power loss
+        // below keeps a random part of the unsynced data anyway, and that covers whatever the sync may have written.
         for file in Vec::from_iter(self.files.keys().copied()) {
             let jobs = self.inode(file).queue.take();
             self.stats.aborted_ops += jobs.len() as u64;

@@ -1,8 +1,8 @@
 //! Compares the disk with a simple model on random operations.
 //!
-//! A model file is its durable bytes, and the list of events since the last good sync. A process reads the result of
-//! all events. After a power loss each sector has the result of its first writes, any number of them. A prefix of the
-//! file's resizes is kept, which is the same for all sectors.
+//! A model file consists of its durable bytes and the list of events since the last successful sync. A process reads
+//! the result of all events. After a power loss, each sector holds the result of some prefix of the writes to it. Some
+//! prefix of the file's resizes is kept, too, and this prefix is the same for all sectors.
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
@@ -147,7 +147,8 @@ impl ModelFile {
         assert!(self.seen() == seen);
     }
 
-    /// The sector's content if its first `writes` writes and the lengths of the first `lengths` events are durable.
+    /// The sector's content after a power loss that keeps its first `writes` writes, and keeps the changes of the
+    /// file's length from the first `lengths` events.
     fn sector(&self, sector: usize, mut writes: usize, lengths: usize) -> Vec<u8> {
         let start = sector * S;
         let mut bytes = vec![0; S];
@@ -176,7 +177,8 @@ impl ModelFile {
         let mut tried = BTreeSet::new();
         (0..=self.events.len()).any(|lengths| {
             let until = ModelFile { events: self.events[..lengths].to_vec(), ..self.clone() };
-            // The sectors depend on `lengths` only through the number of resizes.
+            // Values of `lengths` that keep the same number of resizes give the same sectors, so each number of resizes
+            // is tried only once.
             let resizes = until.events.iter().filter(|event| matches!(event, Event::Resize { .. })).count();
             until.seen().len() == bytes.len()
                 && tried.insert(resizes)
