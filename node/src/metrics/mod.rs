@@ -383,7 +383,7 @@ impl Metrics {
         self.requests.render(out);
         let failures = "Counts the failures to receive a client's next request on a watch or keep-alive stream.";
         self.failed_streams.render("etcd_network_server_stream_failures_total", failures, out);
-        let promotions = "Counts the requests to promote a learner that failed on this member as the leader.";
+        let promotions = "Counts the failed learner promotions that this member has handled as the leader.";
         self.failed_promotions.render("etcd_server_learner_promote_failures", promotions, out);
         let mut metric = |name: &str, kind: &str, help: &str, series: Vec<(String, u64)>| {
             if !series.is_empty() {
@@ -414,7 +414,7 @@ impl Metrics {
         // No scrape fails, but etcd has these series from its start.
         let scrapes = [(200, self.scrapes.load(Relaxed)), (500, 0), (503, 0)];
         let scrapes = scrapes.map(|(code, count)| (format!("code=\"{code}\""), count)).into();
-        let help = "Counts the scrapes of `/metrics` before the current one.";
+        let help = "Counts the scrapes of `/metrics`, not including the current one.";
         metric("promhttp_metric_handler_requests_total", COUNTER, help, scrapes);
     }
 }

@@ -34,7 +34,8 @@ impl Metrics {
         number(out, "etcd_server_slow_read_indexes_total", COUNTER, help, &self.slow_reads);
         let help = "Counts the linearizable reads that failed for a reason other than a timeout.";
         number(out, "etcd_server_read_indexes_failed_total", COUNTER, help, &self.failed_reads);
-        let help = "Counts the heartbeats that this leader sent over two heartbeat intervals after the one before.";
+        let help = "Counts this leader's late heartbeats. A heartbeat is late if more than two heartbeat intervals \
+                    have passed since the previous one to the same member.";
         number(out, "etcd_server_heartbeat_send_failures_total", COUNTER, help, &self.late_heartbeats);
         let help = "Is 1 while a snapshot from the leader is replacing this member's data, and otherwise 0.";
         number(out, "etcd_server_snapshot_apply_in_progress_total", GAUGE, help, &self.is_installing);
@@ -42,7 +43,7 @@ impl Metrics {
         number(out, "etcd_server_learner_promote_successes", COUNTER, help, &self.promoted_learners);
         let help = "Counts the steps of the main thread that took more than 100 ms. All requests wait during a step.";
         number(out, "etcd_server_slow_apply_total", COUNTER, help, &self.slow_steps);
-        let help = "Shows from how many peers this member has an open stream of Raft messages.";
+        let help = "Shows how many peers have an open stream of Raft messages to this member.";
         number(out, "detcd_peers_connected", GAUGE, help, &self.peers_connected);
     }
 
@@ -90,8 +91,8 @@ impl Metrics {
         number(out, "etcd_mvcc_delete_total", COUNTER, help, &self.deletes);
         let help = "Counts the range reads that this member has served, including those in read-only transactions.";
         number(out, "etcd_mvcc_range_total", COUNTER, help, &self.ranges);
-        let help = "Counts the applied requests that changed several keys, and the read-only transactions with \
-                    several ranges that this member has served.";
+        let help = "Counts two kinds of requests on this member: applied writes that changed several keys, and \
+                    read-only transactions that read several ranges.";
         number(out, "etcd_mvcc_txn_total", COUNTER, help, &self.txns);
         let help = "Shows the total size of all keys and values that were put since this member started.";
         number(out, "etcd_debugging_mvcc_total_put_size_in_bytes", GAUGE, help, &self.put_bytes);

@@ -404,7 +404,7 @@ impl Fault for RivalOperators {
 
     fn description(&self) -> &'static str {
         "All members are asked at the same time to change their own peer URLs, repeatedly until the fault ends. The \
-         cluster must make these changes one after another. The target makes no difference."
+         cluster must make these changes one after another. It does not matter which member `on` names."
     }
 
     fn properties(&self) -> Properties {

@@ -289,7 +289,8 @@ impl Fault for SnapshotCorruption {
     }
 
     fn description(&self) -> &'static str {
-        "A bit flips on the network in most snapshots of over 16 KiB that are sent to the target."
+        "The network flips a bit in most of the snapshots that are sent to the target, provided that they are larger \
+         than 16 KiB."
     }
 
     /// Returns how many bits flipped.

@@ -67,9 +67,9 @@ impl Cut {
                    - `one_way_in`: The target receives nothing, but what it sends arrives.\n\
                    - `one_way_out`: Nothing that the target sends arrives, but it still receives.\n\
                    - `bridge`: The other members are split into two groups, and only the target reaches both. This \
-                   needs three members.\n\
+                   needs at least three members.\n\
                    - `majorities`: The members form a ring in which each reaches only its neighbours, so each sees a \
-                   different majority. This needs four members.";
+                   different majority. This needs at least four members.";
         fields.choice("shape", doc, &SHAPES, &mut self.shape);
         self.links.fields(fields);
     }

@@ -25,13 +25,13 @@ impl Fault for Repair {
     }
 
     fn description(&self) -> &'static str {
-        "An operator orders a repair, so the member restarts and replaces its data with that of its peers. The \
-         cluster refuses the order unless the other running members form a quorum."
+        "An operator orders a repair, so the member restarts and replaces its data with that of its peers. The cluster \
+         refuses the repair unless the other running members form a quorum."
     }
 
     fn fields(&mut self, fields: &mut FaultFields) {
-        let doc = "If true, other members are stopped from the order until halfway through the fault, so that too few \
-                   are left to confirm the data.";
+        let doc = "If true, other members are stopped right after the repair is ordered, so that too few are left to \
+                   confirm the data. They start again halfway through the fault.";
         fields.flag("without_quorum", doc, &mut self.without_quorum);
     }
 

@@ -74,9 +74,9 @@ impl ProgramOptions {
         if name.as_ref().is_some_and(|name| !is_host_name(name)) {
             fields.wrong("name", "expected a host name: lowercase letters, digits and hyphens, starting with a letter");
         }
-        let command_doc = "Every program needs this list of its binary and its arguments. A path with a slash is \
-            relative to the scenario's folder, and any other name is looked up in `PATH`. These placeholders are \
-            replaced in the arguments:\n\n\
+        let command_doc = "This list has the program's binary, followed by its arguments. It is required. A path with \
+                           a slash is relative to the scenario's folder, and any other name is looked up in `PATH`. \
+                           These placeholders are replaced in the arguments:\n\n\
             - `{endpoints}` becomes the client URLs of the members (`http://10.0.0.1:2379,...`), which serve gRPC and \
             JSON.\n\
             - `{name}` becomes the host name of the machine, and `{address}` its IP address.\n\
@@ -100,8 +100,8 @@ impl ProgramOptions {
         let files = fields.texts("files", doc).unwrap_or_default();
         let doc = "This many machines each run one copy of the program.";
         let count = fields.number("count", doc, 1..=COUNT_MAX, 1);
-        let doc = "The program first starts this long after the start of the run. The default leaves the cluster time \
-                   to elect a leader.";
+        let doc = "The program is started for the first time when the run has lasted this long. The default leaves the \
+                   cluster time to elect a leader.";
         let start_ms = fields.span("start_ms", doc, 0..=DAY_MS, Some(START_MS));
         let exit_doc = "This says what happens if the program exits by itself.\n\n\
                         - `fail`: The run fails.\n\

@@ -78,8 +78,8 @@ impl Pattern {
                     ),
                     (
                         "leave",
-                        "A line that matches this pattern means that the program is no longer a holder. So does the \
-                         end of its process.",
+                        "The program stops being a holder when it prints a line that matches this pattern, or when its \
+                         process ends.",
                         Meaning::Leave(name),
                     ),
                 ]
@@ -90,7 +90,7 @@ impl Pattern {
                 Meaning::Write(name()),
             )],
             "applied" => {
-                vec![("apply", "This pattern captures what was applied in its first group.", Meaning::Apply(name()))]
+                vec![("apply", "The first group of this pattern captures what was applied.", Meaning::Apply(name()))]
             }
             "never" => vec![("line", "This pattern matches the line that must not appear.", Meaning::Fail)],
             "printed" => vec![("line", "This pattern matches the line that must appear.", Meaning::Expected)],

@@ -15,10 +15,11 @@ const SPARES_DOC: &str = "This many further machines start without a member. Fau
     There can be at most seven machines in all.";
 const HEARTBEAT_DOC: &str = "The leader sends heartbeats at this interval, as with `--heartbeat-interval`.";
 const ELECTION_DOC: &str = "A member that hears from no leader for at least this long starts an election, as with \
-    `--election-timeout`. It must be at least five times `heartbeat_ms`.";
+                            `--election-timeout`. The value must be at least five times `heartbeat_ms`.";
 const SEGMENT_DOC: &str = "A member starts a new WAL segment when the current one has reached this size.";
-const CHECKPOINT_DOC: &str = "A member writes a checkpoint, which is a snapshot of its state on its own disk, once \
-    the WAL has grown by this much since the last one, and by more than a quarter of that snapshot's size.";
+const CHECKPOINT_DOC: &str = "A member writes a checkpoint once its WAL has grown by this many bytes since the last \
+                              one. The growth must also exceed a quarter of the last checkpoint's size. A checkpoint \
+                              is a snapshot of the member's state on its own disk.";
 const LIMITS_DOC: &str = "This table lowers the internal limits and timeouts of the members, so that a short run with \
     little data reaches them. Each default is the value of a real server, and also the maximum. With shorter queues, \
     clients may get the error \"too many requests\".";
@@ -27,8 +28,8 @@ const KEPT_DOC: &str = "A member keeps this many obsolete WAL segments on disk, 
 const LONG_READS_DOC: &str =
     "A member reads up to this many large ranges at the same time on background threads. Further ones wait.";
 const PROGRESS_DOC: &str = "A watch that asks for progress notifications gets them at this interval.";
-const TURN_DOC: &str = "On average, a member is busy for this long with the requests and messages that have arrived. \
-    Those that arrive in the meantime wait, and are handled together in the next turn.";
+const TURN_DOC: &str = "A member handles requests and messages in batches, and one batch takes this long on average. \
+                        Whatever arrives in the meantime waits, and forms the next batch.";
 const COMPUTATION_DOC: &str = "A large write or read takes this long on a background thread. The member goes on with \
     its other work in the meantime.";
 const UPKEEP_DOC: &str = "This table turns on maintenance that members do by themselves: automatic compaction, \
@@ -41,7 +42,7 @@ const LEARNERS_DOC: &str = "The cluster accepts up to this many learners at a ti
 const VARY_FLAGS_DOC: &str = "If true, the members get different flags, and new ones at each restart. The seed \
     chooses the values of `--max-learners`, `--snapshot-count`, `--max-wals`, `--max-snapshots`, \
     `--max-request-bytes`, `--quota-backend-bytes`, `--bcrypt-cost` and `--metrics`, and whether leases have \
-    checkpoints. With `pre_vote = false`, only some members turn pre-votes off.";
+    checkpoints. If `pre_vote` is false, it then applies to only some of the members.";
 const RECORDED_DOC: &str = "Each member has a flight recorder with this much memory, or none if this is 0. The run \
     fails unless the replay of each recording ends in the same state as the member.";
 
@@ -105,7 +106,7 @@ impl Cluster {
 impl Disk {
     pub(super) fn read(fields: &mut Fields) -> Disk {
         let sync_us_min = fields.number("sync_us_min", "An fsync takes at least this long.", 0..=1_000_000, 150);
-        let doc = "An fsync takes this long on average. It must be at least `sync_us_min`.";
+        let doc = "An fsync takes this long on average. The value must be at least `sync_us_min`.";
         let sync_us_mean = fields.number("sync_us_mean", doc, 0..=1_000_000, 400);
         if sync_us_mean < sync_us_min {
             fields.wrong("sync_us_mean", format!("expected at least sync_us_min = {sync_us_min}"));

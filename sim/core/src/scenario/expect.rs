@@ -65,10 +65,11 @@ impl Expect {
             fields.wrong("acknowledged_min", expected);
         }
         let doc = "The cluster must acknowledge at least this many calls while a fault is active or the cluster \
-                   recovers from one. That recovery ends an election timeout after the next successful write.\n\n\
-                   The default is a sixtieth of the calls that the clients make. If all faults have `at_ms`, it is at \
-                   most a tenth of the calls that fall into them. It is 0 in a scenario with programs, without \
-                   faults, or with only trials.";
+                   recovers from one. The cluster counts as recovering until one election timeout after the first \
+                   write that succeeds after the fault.\n\n\
+                   The default is a sixtieth of the calls that the clients make. If all faults have `at_ms`, the \
+                   default is at most a tenth of the calls made during those faults. It is 0 if the scenario has \
+                   programs, has no faults, or has only trials.";
         let under_fault_min =
             fields.optional_number("under_fault_min", doc, 0..=COUNT_MAX, None).unwrap_or(under_default);
         if !is_harmed && under_fault_min > 0 {
@@ -82,8 +83,8 @@ impl Expect {
             fields.wrong("must_take_effect", format!("there is no fault {name:?}; {some}"));
         }
         let name_in_reports = |entry: String| super::schedule::PlannedId::first_of(&entry).name;
-        let doc = "Each of these events must happen on some member at least once. The names are those for `when`, \
-                   except `fsync`. By default no event is required.";
+        let doc = "Each of these events must happen on some member at least once. You can name any event that `when` \
+                   accepts, except `fsync`. By default no event is required.";
         let must_observe = fields.texts("must_observe", doc).unwrap_or_default();
         let events = Vec::from_iter(event_names());
         for name in must_observe.iter().filter(|name| !events.contains(&name.as_str())) {
@@ -101,7 +102,7 @@ impl Expect {
 
     /// Reads the expected outcome. Only a scenario that expects the loss of the quorum may have faults that cause it.
     fn read_outcome(fields: &mut Fields, faults: &[FaultEntry]) -> ExpectedOutcome {
-        let doc = "This is how the run must end. The last two need a fault with `keep_quorum = false`.\n\n\
+        let doc = "This is how the run must end. `stops` and `refuses` need a fault with `keep_quorum = false`.\n\n\
                    - `converges`: The cluster recovers.\n\
                    - `stops`: The cluster loses its quorum because disks fail, and recovers once they work again.\n\
                    - `refuses`: The cluster loses its quorum for good, because members refuse to start from damaged \

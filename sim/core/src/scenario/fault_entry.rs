@@ -85,24 +85,26 @@ impl FaultEntry {
              - `learner` is a member that another fault has added or replaced, until it is promoted.\n\
              - `rolling` is one member after another, a different one each time. `all` is every member at the same \
              time.\n\
-             - `spare` is one of the `cluster.spares` machines without a member. Only faults that add a member take \
-             it, and for them it is the default.\n\
-             - The name of a program, such as `worker`, is a random one of its running machines. `worker-2` is that \
-             one machine.";
+             - `spare` is one of the `cluster.spares` machines without a member. Only faults that add a member accept \
+             this target, and for them it is the default.\n\
+             - The name of a program, such as `worker`, picks one of its running machines at random. `worker-2` names \
+             a particular machine.";
         let target_default = if fault.properties().targets == Targets::OneSpare { Target::Spare } else { Target::Any };
         let on = fields.choice_or_name("on", target_doc, &TARGETS, target_default, programs);
         let target = on.clone().unwrap_or(target_default);
         let program = on.err();
         check_target(fields, &*fault, target, cluster);
-        let doc = "The fault lasts this long each time. A process that it has stopped starts again when it ends.";
+        let doc = "The fault lasts this long each time. If the fault has stopped a process, that process starts again \
+                   when the fault ends.";
         let duration_ms = fields.span("duration_ms", doc, 1..=HOUR_MS, None);
         fault.fields(&mut FaultFields::Read(fields));
         if world == World::Full && fault.effect().is_some_and(|effect| !effect.is_in_full_world()) {
             fields.wrong("kind", "only the fast world has this fault; expected another one");
         }
-        let quorum_doc = "If true, the fault waits while the cluster would have no quorum without its target, \
-            counting all other active faults. A fault also waits while it has no target, such as a leader. If its \
-            time runs out first, it is not injected. Set this to false to take the quorum away on purpose.";
+        let quorum_doc = "If true, the fault waits as long as it would cost the cluster its quorum, taking the other \
+                          active faults into account. A fault also waits while it has no target, for example while \
+                          there is no leader. If the time for the injection runs out meanwhile, the fault is not \
+                          injected. Set this to false to take the quorum away on purpose.";
         let keep_quorum = fields.flag("keep_quorum", quorum_doc, true);
         match program {
             Some(_) => check_hits_programs(fields, &*fault),
@@ -134,14 +136,15 @@ impl Timing {
         let until_doc = "With `every_ms` or `when`, the fault is not injected after this time, counted from the start \
                          of the run. The default is `run_ms`, which is also the maximum.";
         let until_ms = fields.optional_number("until_ms", until_doc, 0..=DAY_MS, None).unwrap_or(run_ms);
-        let at_doc = "The fault is injected at exactly these times, counted from the start of the run. They must be \
-                      in order and leave room for `duration_ms`, and the last injection must end by `run_ms`.";
+        let at_doc = "The fault is injected at exactly these times, counted from the start of the run. The times must \
+                      be in ascending order, with room for `duration_ms` between them. The last injection must end by \
+                      `run_ms`.";
         let at_ms = fields.numbers("at_ms", at_doc);
         let when_doc = "The fault is injected at the moment of an event on a member. The format is `[before|after] \
                         EVENT [COUNT] [after EVENT]`, for example `before fsync 2 after conf_change_appended`.";
         let when = fields.text("when", when_doc, false);
-        let by_doc = "With `when`, the event must happen on this member, so that the fault can hit another one. By \
-                      default the event must happen on the target itself.";
+        let by_doc = "This is the member on which the event in `when` must happen. Set it if the fault should hit a \
+                      different member. By default the event must happen on the target itself.";
         let by = fields.choice("by", by_doc, &TARGETS.map(|(name, target)| (name, Some(target))), None);
         let doc = "With `when`, the fault is injected up to this many times. Each injection waits for the event again.";
         let times = fields.number("times", doc, 1..=1_000, 1);

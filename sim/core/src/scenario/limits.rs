@@ -15,10 +15,11 @@ macro_rules! limits {
 /// Reads the limits. `detcd_core::limits` says what happens at each one.
 pub(super) fn read(fields: &mut Fields) -> Limits {
     limits! { fields,
-        step_work_max: "One step of a member's main thread handles up to this many records and outputs. A command \
-                        that needs more is applied on a background thread.",
-        parallel_write_work_max:
-            "A member proposes writes one at a time if they need more work than this, counted as for `step_work_max`.",
+        step_work_max: "One step of a member's main thread does up to this many units of work. Reading a record or \
+                        producing an output is one unit, and writing a record is two. A command that needs more is \
+                        applied on a background thread.",
+        parallel_write_work_max: "A write that needs more than this many units of work is large, and a member proposes \
+                                  only one such write at a time. `step_work_max` defines the unit.",
         log_tail_bytes: "Up to this many bytes of applied Raft entries stay in memory for slow followers. A follower \
                          that needs older entries gets a snapshot.",
         log_bytes_max: "A member rejects writes while its Raft log in memory is larger than this.",
@@ -38,20 +39,19 @@ pub(super) fn read(fields: &mut Fields) -> Limits {
             "A new leader keeps up to this many ReadIndex requests until it has committed its first entry. It drops \
              further ones, which are then sent again.",
         watch_stream_bytes_max:
-            "Up to this many bytes of events may wait on one watch stream. Beyond that, its watches read the history \
-             at the pace of the client.",
+            "Up to this many bytes of events may wait on one watch stream. If there are more, the stream's watches \
+             fall behind, and catch up from the store's history as fast as the client reads.",
         watch_slice_records_max: "A member reads up to this many changes at a time for watches that are catching up.",
         watch_slice_bytes_max:
             "A member reads up to this many bytes of events at a time for watches that are catching up.",
         watch_updates_max:
             "Up to this many responses may wait on one watch stream. Beyond that, the member reads no more requests \
              from the stream.",
-        watch_updates_per_step_max:
-            "A member sends a change to this many watches in one step. The others get it in later steps.",
+        watch_updates_per_step_max: "In one step, a member delivers a change to at most this many watches. Any other \
+                                     watches get it in later steps.",
         inbox_max: "Up to this many requests may wait for a member's main thread. Further ones fail.",
-        inline_range_keys_max:
-            "A member reads a range of up to this many records right away. It reads a larger one on a background \
-             thread.",
+        inline_range_keys_max: "A member reads a range of up to this many records right away. It reads a larger one on \
+                                a background thread.",
         checkpoint_backlog_max:
             "A member starts no checkpoint while more than this many committed entries wait to be applied.",
         peer_queue_bytes_max:
@@ -64,18 +64,18 @@ pub(super) fn read(fields: &mut Fields) -> Limits {
         peer_without_stream_ms:
             "After this long without a stream to a peer, a member sends its messages as single HTTP requests.",
         peer_read_timeout_ms: "A member closes and reopens the stream from a peer that has been silent for this long.",
-        peer_healthy_after_ms: "A peer counts as healthy once it has been connected for this long.",
+        peer_healthy_after_ms: "A peer counts as healthy once it has been connected for this long. Membership changes \
+                                need enough healthy peers.",
         directory_conflict_ms:
             "A member stops once its peers have rejected its data directory for this long, for example because it is \
              an old copy.",
-        request_timeout_ms:
-            "A request times out after it has waited for consensus for this long plus two election timeouts.",
+        request_timeout_ms: "A request times out if it gets no consensus within this time plus two election timeouts.",
         conf_change_timeout_ms: "A membership change times out after it has waited for consensus for this long.",
         removed_member_linger_ms:
             "A removed member keeps running for up to this long if it cannot tell whether the others know of its \
-             removal, because they may still need its vote.",
+             removal. Until they do, they may still need its vote.",
         join_timeout_ms:
-            "A joining member asks its peers for the member list for this long. After that its start fails.",
+            "A joining member fails to start if it cannot get the member list from its peers within this time.",
         snapshot_stall_timeout_ms: "A snapshot transfer is aborted if it makes no progress for this long.",
         snapshot_answer_timeout_ms:
             "A follower has this long to verify a snapshot that it has received. After that the leader counts the \

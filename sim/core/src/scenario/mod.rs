@@ -201,8 +201,8 @@ const RUN_DOC: &str = "Faults are injected during this much simulated time. The 
 const RECOVERY_DOC: &str = "After `run_ms` all faults end, and the cluster has this much simulated time to recover. \
     It must be at least five times `cluster.election_ms`.";
 const RECOVERS_DOC: &str = "With `all`, every member works again in the recovery phase. With `quorum`, a random \
-    minority stays broken and each client returns to the machine that it called first, so the quorum has to serve on \
-    its own. That needs at least three members.";
+                            minority stays broken, so the other members have to serve without it. Each client then \
+                            returns to the machine that it called first. `quorum` needs at least three members.";
 const CLUSTER_DOC: &str = "This table sets the size of the cluster and the configuration of its members.";
 const NETWORK_DOC: &str = "This table describes the network while no fault is active. Latency and loss apply to the \
     links between members. The defaults for TCP are those of Linux and of the detcd server.";
@@ -211,7 +211,7 @@ const CLOCK_DOC: &str = "This table describes the clocks while no fault is activ
 const WORKLOAD_DOC: &str = "This table describes the simulator's own clients, which make random calls. A scenario \
     with `programs` has no such clients, and cannot have this table.";
 const EXPECT_DOC: &str = "A run in which nothing happened proves nothing, so this table says what must happen. A run \
-    with fewer calls, faults or events is undecided, and its report says what to change.";
+                          with too few calls, faults or events is undecided, and its report says what to change.";
 const BOUNDS_DOC: &str = "This table limits how slow the cluster may be, and a run that exceeds a bound fails. With \
     slow links or disks, raise the bounds and `cluster.election_ms`. A scenario with `programs` cannot have this \
     table.";
@@ -424,14 +424,15 @@ impl Found {
         let seed = fields.number("seed", doc, 0..=i64::MAX as u64, 1);
         let interleaving_doc = "The failing run had this order of tasks, as `--interleaving` sets it.";
         let interleaving = fields.number("interleaving", interleaving_doc, 0..=COUNT_MAX, 0);
-        let doc = "This bug was injected into the failing run. `cargo sim list-bugs` lists the names.";
+        let doc = "This is the name of the bug that was injected into the failing run. `cargo sim list-bugs` lists the \
+                   names.";
         let bug = fields.text("bug", doc, false);
         let known = bug.as_ref().map(|name| InjectedBug::from_str(name, false));
         if let Some(Err(_)) = known {
             fields.wrong("bug", "there is no such bug; expected one of `cargo sim list-bugs`");
         }
-        let doc = "This checker reported the failure. It may also be `panic`, `hang` or `exit`. A `found` table must \
-                   have this field.";
+        let doc = "This is the name of the checker that reported the failure, or else `panic`, `hang` or `exit`. A \
+                   `found` table must have this field.";
         let checker = fields.text("checker", doc, has_found);
         let doc =
             "This is what the checker expected, without the details of the run. A `found` table must have this field.";

@@ -48,10 +48,11 @@ impl Network {
     fn read_times(fields: &mut Fields) -> (Backoff, Backoff, Backoff) {
         let NetParams { retransmission, connect, probe, .. } = NetParams::default();
         let ms = |time: Duration| time.as_millis() as u64;
-        let doc = "TCP first resends unacknowledged data after this long. It first repeats a connection attempt after \
-                   five times as long.";
+        let doc = "TCP waits this long for an acknowledgement before it resends data for the first time. When it opens \
+                   a connection, it waits five times as long before the first retry, but never longer than \
+                   `retransmission_ms_max`.";
         let first_ms = fields.number("retransmission_ms", doc, 1..=1_000, ms(retransmission.first));
-        let doc = "The pause between two retransmissions doubles each time, up to this limit.";
+        let doc = "TCP doubles its wait after each retransmission, up to this limit.";
         let range = 1..=ms(retransmission.longest);
         let longest_ms = fields.number("retransmission_ms_max", doc, range, ms(retransmission.longest));
         if longest_ms < first_ms {
@@ -77,7 +78,8 @@ impl Link {
     fn read(fields: &mut Fields, default: Link) -> Link {
         let doc = "A TCP segment takes at least this long in one direction.";
         let min = fields.number("latency_us_min", doc, 0..=1_000_000, default.latency_us_min);
-        let doc = "A TCP segment takes this long on average in one direction. It must be at least `latency_us_min`.";
+        let doc = "A TCP segment takes this long on average in one direction. The value must be at least \
+                   `latency_us_min`.";
         let mean = fields.number("latency_us_mean", doc, 0..=1_000_000, default.latency_us_mean);
         if mean < min {
             fields.wrong("latency_us_mean", format!("expected at least latency_us_min = {min}"));

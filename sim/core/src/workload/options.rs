@@ -92,7 +92,8 @@ const WATCHES_DOC: &str = "Each watching client has this many watches, which sha
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
 const REQUIRE_LEADER_DOC: &str =
-    "This share of the calls requires a leader, so a member that knows none must reject them at once.";
+    "This share of the calls uses etcd's require-leader option, so a member that knows no leader must reject them at \
+     once.";
 const RANGE_STREAM_DOC: &str = "This share of the linearizable range reads uses the `RangeStream` call.";
 const FRAGMENT_DOC: &str = "This share of the watching clients lets the member split a large revision into fragments.";
 const MIX_DOC: &str = "This table has the weight of each kind of call: a kind with twice the weight is called twice \
@@ -162,7 +163,8 @@ const MAINTENANCE_DOC: &str =
 const RARE_DOC: &str = "These calls ask for the TTL of a lease or the list of leases, run physical compactions, and \
     use uncommon request fields and extreme values.";
 const AUTH_DOC: &str = "These calls read and change users, passwords, roles and permissions, and enable and disable \
-    authentication. With them, some calls also carry a missing, forged or outdated token. They need `workload.users`.";
+    authentication. If the weight is above 0, some calls also have a missing, forged or outdated token, and you must \
+    set `workload.users`.";
 
 impl Mix {
     fn read(fields: &mut Fields) -> Mix {

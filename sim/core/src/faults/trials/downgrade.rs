@@ -25,8 +25,8 @@ impl Fault for Downgrade {
 
     fn description(&self) -> &'static str {
         "The member is asked to lower the cluster version, as for a downgrade to etcd 3.5, and then to raise it \
-         again. The trial counts as having an effect only if both steps finish. Each takes up to 4 s, so give it a \
-         `duration_ms` of 10 s."
+         again. The trial counts as having an effect only if both steps finish. Each step takes up to 4 s, so give the \
+         trial a `duration_ms` of 10 s."
     }
 
     fn properties(&self) -> Properties {
