@@ -194,7 +194,7 @@ const MEASUREMENTS: &[Task] = &[
     Task {
         name: "bench",
         script: "bench/report",
-        summary: "Benchmarks detcd against etcd, and replaces the tables of reports/bench.md",
+        summary: "Benchmarks detcd against etcd, and replaces the tables in reports/",
         takes: "1 hour",
         programs: &["go", "python3"],
         also_needs: &["pip", "rustup's llvm-tools", "12 GB of memory", "perf for the profile"],

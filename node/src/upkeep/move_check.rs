@@ -62,6 +62,7 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
         Ok((cluster, membership)) => {
             let own = membership.members().find(|member| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url)));
             findings.extend(survey.iter().map(|survey| judge_owner(config, survey, cluster, own)));
+            findings.extend(judge_learners(config, &membership));
             let mut versions: Vec<_> = membership.members().zip(ask_for_versions(host, &membership).await).collect();
             versions.sort_by_key(|(member, _)| &member.name);
             let mut answering = Vec::new();
@@ -96,6 +97,15 @@ fn judge_owner(config: &Config, survey: &Survey, cluster: ClusterId, own: Option
             "no member has the peer URLs {urls}; check --initial-advertise-peer-urls, or add a new member first"
         )),
     }
+}
+
+/// A member refuses to start if its cluster has more learners than its flags allow.
+fn judge_learners(config: &Config, membership: &Membership) -> Option<Finding> {
+    let learners = membership.members().filter(|member| member.is_learner).count();
+    let limit = config.learners_max;
+    (learners > limit).then(|| {
+        Finding::Problem(format!("--max-learners is {limit}, but the cluster has {learners}; give the value that etcd has"))
+    })
 }
 
 fn megabytes(bytes: u64) -> u64 {

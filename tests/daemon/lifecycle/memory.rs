@@ -182,6 +182,7 @@ fn the_alarm_leaves_room_for_a_leaders_snapshot_if_the_member_has_peers() {
 
     let alone = start(&binary, 1);
     write(&alone.members[0], KEYS / 2, false).expect("the writes succeed");
+    // The member checks its memory once a second, so it would raise a wrong alarm within this time.
     sleep(Duration::from_secs(3));
     put(&alone.members[0]).expect("a single member has room");
 

@@ -248,7 +248,9 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
         }
     };
     let acknowledged = if scenario.programs.is_empty() { "acknowledged" } else { "answered by a member" };
-    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min, MORE_CALLS);
+    let is_unreached = !scenario.programs.is_empty() && run.ops.acknowledged == 0;
+    let advice = if is_unreached { NO_CALLS } else { MORE_CALLS };
+    at_least(acknowledged, run.ops.acknowledged, "acknowledged_min", expect.acknowledged_min, advice);
     let disturbed = run.ops.under_fault + run.ops.recovering;
     let advice = if run.ops.acknowledged < expect.acknowledged_min { MORE_CALLS } else { MORE_FAULTS };
     at_least(
@@ -273,6 +275,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
 
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
+const NO_CALLS: &str = "Give the programs `{endpoints}`, or set expect.acknowledged_min = 0 if they need no member";
 
 /// Whether the scenario makes the calls that this checker is about.
 fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {
