@@ -32,7 +32,8 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time that followers get to catch up, because etcd's followers reject a request for a revision that they do not
 /// have yet.
 const CATCH_UP: Duration = Duration::from_millis(500);
-/// Memory that a member needs beside one and a half times each copy of its data, in bytes.
+/// The memory that a member needs regardless of its data, in bytes. Each copy of the data adds one and a half times its
+/// size.
 const BASE_MEMORY_BYTES: u64 = 256_000_000;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +62,7 @@ pub async fn check(config: &Config, host: &Host, memory_bytes: Option<u64>) -> V
         Ok((cluster, membership)) => {
             let own = membership.members().find(|member| member.peer_urls.iter().any(|url| config.advertise_peer_urls.contains(url)));
             findings.extend(survey.iter().map(|survey| judge_owner(config, survey, cluster, own)));
+            findings.extend(judge_learners(config, &membership));
             let mut versions: Vec<_> = membership.members().zip(ask_for_versions(host, &membership).await).collect();
             versions.sort_by_key(|(member, _)| &member.name);
             let mut answering = Vec::new();
@@ -97,12 +99,22 @@ fn judge_owner(config: &Config, survey: &Survey, cluster: ClusterId, own: Option
     }
 }
 
+/// A member refuses to start if its cluster has more learners than its flags allow.
+fn judge_learners(config: &Config, membership: &Membership) -> Option<Finding> {
+    let learners = membership.members().filter(|member| member.is_learner).count();
+    let limit = config.learners_max;
+    (learners > limit).then(|| {
+        Finding::Problem(format!("--max-learners is {limit}, but the cluster has {learners}; give the value that etcd has"))
+    })
+}
+
 fn megabytes(bytes: u64) -> u64 {
     bytes.div_ceil(1_000_000)
 }
 
 fn judge_room(config: &Config, survey: &Survey, memory_bytes: Option<u64>, has_peers: bool) -> Vec<Finding> {
-    // As in `space_alarm.rs`, a leader's snapshot is a second copy.
+    // A member with peers needs room for two copies of the data: its own, and a snapshot from the leader.
+    // `space_alarm.rs` counts the same way.
     let copies = 1 + u64::from(has_peers);
     let needed = |data: u64| copies * (data + data / 2) + BASE_MEMORY_BYTES;
     let mut findings = Vec::new();

@@ -191,7 +191,7 @@ impl Fault for OneIoError {
     fn fields(&mut self, fields: &mut FaultFields) {
         fields.choice("io", IO_DOC, &IO, &mut self.io);
         visit_files(fields, &mut self.files);
-        let doc = "This many operations of that kind succeed before the one that fails.";
+        let doc = "This many operations of the kind in `io` succeed before the one that fails.";
         fields.span("after", doc, 0..=1_000_000, &mut self.after);
     }
 
@@ -232,7 +232,8 @@ impl Fault for DiskFull {
         Some(Effect::FailedWrites)
     }
 
-    /// If only some files are affected, they behave as if they had their own disk quota.
+    /// Fills the disk. If the fault applies to only some files, writes to them fail as if they had a disk quota of
+    /// their own.
     async fn inject(&self, injection: &Injection<'_>) -> u64 {
         let fill = |disk: &SimDisk| match self.files {
             ALL_FILES => disk.limit_capacity(disk.used()),

@@ -22,14 +22,14 @@ pub const NODE_EVENTS: &[(&str, &str)] = &[
     ("applied", "The member has applied a committed entry to its store."),
     ("acknowledged", "The member answers a client that its write has succeeded."),
     ("rejected", "The member answers a client that its request has failed."),
-    ("read_confirmed", "A quorum has confirmed the leader for waiting linearizable reads (ReadIndex)."),
+    ("read_confirmed", "A quorum has confirmed the leader, so linearizable reads can proceed (ReadIndex)."),
     ("segment_started", "The member has started a new WAL segment."),
     ("peer_connected", "The member has opened the stream on which it receives a peer's messages."),
     ("peer_lost", "The stream on which the member receives a peer's messages has closed."),
     ("lease_expired", "The leader has found that a lease's TTL has run out, and proposes to revoke it."),
     ("disk_stalled", "The leader steps down, because a disk write has hung for an election timeout."),
     ("serving", "The member has begun to accept requests from clients."),
-    ("stopped", "The member has stopped by itself, because it was asked to or because of an error."),
+    ("stopped", "The member has exited without being killed, either on request or after an error."),
     ("log_restarted", "A snapshot from the leader has replaced the member's Raft log in memory."),
     ("long_command_started", "The member has begun to apply a large write on a background thread."),
     ("previewed", "The member has applied an entry to its preview of an unfinished large write."),
@@ -68,7 +68,7 @@ pub struct Trigger {
     pub point: Point,
     /// Which occurrence of the event the trigger waits for, counted from 1.
     pub count: u64,
-    /// If set, events are counted only after this one.
+    /// If set, occurrences of the trigger's event are counted only after the node has reported this other event.
     pub after: Option<Point>,
 }
 
