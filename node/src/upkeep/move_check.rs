@@ -104,7 +104,9 @@ fn judge_learners(config: &Config, membership: &Membership) -> Option<Finding> {
     let learners = membership.members().filter(|member| member.is_learner).count();
     let limit = config.learners_max;
     (learners > limit).then(|| {
-        Finding::Problem(format!("--max-learners is {limit}, but the cluster has {learners}; give the value that etcd has"))
+        Finding::Problem(format!(
+            "--max-learners is {limit}, but the cluster has {learners}; give the value that etcd has"
+        ))
     })
 }
 

@@ -175,8 +175,10 @@ impl Counts {
         if self.operations == 0 {
             Some("the history has no operation of a client; check that it was recorded")
         } else if self.without_end == self.operations {
-            Some("no operation has ended; record the end of each, with `return` and `outcome` in JSON lines, or with the type \
-                 `ok` in Jepsen's records")
+            Some(
+                "no operation has ended; record the end of each, with `return` and `outcome` in JSON lines, or with the type \
+                 `ok` in Jepsen's records",
+            )
         } else if self.observed == 0 {
             Some("no read or compare-and-set has succeeded, so no answer could be wrong; let the clients read")
         } else {

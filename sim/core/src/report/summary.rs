@@ -275,7 +275,7 @@ fn missing(scenario: &Scenario, run: &Run) -> Vec<String> {
 
 const MORE_CALLS: &str = "Leave the cluster more time between faults (every_ms)";
 const MORE_FAULTS: &str = "Let faults come more often (every_ms) or last longer (duration_ms)";
-const NO_CALLS: &str = "Give the programs `{endpoints}`, or set expect.acknowledged_min = 0 if they need no member";
+const NO_CALLS: &str = "Pass `{endpoints}` to the programs";
 
 /// Whether the scenario makes the calls that this checker is about.
 fn is_asked_for(Scenario { workload, .. }: &Scenario, checker: &str) -> bool {

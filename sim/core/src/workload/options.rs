@@ -91,8 +91,7 @@ const VALUE_DOC: &str = "The clients write values of up to this size.";
 const WATCHES_DOC: &str = "Each watching client has this many watches, which share one stream.";
 const SERIALIZABLE_DOC: &str = "This share of the reads is serializable. The others are linearizable.";
 const GATEWAY_DOC: &str = "This share of the calls goes to the JSON gateway instead of gRPC.";
-const REQUIRE_LEADER_DOC: &str =
-    "This share of the calls uses etcd's require-leader option, so a member that knows no leader must reject them at \
+const REQUIRE_LEADER_DOC: &str = "This share of the calls uses etcd's require-leader option, so a member that knows no leader must reject them at \
      once.";
 const RANGE_STREAM_DOC: &str = "This share of the linearizable range reads uses the `RangeStream` call.";
 const FRAGMENT_DOC: &str = "This share of the watching clients lets the member split a large revision into fragments.";
