@@ -149,7 +149,8 @@ pub const TXN_DEPTH_MAX: usize = 16;
 /// The time that a request may wait for consensus, in milliseconds, in addition to two election timeouts (etcd's
 /// value). After that the request fails with "request timed out".
 pub const REQUEST_TIMEOUT_MS: u64 = 5_000;
-/// The time after which a linearizable read repeats its question to the leader, in milliseconds (etcd's value).
+/// The time after which a linearizable read sends its read index request to the leader again, in milliseconds (etcd's
+/// value).
 pub const READ_RETRY_MS: u64 = 500;
 /// The number of writes that may wait for consensus in one member. One more fails with "too many requests".
 pub const PENDING_PROPOSALS_MAX: usize = 20_000;
@@ -174,8 +175,8 @@ pub const UNSENT_BYTES_PER_CONNECTION_MAX: usize = 4 << 20;
 /// Bytes of memory that all connections share for answers which clients have not read yet. A read that does not get its
 /// share in time fails with "too many large answers".
 pub const UNSENT_BYTES_MAX: usize = 256 << 20;
-/// The interval, in milliseconds, at which the node checks whether a client took a part of its answers. If it did not,
-/// the connection is closed.
+/// The interval, in milliseconds, at which the node checks that a client is reading the answers that wait for it. If
+/// the client has read nothing for a whole interval, its connection is closed.
 pub const ANSWER_TIMEOUT_MS: u64 = 60_000;
 
 /// Bytes of data (etcd's default quota). At this size the member raises the alarm NOSPACE, and from then on the cluster
@@ -216,7 +217,7 @@ pub const STEP_WORK_MAX: usize = 1_500;
 /// time. A long write that does not get its turn within half of the request timeout fails with "too many requests". The
 /// leader also appends long writes one at a time, so another client's write has at most one ahead of it in the log.
 pub const PARALLEL_WRITE_WORK_MAX: usize = 4_000;
-/// The longest pause that the leader makes between two long writes, in ticks.
+/// The longest time, in ticks, that the leader waits after one long write before it appends the next one.
 pub const LONG_WRITE_PAUSE_TICKS_MAX: u64 = 10;
 /// The number of transaction operations that a member with a sixth of a core applies in a millisecond. The leader uses
 /// this rate to leave its followers enough time for a long write.
@@ -266,10 +267,11 @@ pub const LOG_TAIL_BYTES: u64 = 8 << 20;
 /// The applied entries in memory (see [`LOG_TAIL_BYTES`]) are also limited to the size of the store divided by this
 /// number. A small store needs few of them, because its snapshot is cheap to send.
 pub const LOG_TAIL_SNAPSHOT_DIVISOR: u64 = 32;
-/// The limit that [`LOG_TAIL_SNAPSHOT_DIVISOR`] sets is never lower than this, in bytes.
+/// The number of bytes of applied entries that may stay in memory however small the store is. It is a floor for the
+/// limit that [`LOG_TAIL_SNAPSHOT_DIVISOR`] sets.
 pub const LOG_TAIL_BYTES_MIN: u64 = 512 << 10;
-/// A leader keeps up to this many times the usual log tail while a live follower needs older entries. For a store of 16
-/// to 256 MiB, that is half of the store's size.
+/// While a live follower still needs older entries, the leader keeps up to this many times the usual amount of applied
+/// entries in memory. For a store of 16 to 256 MiB, that is half of the store's size.
 pub const LOG_TAIL_LEADER_FACTOR: u64 = 16;
 /// Bytes of committed entries that a starting member keeps in memory. Older entries are applied while the member is
 /// still reading its log.
@@ -292,8 +294,8 @@ pub const CHECKPOINT_BYTES: u64 = 256 << 20;
 /// A checkpoint is due only if the log since the last one is larger than the store divided by this number. So a busy
 /// node does not write snapshots all the time, and the log that a restart reads stays in proportion to the snapshot.
 pub const CHECKPOINT_SNAPSHOT_DIVISOR: u64 = 4;
-/// No checkpoint begins while more than this many committed entries wait to be applied. So a restarted member first
-/// applies its log; a checkpoint made before that would soon be obsolete.
+/// No checkpoint begins while more than this many committed entries wait to be applied. This makes a restarted member
+/// apply its log first, because a checkpoint made earlier would soon be obsolete.
 pub const CHECKPOINT_BACKLOG_MAX: u64 = 16 << 10;
 /// The time after a failed checkpoint until the next attempt, in milliseconds.
 pub const CHECKPOINT_RETRY_MS: u64 = 10_000;
@@ -318,8 +320,8 @@ pub const CONF_CHANGE_TIMEOUT_MS: u64 = 30_000;
 /// The longest time, in milliseconds, that a removed member keeps running while it waits for proof that another member
 /// knows the removal is committed. Until the others know that, they may need its vote.
 pub const REMOVED_MEMBER_LINGER_MS: u64 = 60_000;
-/// The time that a joining member asks its peers for the membership, in milliseconds. After that the member fails to
-/// start.
+/// The time for which a joining member keeps asking its peers for the list of members, in milliseconds. If it has no
+/// answer by then, it fails to start.
 pub const JOIN_TIMEOUT_MS: u64 = 30_000;
 /// The time that a connection to a peer must exist, in milliseconds, before the peer counts as healthy (etcd's value).
 pub const PEER_HEALTHY_AFTER_MS: u64 = 5_000;
@@ -341,7 +343,8 @@ pub const WATCH_REQUESTS_IN_FLIGHT_MAX: usize = 100;
 /// The most records and events in one slice of history that is read for watches that are behind. To finish a revision,
 /// a slice may grow to four times this number. The events of an even larger revision arrive in several parts.
 pub const WATCH_SLICE_RECORDS_MAX: usize = 1_000;
-/// The limit of [`WATCH_SLICE_RECORDS_MAX`], but measured in bytes of events.
+/// The most bytes of events in one slice of history that is read for watches that are behind. It works like
+/// [`WATCH_SLICE_RECORDS_MAX`].
 pub const WATCH_SLICE_BYTES_MAX: usize = 1 << 20;
 /// The interval between progress notifications of a watch without events, in milliseconds (etcd's default).
 pub const WATCH_PROGRESS_MS: u64 = 600_000;
@@ -385,9 +388,9 @@ pub const PEER_READ_TIMEOUT_MS: u64 = 5_000;
 /// ignored. Such peers exist because a new member may send its first message before this member has the entry that
 /// added it.
 pub const REMOTES_MAX: usize = 64;
-/// How long a conflict with a peer about a data directory must last before this member stops because of it, in
-/// milliseconds. The delay gives a quorum of other peers time to accept this member. See `Conflict` in
-/// `node/src/peers/identity.rs`.
+/// The time, in milliseconds, for which a disagreement with a peer about a data directory must persist before this
+/// member stops. For example, the peer may know this member with a different directory. The delay gives a quorum of
+/// other peers time to accept this member. See `Conflict` in `node/src/peers/identity.rs`.
 pub const DIRECTORY_CONFLICT_MS: u64 = 1_000;
 /// If a member has had no stream to a peer for this many milliseconds, it sends its raft messages to that peer as
 /// separate HTTP requests.

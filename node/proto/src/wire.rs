@@ -1,8 +1,9 @@
 //! Hand-written protobuf encoding and decoding, for places where a generated message would cost a copy or too much
 //! memory.
 //!
-//! Callers name a field by the constant of its message, such as `RangeResponse::KVS`. `tests/build.rs` lists the
-//! messages that have them. A *delimited* field is one with a length: bytes, a string or a message.
+//! Callers identify a field by a generated constant for its number, such as `RangeResponse::KVS`. `tests/build.rs`
+//! lists the messages for which these constants are generated. A *delimited* field is one with a length: bytes, a
+//! string or a message.
 use prost::{
     Message,
     bytes::BufMut,
@@ -73,7 +74,7 @@ pub fn number_len(field: u32, number: u64) -> usize {
 pub enum Value<'a> {
     Number(u64),
     Delimited(&'a [u8]),
-    /// A group, or a number of fixed size. etcd's messages have neither.
+    /// A protobuf group or a fixed-width number. etcd's messages use neither.
     Other,
 }
 
@@ -104,7 +105,7 @@ pub fn take_delimited<'a>(message: &mut &'a [u8]) -> Option<(u32, &'a [u8])> {
     Some((field, content))
 }
 
-/// The contents of a repeated delimited field, up to the first damage.
+/// Iterates over the values of the repeated length-delimited field `wanted`. Stops at the first malformed field.
 pub fn repeated(mut message: &[u8], wanted: u32) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || take(&mut message)).filter_map(move |field| match field {
         (field, Value::Delimited(content)) if field == wanted => Some(content),

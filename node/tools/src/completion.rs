@@ -1,4 +1,4 @@
-//! Shell completion. A short script asks the program itself, as the scripts of etcd's tools do.
+//! Shell completion. As with etcd's tools, a short shell script calls the program to get the candidates.
 use std::ffi::OsString;
 
 use crate::{
@@ -59,11 +59,12 @@ fn script(args: &Args) -> Result<()> {
     print(script.replace("TOOL", args.path[0].name).as_bytes())
 }
 
-/// Prints what the last word may become, and then whether the shell may offer files (`:0`) or not (`:4`).
+/// Prints the completions for the last word of `line`. A final line tells the shell whether it may offer file names
+/// (`:0`) or not (`:4`).
 pub fn answer(tool: &'static Command, line: &[OsString]) -> Result<()> {
     let Some((last, before)) = line[1..].split_last() else { return say(":0") };
     let last = last.to_string_lossy();
-    // bash makes three words of `--name=value`.
+    // Drop each `=`, because bash splits `--name=value` into three words.
     let before: Vec<_> = before.iter().filter(|word| *word != "=").cloned().collect();
     let mut found = candidates(tool, &before, &last);
     found.retain(|(word, _)| word.starts_with(&*last) || last == "=");

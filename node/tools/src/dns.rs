@@ -1,7 +1,7 @@
 //! `--discovery-srv`: finds members in SRV records of the DNS. etcd does this in `client/pkg/srv/srv.go`.
 use detcd_os::resolver;
 
-/// What to do if no record is found.
+/// The advice that is shown to the user if no SRV record is found.
 pub const ADVICE: &str = "--discovery-srv needs a domain with such SRV records";
 
 /// An SRV record.

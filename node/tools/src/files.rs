@@ -1,4 +1,4 @@
-//! Creates files and directories so that a crash or an error leaves the old state or the new one.
+//! Creates files and directories atomically: after a crash or an error, either the old state or the new one is on disk.
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::Write,
@@ -27,7 +27,7 @@ pub fn create(path: &Path) -> Result<File> {
 
 /// Like [`create`], but replaces a file that a crash has left.
 pub fn create_temporary(path: &Path) -> Result<File> {
-    // If there is such a file and it cannot be removed, the next step reports that.
+    // Ignore a failure to remove the file. If it still exists, `create` reports the error.
     let _ = fs::remove_file(path);
     create(path)
 }
@@ -35,13 +35,14 @@ pub fn create_temporary(path: &Path) -> Result<File> {
 /// A file that is being written. It is named `NAME.PID.part`, because two jobs may write the same name at once. It is
 /// removed when this is dropped, unless it was renamed.
 pub struct Part {
-    /// The open file. Its lock distinguishes it from a part that a killed job has left.
+    /// The open file. It is locked, which tells other processes that it is in use and was not left by a killed process.
     pub file: File,
     pub path: PathBuf,
 }
 
 impl Part {
-    /// Creates the part file for `whole`, and removes the parts of that name that killed jobs have left.
+    /// Creates the temporary `.part` file for the final path `whole`. Also removes `.part` files for the same path that
+    /// killed processes have left behind.
     pub fn create(whole: &Path) -> Result<Part> {
         remove_left_parts(whole);
         // Start at the process id and take the first free number, because processes in different containers may have

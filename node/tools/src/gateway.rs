@@ -51,7 +51,8 @@ struct Endpoint {
     priority: u16,
     address: String,
     failed_at: Option<Instant>,
-    /// The number of the last connection that tried this endpoint.
+    /// The sequence number of the last client connection that tried this endpoint. It is used to pick the least
+    /// recently tried endpoint.
     turn: u64,
 }
 
@@ -70,7 +71,7 @@ async fn start(args: &Args) -> Result<()> {
     let own = resolve(&listen).await.map_err(failed)?;
     let endpoints = endpoints(args, own).await?;
     let listener = tcp::listen(own).map_err(failed)?;
-    // If this fails, the current limit may still be enough.
+    // Ignore a failure to raise the limit on open files, because the current limit may be enough.
     let _ = process_stats::raise_files_max();
     let addresses = Vec::from_iter(endpoints.iter().map(|endpoint| &endpoint.address));
     tracing::info!(endpoints = ?addresses, "ready to proxy client requests");
@@ -176,7 +177,7 @@ impl Gateway {
             let connected = in_time(tcp::connect(&address)).await;
             self.endpoints.lock()[at].failed_at = connected.is_err().then(Instant::now);
             match connected {
-                // An error concerns only this client.
+                // Ignore an error while copying, because it affects only this client's connection.
                 Ok(mut member) => return drop(copy_bidirectional(&mut client, &mut member).await),
                 Err(error) => tracing::warn!(address, %error, "deactivated endpoint"),
             }

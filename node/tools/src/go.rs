@@ -3,7 +3,7 @@ use std::{fmt::Write, num::IntErrorKind, time::Duration};
 
 use detcd_node::config::parse_integer;
 
-/// Letters after a backslash, and what they stand for.
+/// Go's single-character escapes: the character after the backslash, and the character that the escape stands for.
 const ESCAPES: [(char, char); 9] = [
     ('a', '\x07'),
     ('b', '\x08'),
@@ -41,7 +41,8 @@ fn is_printable(c: char) -> bool {
     c.is_ascii_graphic() || c == ' ' || !c.is_ascii() && format!("a{c}").escape_debug().count() == 2
 }
 
-/// Reads a text in double quotes or back quotes at the beginning. Returns its bytes and what follows.
+/// Parses the Go string literal, in double quotes or backquotes, at the start of `text`. Returns its content and the
+/// rest of `text`.
 pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     if let Some(raw) = text.strip_prefix(b"`") {
         let end = raw.iter().position(|byte| *byte == b'`')?;
@@ -62,7 +63,8 @@ pub fn unquote(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     }
 }
 
-/// Appends what the text after a backslash stands for. Returns what follows.
+/// Decodes one escape sequence and appends the result to `bytes`. `text` begins after the backslash. Returns the rest
+/// of `text`.
 fn unescape<'a>(text: &'a [u8], bytes: &mut Vec<u8>) -> Option<&'a [u8]> {
     let letter = char::from(*text.first()?);
     let (digits, radix) = match letter {

@@ -22,7 +22,8 @@ fn encoded(name: &str, bytes: &[u8]) -> String {
 fn fields(message: &DynamicMessage) -> String {
     let members = message.fields().map(|(field, content)| {
         let member = format!("\"{}\":{}", field.name(), value(content));
-        // Only the answers in a transaction have a `oneof`.
+        // Wrap a `oneof` field in an object named `Response`. The name is fixed, because the only `oneof` is in the
+        // responses of a transaction.
         if field.containing_oneof().is_some() { format!("\"Response\":{{{member}}}") } else { member }
     });
     format!("{{{}}}", members.collect::<Vec<_>>().join(","))
@@ -45,7 +46,7 @@ fn value(content: &Value) -> String {
 
 pub fn text(text: &str) -> String {
     let quoted = serde_json::to_string(text).expect("any text is valid");
-    // Go escapes what could end a script in HTML.
+    // Escape the characters that Go's JSON encoder escapes to make its output safe inside an HTML script.
     let escape = |quoted: String, c: char| quoted.replace(c, &format!("\\u{:04x}", u32::from(c)));
     ['<', '>', '&', '\u{2028}', '\u{2029}'].into_iter().fold(quoted, escape)
 }

@@ -1,7 +1,8 @@
 //! Prints an answer in the format of `--write-out`. etcd's formats are in `etcdctl/ctlv3/command/printer.go` and the
 //! files beside it.
 //!
-//! A command describes its answer in each format that it has. Only the chosen one is computed.
+//! A command supplies a way to print its answer for each output format that it supports. Only the format that the user
+//! chose is computed.
 use std::{
     fmt::Display,
     io::{self, Write},
@@ -47,7 +48,7 @@ pub struct Printer {
 #[must_use]
 pub struct Answer {
     printer: Printer,
-    /// The output. `None` as long as the answer has not been described in the chosen format.
+    /// The text to print. `None` until the command has supplied the answer in the output format that the user chose.
     text: Option<Text>,
 }
 
@@ -81,7 +82,7 @@ impl Answer {
         self.form(Format::Simple, write)
     }
 
-    /// Describes the simple format as one line.
+    /// Sets the answer in the `simple` output format to a single line.
     pub fn line(self, line: impl Display) -> Answer {
         self.simple(|text| text.line(line))
     }
@@ -119,13 +120,13 @@ impl Text {
         writeln!(self.bytes, "{line}").expect("a Vec grows");
     }
 
-    /// A line of parts that need not be UTF-8.
+    /// Writes the parts one after another, followed by a newline. They need not be UTF-8.
     pub fn raw(&mut self, parts: &[&[u8]]) {
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
         self.bytes.push(b'\n');
     }
 
-    /// A key or a value, on a line of its own.
+    /// Writes a key or a value on a line of its own, in hexadecimal if `hex` is set.
     pub fn data(&mut self, data: &[u8]) {
         if self.hex {
             data.iter().for_each(|byte| write!(self.bytes, "\\x{byte:02x}").expect("a Vec grows"));
@@ -142,7 +143,7 @@ impl Text {
     }
 }
 
-/// Writes to standard output at once.
+/// Writes to standard output and flushes it.
 pub fn print(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {

@@ -2,7 +2,7 @@
 
 /// A text that is wider than this is wrapped between words.
 const COLUMN_WIDTH: usize = 30;
-/// The cost of a line that is too long.
+/// The penalty that the word-wrapping algorithm adds for a line that exceeds the width.
 const TOO_LONG: usize = 100_000;
 
 pub fn draw(titles: &[&str], rows: &[Vec<String>]) -> String {

@@ -1,4 +1,4 @@
-//! Leaves out acknowledgements that tell a leader nothing.
+//! Keeps a follower from sending acknowledgements that would tell the leader nothing new.
 //!
 //! A leader announces each new commit index with an append that has no entries. If followers answered these appends,
 //! the answers would make up a quarter of all messages for a single put.

@@ -1,4 +1,4 @@
-//! What consensus asks its caller to do.
+//! The effects that consensus returns for its caller to carry out: messages, disk writes and events.
 use raft::eraftpb::Entry;
 
 use super::Message;
@@ -28,7 +28,7 @@ pub struct Persist {
     pub id: PersistId,
     /// The hard state, which is written after the entries. `None` if it is unchanged since the previous batch.
     pub hard_state: Option<HardState>,
-    /// These entries replace everything in the log from the index of the first one on.
+    /// The entries to write. They overwrite the log from the first entry's index on.
     pub entries: Vec<Entry>,
     /// The WAL record of a snapshot that was received from the leader. It is written before the entries. With this
     /// record the member adopts the snapshot, and its log continues after the snapshot's index.

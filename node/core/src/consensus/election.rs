@@ -1,4 +1,4 @@
-//! Replaces raft-rs's random election timeouts by ones that follow from a seed, so that a run can be repeated.
+//! Replaces raft-rs's random election timeouts with timeouts derived from a seed, so that a run is reproducible.
 //!
 //! raft-rs draws a random timeout of its own whenever a member changes its role. This module replaces that timeout
 //! before a tick can read it.
@@ -46,15 +46,16 @@ impl ElectionTimer {
         self.min_timeout
     }
 
-    /// To be called after each tick. A member that started an election in this tick gets a new timeout. Otherwise two
-    /// members with equal timeouts would split the vote again and again.
+    /// Draws a new timeout if this member started an election in the last tick. Call it after each tick. Without a new
+    /// timeout, two members with equal timeouts would split the vote again and again.
     pub fn ticked(&mut self, raft: &Raft<Log>) {
         if raft.state != StateRole::Leader && raft.election_elapsed == 0 {
             self.draws += 1;
         }
     }
 
-    /// To be called after anything that may have changed the role. Sets a timeout of one to two times the shortest.
+    /// Sets raft-rs's election timeout to a value between `min_timeout` and twice that. Call it after anything that may
+    /// have changed this member's role.
     pub fn set_timeout(&mut self, raft: &mut Raft<Log>) {
         let role = (raft.term, raft.state);
         if role != self.last_term_and_role {

@@ -12,7 +12,8 @@ use crate::{
 };
 
 impl Consensus {
-    /// How much of this leader's log another member is known to have, in percent. `None` if there is no such member.
+    /// Returns the percentage of this leader's log that `member` is known to have, or `None` if there is no such
+    /// member.
     pub fn caught_up_percent(&self, member: MemberId) -> Option<u64> {
         let matched = |id| Some(self.raft.prs().get(id)?.matched);
         let own = matched(self.raft.id)?;
@@ -25,7 +26,7 @@ impl Consensus {
         let raft = &self.raft;
         let voters = raft.prs().conf().voters();
         let others = raft.prs().iter().filter(|(id, _)| **id != raft.id && voters.contains(**id));
-        // Among equal members the lowest id wins, so that the order of a hash map has no influence.
+        // Break ties by the lowest id, so that the result does not depend on the iteration order of a hash map.
         let fitness = |(id, progress): &(&u64, &raft::Progress)| {
             let gets_appends = progress.recent_active && progress.state != ProgressState::Snapshot;
             (gets_appends, progress.matched, std::cmp::Reverse(**id))
@@ -42,8 +43,8 @@ impl Consensus {
     /// Tells raft of a conf change that was applied. `None` stands for an invalid one, which changes nothing.
     pub fn apply_conf_change(&mut self, index: Index, change: Option<&ConfChange>) {
         if change == Some(&ConfChange::Remove(MemberId(self.raft.id))) {
-            // This member is being removed. If it learned of the commit as a follower, from its leader, then at least
-            // one other member is known to have the commit.
+            // This member is being removed. If it is a follower and learned from its leader that the removal is
+            // committed, then another member (the leader) already knows, and no further confirmation is needed.
             let leader_knows = self.role() != Role::Leader && index > self.own_commit;
             self.removal_unconfirmed = (!leader_knows).then_some(index);
         }
@@ -78,8 +79,8 @@ impl Consensus {
         }
     }
 
-    /// Clears `removal_unconfirmed` if the message comes from a leader that knows this member's removal to be
-    /// committed. A leader that sends this commit index has it on its disk.
+    /// Clears `removal_unconfirmed` if the message comes from a leader and its commit index covers this member's
+    /// removal. That is proof enough, because a leader sends such a commit index only after writing it to disk.
     pub(super) fn confirm_removal(&mut self, message: &eraftpb::Message) {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         if is_from_leader && message.term >= self.raft.term {
@@ -87,9 +88,9 @@ impl Consensus {
         }
     }
 
-    /// In raft-rs a leader that removed itself continues to lead and counts itself toward the quorum. raft-rs then
-    /// panics when the leader's next entry becomes durable. So such a leader steps down here. The others receive what
-    /// it committed and elect a new leader.
+    /// Makes this leader step down if it has been removed from the cluster. raft-rs would let it keep leading and count
+    /// itself toward the quorum, and would panic when the leader's next entry becomes durable. The other members
+    /// receive what it committed and elect a new leader.
     fn step_down_if_removed(&mut self) {
         if self.role() == Role::Leader && !self.is_voter() {
             self.step_down();

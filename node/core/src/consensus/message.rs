@@ -159,7 +159,7 @@ impl Message {
 }
 
 /// The size limit for an encoded message, in bytes, not counting the data of its entries. The limit is needed because
-/// each of the counted bytes may take 50 bytes of memory once it is decoded.
+/// decoding can turn each of these bytes into 50 bytes of memory.
 const STRUCTURE_BYTES_MAX: usize = SNAPSHOT_MESSAGE_BYTES_MAX;
 
 /// Whether an encoded message stays within [`STRUCTURE_BYTES_MAX`]. The check allocates nothing.

@@ -82,7 +82,7 @@ pub struct Timing {
     pub limits: Limits,
 }
 
-/// What a member starts from.
+/// The state with which consensus starts on a member.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Start {
     /// The hard state that is durable.
@@ -379,7 +379,8 @@ impl Consensus {
         self.update_soft_state();
     }
 
-    /// To be called after anything that may have changed the role, the term or the leader.
+    /// Sets the election timeout, and queues an event if the role, term or leader changed. Call it whenever they may
+    /// have.
     fn update_soft_state(&mut self) {
         self.note_own_commit();
         self.timer.set_timeout(&mut self.raft);
@@ -444,14 +445,14 @@ impl Consensus {
         Ok(())
     }
 
-    /// Whether the message is valid and addressed to this member. One for another id was meant for the previous owner
-    /// of this address.
+    /// Whether the message is valid and addressed to this member. A message with another member id as its receiver was
+    /// meant for a member that used this address earlier.
     fn accepts(&self, message: &eraftpb::Message) -> bool {
         message.to == self.raft.id && self.is_valid(message)
     }
 
-    /// Looks for an entry that is committed here but has another term in the leader's append. Raft excludes that,
-    /// unless disks were replaced by older ones. raft-rs would panic, or acknowledge entries that differ.
+    /// Looks for a committed entry of this member that has a different term in the leader's append. In Raft this can
+    /// happen only if disks were rolled back. raft-rs would panic, or acknowledge entries that differ.
     fn committed_conflict(&self, append: &eraftpb::Message) -> Option<LogConflict> {
         let raft = &self.raft;
         if append.term < raft.term {
@@ -527,8 +528,7 @@ impl Consensus {
         applied < self.noted_commit && self.raft.store().has(applied.0 + 1)
     }
 
-    /// To be called when the state machine has applied everything up to this entry, or was replaced by a snapshot of
-    /// it.
+    /// Records that the state machine is now at this index and term, by applying entries or by installing a snapshot.
     pub fn set_applied(&mut self, index: Index, term: Term) {
         self.raft.mut_store().applied = (index.0, term.0);
         self.report_applied();

@@ -13,7 +13,7 @@ use raft::eraftpb::{Message, MessageType};
 use super::Consensus;
 
 impl Consensus {
-    /// Stamps a pre-vote request with the current tick. To be called for each message that is about to be sent.
+    /// Stamps a pre-vote request with the current tick. Call it for each message that is about to be sent.
     pub(super) fn date_pre_vote(&self, message: &mut Message) {
         if message.msg_type == MessageType::MsgRequestPreVote {
             message.context = Bytes::copy_from_slice(&self.ticks.to_be_bytes());
@@ -31,8 +31,8 @@ impl Consensus {
         }
     }
 
-    /// Whether this answers a pre-vote that was sent more than the longest election timeout ago. A voter that slow
-    /// could not answer the real election in time either.
+    /// Whether `answer` responds to a pre-vote request that is older than the longest election timeout. A voter that is
+    /// this slow could not answer in time in the real election either.
     pub(super) fn is_late_answer(&self, answer: &Message) -> bool {
         let recent = self.ticks.saturating_sub(2 * self.timer.min_timeout() as u64)..=self.ticks;
         answer.context.first_chunk().is_some_and(|date| !recent.contains(&u64::from_be_bytes(*date)))

@@ -11,8 +11,8 @@
 //! Conf changes bypass raft-rs's own proposal path. It would decode them with raft-rs's enum values, which differ from
 //! etcd's, and drop those that it cannot decode.
 //!
-//! Invariant: a proposal never overtakes an earlier deferred one of its kind. The kinds are commands and conf changes.
-//! A command may overtake a deferred conf change.
+//! Invariant: commands stay in order among themselves, and so do conf changes, even if some are deferred. A command may
+//! overtake a deferred conf change.
 use raft::eraftpb::{self, Entry, EntryType, MessageType};
 
 use super::{Consensus, Message, log::entry_bytes};
@@ -24,7 +24,7 @@ use crate::{
     types::MemberId,
 };
 
-/// What to do with a batch of proposed entries.
+/// The ways to handle a batch of proposed entries.
 enum Action {
     /// Append the batch to this leader's log.
     Append,
@@ -39,7 +39,7 @@ enum Action {
 #[derive(Clone, Default)]
 pub(super) struct Uncommitted {
     term: u64,
-    /// The counted data is in the entries after this index.
+    /// The index after which entries still count as uncommitted. Entries up to this index have been subtracted.
     after: u64,
     bytes: u64,
 }
@@ -67,8 +67,8 @@ impl Consensus {
         if self.role() == Role::Leader && self.uncommitted.term == self.raft.term { self.uncommitted.bytes } else { 0 }
     }
 
-    /// The last entry that is both committed and durable, if [`Consensus::make_room`] has yet to subtract it from the
-    /// uncommitted bytes. Otherwise `None`.
+    /// Returns the index of the last entry that is both committed and durable, if [`Consensus::make_room`] has not yet
+    /// subtracted the entries up to it from the uncommitted bytes. Otherwise returns `None`.
     pub(super) fn newly_settled(&self) -> Option<u64> {
         let settled = self.raft.raft_log.committed.min(self.raft.raft_log.persisted);
         (self.uncommitted_bytes() > 0 && settled > self.uncommitted.after).then_some(settled)
@@ -98,8 +98,8 @@ impl Consensus {
         self.limit_deferred();
     }
 
-    /// Appends commands that this leader itself made. It must be able to propose. The commands are never forwarded, so
-    /// a later leader can get them only through this log.
+    /// Appends commands that originate from this leader itself. The leader must be able to propose right now. The
+    /// commands are never forwarded, so a later leader can get them only through log replication.
     pub fn append_own(&mut self, entries: Vec<Entry>) {
         assert!(self.role() == Role::Leader && self.can_propose(), "only a leader that can append has such commands");
         if !entries.is_empty() {
@@ -173,8 +173,8 @@ impl Consensus {
     fn forward(&mut self, batch: Vec<Entry>) {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(MessageType::MsgPropose);
-        // This member is the sender even if another one forwarded the batch here, because peers reject messages sent in
-        // another member's name.
+        // Name this member as the sender, even if the batch was forwarded to it, because peers reject a message that is
+        // sent in another member's name.
         message.from = self.raft.id;
         message.entries = batch.into();
         self.raft.step(message).expect("a follower that knows its leader forwards proposals");
@@ -194,8 +194,8 @@ impl Consensus {
         self.deferred.truncate(fitting);
     }
 
-    /// To be called once a tick. Drops deferred proposals if there has been no leader for two election timeouts, so
-    /// that a request does not take effect long after its client gave up.
+    /// Drops deferred proposals if there has been no leader for two election timeouts, so that a request does not take
+    /// effect long after its client gave up. Call it once per tick.
     pub(super) fn expire_deferred(&mut self) {
         self.ticks_without_leader = if self.raft.leader_id == 0 { self.ticks_without_leader + 1 } else { 0 };
         if self.ticks_without_leader > 2 * self.timer.min_timeout() {
@@ -207,8 +207,8 @@ impl Consensus {
     }
 }
 
-/// How many of the first entries make up one batch. A batch is a single conf change, or commands that fit in one
-/// message.
+/// Returns the number of entries at the front of `entries` that form the next batch. A batch is either a single conf
+/// change, or as many commands as fit in one message.
 fn batch_len(entries: &[Entry], bytes_max: u64) -> usize {
     if is_conf_change(&entries[0]) {
         return 1;

@@ -19,7 +19,7 @@ use crate::{
     types::{Index, MemberId, PersistId, Term},
 };
 
-/// The messages of a ready that must not be sent before a batch is durable.
+/// Messages that are held back until a batch of disk writes is durable. They all come from one raft ready.
 #[derive(Clone)]
 pub(super) struct HeldReady {
     /// The batch that the messages wait for.
@@ -62,7 +62,8 @@ pub(super) enum PendingEvent {
 
 image!(enum PendingEvent { 0 => Changed(state), 1 => TransferStarted(to) });
 
-/// The work that one ready brings for the state machine. The rest of the ready comes as [`Effect`]s.
+/// The part of a raft ready that needs the state machine: confirmed reads, and snapshots to send. The rest of the ready
+/// is returned as [`Effect`]s.
 ///
 /// Committed entries are not included. The replica takes them from [`Consensus::next_committed`] at its own pace.
 #[derive(Default)]
@@ -76,7 +77,7 @@ pub struct ReadyWork {
 }
 
 impl Consensus {
-    /// To be called when this batch and all before it are durable.
+    /// Records that batch `id` and all earlier batches are durable, and sends the messages that were waiting for them.
     pub fn persisted(&mut self, id: PersistId, effects: &mut Vec<Effect>) {
         assert!(id > self.durable_batch && id <= self.last_batch, "batch {id} was never started, or reported twice");
         self.durable_batch = id;
@@ -88,7 +89,8 @@ impl Consensus {
         self.report_applied();
     }
 
-    /// Whether the entries that are not durable yet leave room for more. They include those of the next ready.
+    /// Whether this member can accept more entries, because the bytes that wait for its disk are below the limit.
+    /// Entries that raft-rs has not handed over yet count as waiting.
     pub(super) fn has_room_for_appends(&self) -> bool {
         let unstable = self.raft.raft_log.unstable.entries_size as u64;
         self.written_bytes - self.durable_bytes + unstable < self.limits.pending_writes_bytes_max
@@ -169,8 +171,8 @@ impl Consensus {
         self.raft.store().has_conf_change(self.written_state.commit.0, self.committed().0)
     }
 
-    /// Separates snapshot messages from the other messages, and updates their metadata to the current applied index.
-    /// raft-rs created them a little earlier, when that index may have been lower.
+    /// Separates snapshot messages from the other messages, and updates the snapshots' metadata to the current applied
+    /// index. The applied index may have advanced since raft-rs created the messages.
     fn split_snapshots(&self, messages: Vec<eraftpb::Message>) -> (Vec<Message>, Vec<eraftpb::Message>) {
         let is_snapshot = |message: &eraftpb::Message| message.msg_type == MessageType::MsgSnapshot;
         let (mut snapshots, messages): (Vec<_>, Vec<_>) = messages.into_iter().partition(is_snapshot);
@@ -310,7 +312,7 @@ fn note_appended(entries: &[Entry], effects: &mut Vec<Effect>) {
     }
 }
 
-/// Whether a message depends on a durable term and vote only, and not on durable entries.
+/// Whether the message may be sent while entries are still being written. It still needs a durable term and vote.
 fn promises_no_entry(message: &eraftpb::Message) -> bool {
     use MessageType::{MsgHeartbeatResponse, MsgPropose, MsgReadIndex};
     matches!(message.msg_type, MsgHeartbeatResponse | MsgPropose | MsgReadIndex)

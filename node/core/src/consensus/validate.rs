@@ -13,9 +13,9 @@ use crate::{
     rare::{self, Rare},
 };
 
-/// How far a sender's term may be ahead of this member's. No member misses that many elections, and the limit keeps
-/// terms from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to that
-/// limit, and then no leader could be elected any more.
+/// The most by which a sender's term may exceed this member's term. No member misses that many elections, and the limit
+/// keeps terms from overflowing. A limit on the term itself would be worse: one faulty message could raise the term to
+/// that limit, and then no leader could be elected any more.
 const TERM_LEAD_MAX: u64 = 1 << 32;
 
 impl Consensus {
@@ -59,7 +59,8 @@ impl Consensus {
     }
 }
 
-/// raft-rs treats a message without a term as a local one. Only requests that are forwarded to the leader have none.
+/// Whether the message's term is plausible, given this member's term `own`. raft-rs treats a message without a term as
+/// a local one, so only requests that are forwarded to the leader may lack a term.
 fn has_valid_term(message: &Message, own: u64) -> bool {
     match message.msg_type {
         MessageType::MsgReadIndex => message.term == 0,
@@ -68,7 +69,8 @@ fn has_valid_term(message: &Message, own: u64) -> bool {
     }
 }
 
-/// etcd writes neither entries with a context nor joint conf changes.
+/// Whether all entries are within the size limit and of a kind that etcd writes. etcd writes neither entries with a
+/// context nor joint conf changes.
 fn has_valid_entries(message: &Message) -> bool {
     message.entries.iter().all(|entry| {
         let is_plain = entry.context.is_empty() && !entry.sync_log;

@@ -86,8 +86,8 @@ pub enum NodeEvent {
     Committed { index: Index },
     /// The state machine applied an entry. `request` is 0 if the entry is not a client's request.
     Applied { index: Index, term: Term, request: RequestId, revision: Revision, digest: Digest },
-    /// The node began to apply a command on another thread, because it takes a lot of work. The state machine waits for
-    /// it.
+    /// The node began to apply a long-running command on another thread. The state machine applies no further entries
+    /// until the result is back.
     LongCommandStarted { index: Index, work: usize },
     /// The state machine applied a conf change. `voters` and `learners` are the members from now on. An invalid change
     /// leaves them as they were.

@@ -1,4 +1,5 @@
-//! Counts rare branches, which only a limit, a crash or an unlucky order of events leads to.
+//! Counts how often rare code paths run: branches that are taken only at a limit, after a crash, or with unlucky
+//! timing.
 //!
 //! A branch reports itself with [`reached`]. A sweep of simulated runs lists the branches that no run reached, because
 //! the sweep proves nothing about them. The daemon logs the branches that mean a peer has hit a limit.
@@ -24,7 +25,7 @@ rare! {
     PreviewEndsEarly,
     /// A read needs data that the preview of a long command does not have.
     ReadWaitsForRecords,
-    /// A long or large write waits until the member has answered its earlier long or large writes.
+    /// A long or large write had to wait until the member has answered the long or large writes that came before it.
     LongWriteWaits,
     /// A proposal waits, because there is no leader or the leader accepts none now.
     ProposalDeferred,
@@ -36,7 +37,7 @@ rare! {
     ReadIndexKept,
     /// A round of reads began again, because there was no answer.
     ReadRoundRepeated,
-    /// A batch was split, so that no disk has two conf changes that may be uncommitted.
+    /// A batch of disk writes was split in two, so that the log on disk never holds two uncommitted conf changes.
     ConfChangesSplit,
     /// A snapshot was not sent, because the leader must first sync its own disk.
     SnapshotWithheld,
@@ -44,7 +45,7 @@ rare! {
     SnapshotObsolete,
     /// A leader first transfers its leadership, because it is to be removed.
     TransferBeforeRemoval,
-    /// A watch fell behind, because too much waits on its stream.
+    /// A watch fell behind, because too many undelivered bytes are queued on its stream.
     WatchFellBehind,
     /// A group of watches fell behind, because a change had to go to more watches than one step can serve.
     WatchGroupLeftBehind,
@@ -54,9 +55,9 @@ rare! {
     WatchRequestsWait,
     /// A message to a peer was dropped.
     PeerMessageDropped,
-    /// A checkpoint waits until a member has applied more of its log.
+    /// A checkpoint was postponed, because too many committed entries were still waiting to be applied.
     CheckpointPostponed,
-    /// A range is read off the event loop.
+    /// A range was read on another thread instead of on the event loop.
     RangeReadAside,
     /// A read index request was dropped, because too many wait for the leader's first commit.
     ReadIndexDropped,
@@ -73,7 +74,7 @@ rare! {
     RemoteIgnored,
 }
 
-/// How often this process has reached each branch.
+/// The number of times that this process has reached each rare branch.
 static COUNTS: [AtomicU64; Rare::ALL.len()] = [const { AtomicU64::new(0) }; Rare::ALL.len()];
 
 pub fn reached(branch: Rare) {

@@ -1,6 +1,6 @@
-//! Flight recordings: the last inputs of a replica, with the state that they began from.
+//! Flight recordings: a replica's most recent inputs, together with its state before the first of these inputs.
 //!
-//! A [`Tape`] keeps them in bounded memory, and a [`Player`] steps a replica through them again. A recording is:
+//! A [`Tape`] keeps the inputs in bounded memory, and a [`Player`] replays them on a replica. A recording is:
 //!
 //! ```text
 //! | "detcd recording FORMAT of VERSION\n" | Header | Replica | Reach | Item ... | CRC-32C of all before: u32 LE |
@@ -34,13 +34,13 @@ const FIRST_WORDS: &str = "detcd recording";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Why the recording was written.
+    /// The reason why the recording was written.
     pub cause: Cause,
     /// Whether values were left out.
     pub is_masked: bool,
     /// The number of inputs that the process handled before the first one in the recording.
     pub inputs_before: u64,
-    /// The moment that the times of the inputs count from, as a duration since the Unix epoch.
+    /// The start of the recording's clock, as a duration since the Unix epoch. The times of inputs are relative to it.
     pub origin: Duration,
 }
 
@@ -87,9 +87,10 @@ enum Item {
     Time(Duration),
     /// A summary of the replica's state after the preceding input. It is recorded only if it has changed.
     Mark(Mark),
-    /// The long command that ends at this index was applied. A replay applies it again.
+    /// The long command that ends at this index finished. Its result is not recorded: a replay applies the command
+    /// again.
     Applied(Index),
-    /// The preview of the long command that ends at this index was made. A replay makes it again.
+    /// The preview of the long command that ends at this index became ready. A replay computes the preview again.
     Previewed(Index),
     Input(Input),
 }

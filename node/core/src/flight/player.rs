@@ -83,7 +83,7 @@ impl<'a> Player<'a> {
         self.mark
     }
 
-    /// The input for the next call of [`Player::step`]. `None` at the end.
+    /// Returns the next recorded input, to be passed to [`Player::step`], or `None` at the end of the recording.
     pub fn next_input(&mut self) -> Result<Option<Played>, RecordingError> {
         while let Some(item) = self.next_item()? {
             let number = self.inputs.saturating_add(1);

@@ -1,8 +1,8 @@
 //! Keeps the last inputs of a replica.
 //!
 //! The tape has two segments. Each holds a clone of the replica and the inputs that followed. When the newer segment
-//! reaches half of a bound, the older one is dropped. A clone shares its records with the replica, and is encoded only
-//! when a recording is written.
+//! reaches half of the tape's size limit or time limit, the older one is dropped. A clone shares its records with the
+//! replica, and is encoded only when a recording is written.
 use core::time::Duration;
 use std::{mem::take, sync::Arc};
 
@@ -40,8 +40,8 @@ pub struct Tape {
     spare: Vec<Vec<u8>>,
     inputs: u64,
     mark: Mark,
-    /// The number of long commands that the replica has started and whose results have not come back. No new segment
-    /// begins while there is one, because a replay could not apply it.
+    /// The number of long commands that are still being applied on another thread. No new segment begins until this is
+    /// 0, because a replay that starts at that segment could not reproduce the command.
     long_commands: usize,
     /// Whether the next input is the first in an iteration of the driver's loop. Each iteration ends with
     /// `Input::InboxEmpty`.
@@ -109,8 +109,8 @@ impl Tape {
         self.spare.resize(self.bounds.bytes.min(RESERVED_BYTES_MAX) / CHUNK_BYTES, vec![1; CHUNK_BYTES]);
     }
 
-    /// To be called before each step. Returns the segment that the tape has discarded, if any, because dropping it may
-    /// take long.
+    /// Records an input. Call it before each step of the replica. If an old segment was discarded to make room, it is
+    /// returned, because freeing it may take long.
     pub fn before_step(&mut self, replica: &Replica, input: &Input, now: impl FnOnce() -> Duration) -> Option<Segment> {
         let is_full = self.newer.bytes + self.chunk.len() >= self.bounds.bytes / 2;
         let may_cut = self.long_commands == 0;
@@ -146,7 +146,8 @@ impl Tape {
         }
     }
 
-    /// To be called after each step, with its outputs.
+    /// Records a summary of the replica's state if it has changed, and counts the long commands that `outputs` start.
+    /// Call it after each step of the replica.
     pub fn after_step(&mut self, replica: &Replica, outputs: &[Output]) {
         self.is_in_step = false;
         // Only the last step of an iteration can start a long command.
@@ -207,7 +208,7 @@ impl Tape {
     }
 }
 
-/// A recording that is not written yet.
+/// The content of the tape at one moment, ready to be written out as a recording.
 pub struct Excerpt {
     header: Header,
     mask: Option<Mask>,
@@ -221,7 +222,7 @@ impl Excerpt {
         self.start.status().bytes + self.parts.iter().map(Part::bytes).sum::<usize>() as u64
     }
 
-    /// Passes the recording to `sink`. This takes as long as a snapshot.
+    /// Encodes the recording and passes its bytes to `sink`. This takes as long as writing a snapshot.
     pub fn write(self, sink: Sink<'_>) {
         let mut crc = 0;
         let mut write = |bytes: &[u8]| {

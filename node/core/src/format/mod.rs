@@ -5,7 +5,7 @@ pub mod bbolt;
 pub mod snap;
 pub mod wal;
 
-/// The highest index or term that a file may contain. No cluster ever gets that far, and counting on from a higher one
+/// The highest index or term that a file may contain. No cluster ever gets that far, and incrementing a higher value
 /// could overflow.
 const POSITION_MAX: u64 = 1 << 63;
 
@@ -14,7 +14,7 @@ const POSITION_MAX: u64 = 1 << 63;
 #[error("{0} is too large for an index or a term")]
 pub struct TooLarge(pub u64);
 
-/// Checks an index or a term that was read from a file.
+/// Returns an index or a term that was read from a file, or an error if it is too large.
 pub(crate) fn position(number: u64) -> Result<u64, TooLarge> {
     if number > POSITION_MAX { Err(TooLarge(number)) } else { Ok(number) }
 }

@@ -220,8 +220,8 @@ impl<'a> Reader<'a> {
         Reader { segment: part, offset, crc }
     }
 
-    /// The offset up to which the next [`Reader::read`] may look. If the reader has only a part of the segment, and the
-    /// part is cut off before this offset, the caller must ignore a reported end or damage and read a longer part.
+    /// Returns the offset up to which the next [`Reader::read`] may look. If the reader was given a part of the segment
+    /// that ends earlier, the caller must ignore a reported end or damage and retry with a longer part.
     pub fn extent(&self) -> usize {
         let (field, record) = self.segment[self.offset..].split_first_chunk().unwrap_or((&[0; LENGTH_BYTES], &[]));
         let lengths = [Some(u64::from_le_bytes(*field) & LENGTH_MASK), own_length(record)];
@@ -345,7 +345,7 @@ fn split_record(bytes: &[u8]) -> Option<(i64, u32, &[u8])> {
     (rest.len() >= pad).then_some((kind as i64, crc, data))
 }
 
-/// The length of the data, as the first fields of a record tell it.
+/// Returns the length of a record's data as encoded in the record itself, as opposed to the frame's length field.
 fn own_length(mut record: &[u8]) -> Option<u64> {
     wire::take(&mut record)?;
     wire::take(&mut record)?;
@@ -515,7 +515,7 @@ mod tests {
         }
     }
 
-    /// The wrong length may reach into the zeros after the log or past the end of the file, or it may be 0.
+    /// The corrupted length may point into the zeros after the log, point past the end of the file, or be 0.
     #[test]
     fn a_flipped_bit_in_a_length_does_not_count_as_a_torn_write() {
         let (mut writer, mut bytes) = (Writer::new(0), Vec::new());

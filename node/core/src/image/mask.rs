@@ -9,14 +9,15 @@ use sha1::{Digest, Sha1};
 
 use crate::proto::{etcdserverpb as pb, wire};
 
-/// No member applies a command whose protobuf messages are nested deeper than this.
+/// The deepest nesting of protobuf messages that is searched for secrets. Anything deeper is overwritten with zeros. No
+/// member applies a command that is nested so deeply.
 const DEPTH_MAX: usize = 100;
 
 /// The secret key that masks values. Without it, a guess of a value cannot be confirmed.
 #[derive(Clone)]
 pub struct Mask(pub [u8; 32]);
 
-/// The messages and fields of `InternalRaftRequest` that lead to a secret.
+/// The kinds of protobuf messages and fields inside an `InternalRaftRequest` that are secrets or may contain one.
 #[derive(Clone, Copy)]
 enum Part {
     Request,

@@ -49,8 +49,8 @@ impl<'a> Writer<'a> {
         Writer { bytes, mask, sink: None }
     }
 
-    /// Makes the writer move its bytes to `sink` from time to time, so that a large image needs little memory. The last
-    /// bytes stay in the buffer.
+    /// Makes the writer flush its buffer to `sink` from time to time, so that a large image needs little memory. The
+    /// bytes written after the last flush stay in the buffer.
     pub fn spilling(self, sink: Sink<'a>) -> Writer<'a> {
         Writer { sink: Some(sink), ..self }
     }
@@ -151,8 +151,8 @@ pub fn to_bytes(value: &impl Image) -> Vec<u8> {
     bytes
 }
 
-/// Implements [`Image`] for a struct, or for an enum whose variants have these numbers. It does not compile if a field
-/// is missing.
+/// Implements [`Image`] for a struct from a list of its fields, or for an enum from a list of its variants with a
+/// numeric tag for each. The code does not compile if a field is missing from the list.
 ///
 /// `since 3 { field: value }` lists the fields that were added in format 3. `value` is what the field gets when an
 /// older image is loaded.

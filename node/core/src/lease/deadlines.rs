@@ -17,7 +17,7 @@ use crate::{
     types::{LeaseId, Millis, RequestId},
 };
 
-/// What the leader knows of a lease.
+/// The state of a lease as the leader sees it, with the time that it has left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeaseTime {
     /// The lease has at least this many milliseconds left.
@@ -46,7 +46,8 @@ image!(Deadlines { tick_gap_max_ms, checkpoint_ms, last_tick, now, leading });
 struct Leading {
     /// The time from which the TTL of a lease counts if it has not been renewed under this leader.
     old_leases_start: u64,
-    /// Where to resume giving deadlines to the leases that this leader inherited. `None` once all have one.
+    /// The position of the next inherited lease that needs a deadline. A new leader assigns these deadlines in several
+    /// steps. `None` once all inherited leases have one.
     next: Option<Next>,
     deadlines: BTreeMap<LeaseId, u64>,
     /// The entries of `deadlines`, ordered by deadline.
@@ -54,13 +55,14 @@ struct Leading {
     /// Expired leases, each with the id of the request that revokes it. These requests are in the log but not applied
     /// yet.
     being_revoked: BTreeMap<LeaseId, RequestId>,
-    /// When the next round of checkpoints is due, and where to resume the current round.
+    /// A pair: the time at which the next round of lease checkpoints is due, and the position in the list of leases at
+    /// which the current round continues.
     checkpoints: (u64, Next),
 }
 
 image!(Leading { old_leases_start, next, deadlines, queue, being_revoked, checkpoints });
 
-/// A position among the leases.
+/// The position at which an iteration over all leases resumes.
 #[derive(Debug, Clone, Copy)]
 enum Next {
     First,
@@ -94,8 +96,8 @@ impl Deadlines {
         self.last_tick
     }
 
-    /// To be called when this member becomes leader. Existing leases last `extension_ms` longer than their TTL. etcd's
-    /// counterpart is `Promote` in `server/lease/lessor.go`.
+    /// Starts tracking lease deadlines. Call it when this member becomes leader. Existing leases last `extension_ms`
+    /// longer than their TTL. etcd's counterpart is `Promote` in `server/lease/lessor.go`.
     pub fn lead(&mut self, extension_ms: u64) {
         self.leading = Some(Leading {
             old_leases_start: self.now + self.tick_gap_max_ms + extension_ms,
@@ -132,7 +134,7 @@ impl Deadlines {
         leading.next = None;
     }
 
-    /// How long the lease has left. `None` if this member does not lead.
+    /// Returns the time that the lease has left, or `None` if this member is not the leader.
     pub fn left(&self, id: LeaseId, leases: &Leases) -> Option<LeaseTime> {
         let leading = self.leading.as_ref()?;
         let Some(lease) = leases.get(id) else { return Some(LeaseTime::Missing) };
@@ -151,8 +153,8 @@ impl Deadlines {
         }
     }
 
-    /// To be called after each applied entry that may have granted or revoked the lease `id`. `request` is the entry's
-    /// request id, and `granted` tells whether the entry granted the lease.
+    /// Updates the deadline of the lease `id`. Call it after each applied entry that may have granted or revoked that
+    /// lease. `request` is the entry's request id, and `granted` tells whether the entry granted the lease.
     pub fn applied(&mut self, id: LeaseId, request: RequestId, granted: bool, leases: &Leases) {
         let Some(leading) = &mut self.leading else { return };
         // Other entries about an expired lease may be applied before its revocation. The lease stays expired until the
@@ -163,7 +165,7 @@ impl Deadlines {
         }
         let begins = (granted || is_revocation) && !leading.being_revoked.contains_key(&id);
         match leases.get(id) {
-            // If an alarm prevented the revocation, the lease gets its full TTL again.
+            // The lease was just granted, or an alarm prevented its revocation. Either way it gets its full TTL.
             Some(lease) if begins => self.renew(id, lease),
             Some(_) => {}
             None => leading.forget(id),
@@ -245,7 +247,7 @@ impl Leading {
     }
 }
 
-/// How long a lease lives if it is not renewed after its last checkpoint.
+/// Returns the lease's lifetime if it is not renewed: the time left at its last checkpoint, or otherwise its full TTL.
 fn lifetime_ms(lease: &Lease) -> u64 {
     to_ms(if lease.remaining > 0 { lease.remaining.min(lease.ttl) } else { lease.ttl })
 }
@@ -352,7 +354,8 @@ mod tests {
         assert_eq!(leader.deadlines.being_revoked(), 0);
     }
 
-    /// Before the revocation, a client may try to grant the lease again, or to remove its checkpoint.
+    /// Another entry about the lease may be applied before the revocation, such as a client's attempt to grant the
+    /// lease again or the removal of its checkpoint. That entry must not revive the lease.
     #[test]
     fn an_expired_lease_stays_expired_until_its_revocation_is_applied() {
         let mut leader = Leader::new(&[]);

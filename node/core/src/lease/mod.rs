@@ -59,7 +59,8 @@ impl Leases {
         self.by_id.is_empty()
     }
 
-    /// What the leases add to the size of the store, as etcd estimates it. Their keys are not included.
+    /// Returns the bytes that the leases add to the size of the store, as etcd estimates them. Attached keys do not
+    /// count.
     pub fn bytes(&self) -> u64 {
         self.by_id.len() as u64 * LEASE_BYTES
     }
@@ -80,7 +81,7 @@ impl Leases {
         positive.into_iter().flatten().chain(negative).map(|(id, lease)| (*id, lease))
     }
 
-    /// Checks that a put may name this lease: 0, or a lease that exists.
+    /// Checks the lease id of a put: it must be 0 (no lease) or the id of an existing lease.
     pub fn check(&self, id: LeaseId) -> Result<(), RequestError> {
         if id == LeaseId(0) || self.by_id.contains_key(&id) { Ok(()) } else { Err(RequestError::LeaseNotFound) }
     }

@@ -35,7 +35,7 @@ pub(crate) struct CommittedCommand {
     pub index: Index,
     pub term: Term,
     pub content: Content,
-    /// Whether a client of this member waits for the result.
+    /// Whether a client of this member is waiting for the command's result.
     pub serving: bool,
     /// The work of reading and writing records, without the work for the entry's bytes. See [`Content::work`].
     pub record_work: usize,
@@ -117,12 +117,12 @@ pub struct AppliedLongCommand {
 pub struct PreviewedLongCommand {
     pub preview: Preview,
     pub(crate) request: RequestId,
-    /// The index of the last command: see [`LongCommand::last`].
+    /// The index of the last entry in the long command. See [`LongCommand::last`].
     pub(crate) last: Index,
 }
 
 impl AppliedLongCommand {
-    /// The index of the last command.
+    /// Returns the index of the last log entry that was applied as part of this long command.
     pub fn last(&self) -> Index {
         self.state_machine.0.applied()
     }
@@ -150,7 +150,7 @@ impl LongCommand {
         long
     }
 
-    /// The index of the last command.
+    /// Returns the log index of the last command in this batch.
     pub fn last(&self) -> Index {
         self.commands.last().expect("there is the long one").index
     }

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// The work of this many operations, if each writes one key.
+/// Returns the estimated work of a number of operations, assuming that each writes one key.
 pub(super) fn of_operations(operations: usize) -> usize {
     WRITE_WORK * operations
 }
@@ -64,8 +64,8 @@ impl StateMachine {
         }
     }
 
-    /// The bytes of long keys that the command may delete without naming them. They count because each tombstone holds
-    /// a copy of its key.
+    /// Returns the total excess length (see `long_bytes`) of the keys that the command may delete through a range or by
+    /// revoking a lease. These bytes add work because each tombstone holds a copy of its key.
     fn deleted_bytes(&self, command: &Command) -> usize {
         let mut ranges = Vec::new();
         match command {
@@ -83,8 +83,8 @@ impl StateMachine {
         }
         let mut records = ranges.into_iter().flat_map(|range| self.store.live(range));
         let bytes = records.by_ref().take(PARALLEL_WRITE_WORK_MAX).map(|record| long_bytes(record.key())).sum();
-        // If there are too many keys to look at, assume the whole store. That can happen for a short command, because
-        // the ranges come from all branches of a transaction, not only from the one that runs.
+        // If the ranges have too many keys to scan, use the size of the whole store as the estimate. This can happen
+        // even for a cheap transaction, because the ranges come from all its branches, not only from the one that runs.
         if records.next().is_some() { self.store.bytes() as usize } else { bytes }
     }
 
@@ -119,7 +119,7 @@ impl StateMachine {
         WRITE_WORK * self.store.live_keys() + of_bytes(self.store.bytes() as usize)
     }
 
-    /// The work of a transaction that only reads, with all its ranges.
+    /// Returns the work of a read-only transaction, counting every record that its ranges read.
     pub fn read_work(&self, txn: &Txn) -> usize {
         self.compare_work(txn) + self.branch_work(txn, usize::MAX)
     }

@@ -23,8 +23,8 @@ impl Frontier {
         Frontier { index: state.applied(), revision: state.store.revision(), bytes }
     }
 
-    /// Makes a watch without a start revision start after the frontier's revision. Otherwise it would get the events
-    /// that the state machine has yet to apply, although clients already see those changes as past.
+    /// Gives a new watch that names no start revision the revision after the frontier as its start. Otherwise the watch
+    /// would get events for changes that clients have already seen in a preview, once the state machine applies them.
     pub fn adjust_request(self, request: &mut Request) {
         if let Request::Create(create) = request
             && create.start == Revision(0)
@@ -33,8 +33,9 @@ impl Frontier {
         }
     }
 
-    /// Adjusts a watch update while the state machine is behind the frontier. The header gets the frontier's revision.
-    /// A progress notification for an older revision is dropped, because all watches are behind what clients have seen.
+    /// Adjusts a watch update while the state machine is behind the frontier. The update's header gets the frontier's
+    /// revision, which clients may already have seen in a preview. A progress notification for an older revision is
+    /// dropped, because all watches are behind what clients have seen.
     pub fn adjust_update(self, update: WatchUpdate) -> Option<WatchUpdate> {
         let is_outdated = matches!(update.payload, Payload::Progress) && update.revision < self.revision;
         (!is_outdated).then_some(WatchUpdate { revision: self.revision, ..update })

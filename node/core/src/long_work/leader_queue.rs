@@ -33,7 +33,7 @@ pub struct LeaderQueue {
 
 image!(LeaderQueue { waiting, in_flight, pause_until });
 
-/// The long write that is in the log and not applied.
+/// The long write that the leader has appended to its log but has not applied yet.
 #[derive(Clone)]
 struct InFlight {
     index: Index,
@@ -78,7 +78,8 @@ impl LeaderQueue {
         }
     }
 
-    /// To be called after entries were applied.
+    /// Checks whether the long write in flight has been applied, and if so starts the pause before the next one. Call
+    /// it after applying entries.
     pub fn note_applied(&mut self, consensus: &Consensus, applied: Index, now: u64) {
         // A later leader may have replaced the entry.
         self.in_flight.take_if(|write| write.term != consensus.term());

@@ -131,8 +131,8 @@ impl Store {
     /// tombstones at its own revision.
     fn hash_rows(&self, compacted: Revision, last: Revision, keeps_tombstones: bool) -> u32 {
         let first = Position::start_of(Revision(compacted.0 + 1));
-        // Takes the records between `from` and `to`, and returns the positions of the versions that they replaced, as
-        // far as those are at or before the last compaction.
+        // For the records between `from` and `to`, collects the positions of the older versions that they replaced.
+        // Only versions from the last compaction's revision or earlier are collected.
         let replaced = |from, to| -> BTreeSet<_> {
             let records = self.log.range(Bound::Included(from), to);
             records.map(|record| record.previous()).filter(|old| *old < first).collect()

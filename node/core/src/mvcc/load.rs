@@ -103,7 +103,7 @@ struct Linker {
     newest: Builder<ByKey>,
 }
 
-/// An entry of the sort: the index of a record, and a part of its key.
+/// One element of the array that is sorted: a record's index, and the chunk of its key that is being compared.
 #[derive(Debug, Clone, Copy)]
 struct SortEntry {
     chunk: [u64; 2],
@@ -177,7 +177,7 @@ impl Linker {
     }
 }
 
-/// The fields of a record that the next version of its key must continue.
+/// The fields of a record that are needed to check that the key's next version is a valid successor.
 #[derive(Debug, Clone, Copy)]
 struct Version {
     position: Position,

@@ -77,7 +77,7 @@ pub struct Store {
     log: BTree<ByPosition>,
     revision: Revision,
     compacted: Revision,
-    /// All records that the compaction at this revision made obsolete were removed.
+    /// The revision of the last compaction whose obsolete records have all been removed.
     cleaned: Revision,
     cleaning: Option<Cleaning>,
     bytes: u64,
@@ -108,7 +108,7 @@ impl Store {
         self.compacted
     }
 
-    /// The last compaction of which all obsolete records were removed.
+    /// Returns the revision of the last compaction whose obsolete records have all been removed.
     pub fn cleaned(&self) -> Revision {
         self.cleaned
     }
@@ -141,7 +141,8 @@ impl Store {
     /// The version of the key before the transaction that wrote `record`. `None` if that version was compacted, was a
     /// tombstone or never existed. Also `None` if the transaction deleted the key and `record` created it again.
     pub fn before(&self, record: &Record) -> Option<&Record> {
-        // The result is the key's version at the revision before the record's, so that revision must not be compacted.
+        // There is no previous version to return if the revision before the record's is compacted, or if the key was
+        // created at the record's revision.
         if record.modified() <= self.compacted || record.created() == record.modified() {
             return None;
         }

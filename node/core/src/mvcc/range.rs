@@ -126,7 +126,8 @@ impl Store {
         records(range, || self.get(&range.start), several)
     }
 
-    /// A cursor that reads what [`Store::live`] does, for many ranges in ascending order.
+    /// Returns a cursor over the existing keys. It yields the same records as [`Store::live`], and is meant for reading
+    /// many ranges in ascending order.
     pub fn cursor(&self) -> Cursor<'_> {
         self.keys.cursor()
     }
@@ -250,8 +251,8 @@ impl Store {
     }
 }
 
-/// The records of a range. If the range is a single key they come from `one`, and otherwise from `several`, which gets
-/// the range's end bound.
+/// Returns the records in `range`. It calls `one` if the range is a single key, and otherwise calls `several` with the
+/// range's end bound.
 fn records<'a, I: Iterator<Item = &'a Record>>(
     range: &'a KeyRange,
     one: impl FnOnce() -> Option<&'a Record>,
@@ -277,9 +278,9 @@ impl RangeOptions {
         usize::try_from(self.limit).unwrap_or(0)
     }
 
-    /// How many records from the beginning of the range are needed to build the result. That is the limit plus one,
-    /// because the extra record shows whether there are more. `None` if all are needed, for example to sort or filter
-    /// them.
+    /// Returns the number of records, counted from the start of the range, that are needed to build the result. This is
+    /// the limit plus one, because the extra record shows whether there are more. `None` if all are needed, for example
+    /// to sort or filter them.
     fn kept(&self) -> Option<usize> {
         if self.count_only {
             return Some(0);

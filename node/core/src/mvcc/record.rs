@@ -24,8 +24,8 @@ pub struct Record(ThinArc<Head, u8>);
 
 enum Head {
     OwnValue(Place),
-    /// This record shares the value of the `Record` in the pair. The pair is boxed so that it does not make the head of
-    /// every record larger.
+    /// The head of a record that has no value of its own, and shares the value of the `Record` in the box. The box
+    /// keeps this variant from making the head of every record larger.
     KeptValue(Box<(Place, Record)>),
 }
 
@@ -53,7 +53,8 @@ pub struct Fields<'a> {
 
 /// The largest size of three varints.
 const NUMBERS_BYTES_MAX: usize = 30;
-/// A kept value of up to this length is copied, because the copy takes no more memory than a reference.
+/// A put with `ignore_value` copies the old value instead of sharing it if the value has at most this many bytes. Such
+/// a copy takes no more memory than a reference.
 const COPIED_BYTES_MAX: usize = 48;
 
 impl Record {

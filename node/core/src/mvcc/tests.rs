@@ -167,7 +167,8 @@ fn limits_sorting_and_filters_combine_as_in_etcd() {
     check(&store, RangeOptions { revision: Revision(2), ..options }, "a", 1, false);
 }
 
-/// The store keeps the previous transaction's revision until the writer is finished.
+/// A read inside a transaction that names the store's revision must not see that transaction's writes, because the
+/// store keeps the previous transaction's revision until the writer is finished.
 #[test]
 fn a_read_at_a_revision_does_not_see_the_transaction_in_which_it_is() {
     let mut store = three_keys();

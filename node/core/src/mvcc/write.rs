@@ -32,7 +32,7 @@ impl Record {
         }
     }
 
-    /// The record that deletes this one.
+    /// Returns a tombstone at `position` that marks this record's key as deleted.
     fn tombstone(&self, position: Position) -> Record {
         Record::new(&Fields { key: self.key(), position, previous: *self.position(), ..Fields::default() })
     }

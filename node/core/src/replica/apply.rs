@@ -83,9 +83,9 @@ impl Replica {
         Ok(work)
     }
 
-    /// Does what follows the application of a command, including the answer to its client if that is a client of this
-    /// member. `term_before` is the term of the previous entry, and `leases` are the leases that the command grants,
-    /// revokes or checkpoints.
+    /// Does the follow-up work after a command was applied, such as answering the client if it waits at this member.
+    /// `term_before` is the term of the previous entry, and `leases` are the leases that the command grants, revokes or
+    /// checkpoints.
     pub(super) fn entry_applied(
         &mut self,
         index: Index,

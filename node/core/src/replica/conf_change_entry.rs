@@ -65,7 +65,7 @@ pub fn add_missing_limit(entry: &mut Entry, limit: usize) -> bool {
     true
 }
 
-/// The request and the new member, if the entry adds a learner and names no limit.
+/// If the entry adds a learner and states no limit on learners, returns its request id and the new member.
 pub fn addition_without_limit(entry: &Entry) -> Option<(RequestId, Member)> {
     if entry.entry_type != EntryType::EntryConfChange || learners_max(&entry.data).is_some() {
         return None;

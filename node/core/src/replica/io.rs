@@ -55,7 +55,7 @@ pub struct LeaseRequest {
     pub id: LeaseId,
     /// Whether to renew the lease. Otherwise the client only asks how long it has left.
     pub renews: bool,
-    /// When the request arrived.
+    /// The time at which the request arrived.
     pub received: Millis,
 }
 
@@ -175,7 +175,7 @@ pub struct Answer {
     pub term: Term,
 }
 
-/// Why a replica cannot continue.
+/// The reason why a replica cannot continue.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum Halt {
     #[error(transparent)]
@@ -205,15 +205,15 @@ pub struct Status {
     /// machine.
     pub applied: Index,
     pub revision: Revision,
-    /// The last compaction of which all obsolete records were removed.
+    /// The revision of the last compaction whose obsolete records have all been removed.
     pub cleaned: Revision,
     /// The size of all records and leases, in bytes.
     pub bytes: u64,
     /// The number of watches.
     pub watches: usize,
-    /// What this member has applied since its start.
+    /// The counts of the writes that this member has applied since it started.
     pub written: WriteCounts,
-    /// Whether this member is a learner, as far as it has applied the log.
+    /// Whether this member is a learner, according to the entries that it has applied so far.
     pub is_learner: bool,
     /// Whether the disk records all applied conf changes as committed. While this is false, the member must not tell
     /// other nodes about these changes. Otherwise a removed member could be wiped while its removal can still be

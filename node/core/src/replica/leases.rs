@@ -41,12 +41,12 @@ use crate::{
 /// per election timeout. Beyond this limit it stops waiting for the oldest round.
 const ROUNDS_MAX: usize = 16;
 
-/// What only the leader knows about leases.
+/// The state about leases that only the leader keeps, such as their deadlines and the requests that are waiting.
 #[derive(Clone)]
 pub(super) struct LeaseLeader {
     deadlines: Deadlines,
-    /// The term in which this member leads, or `None` if it does not lead, as of the last time that `deadlines` was
-    /// updated.
+    /// The term for which this leader tracks `deadlines`. `None` if the member was not the leader when `deadlines` was
+    /// last updated.
     term: Option<Term>,
     /// The last time at which this member is certain to have been leader.
     confirmed: Option<Millis>,
@@ -60,7 +60,8 @@ pub(super) struct LeaseLeader {
     unapplied: VecDeque<(Index, Waiting)>,
     /// Requests that wait until a quorum confirms the leadership, or until a log entry about their lease is applied.
     waiting: BTreeMap<(LeaseId, Ticket), Waiting>,
-    /// Whether a request waits for an entry that could not be proposed yet.
+    /// Whether a lease request needs a log entry that could not be proposed yet, and must be retried once proposing is
+    /// possible again.
     waits_for_room: bool,
 }
 
@@ -100,7 +101,7 @@ impl LeaseLeader {
         unapplied.chain(std::mem::take(&mut self.waiting).into_values()).map(|waiting| waiting.request)
     }
 
-    /// Whether leases of earlier leaders still have no deadline.
+    /// Whether some leases that were inherited from earlier leaders still need to be given a deadline.
     pub fn has_work(&self) -> bool {
         self.deadlines.has_leases_without_deadline()
     }
@@ -126,8 +127,8 @@ impl Replica {
         }
     }
 
-    /// Whether this member leads, and has applied what its predecessors have committed. An earlier input of this step
-    /// may have ended its leadership.
+    /// Whether this member may decide about leases: it is the leader, and has applied everything that earlier leaders
+    /// committed. The role is checked here because an earlier input in the same step may have ended its leadership.
     fn decides_about_leases(&self) -> bool {
         self.consensus.role() == Role::Leader && self.lease_leader.term == Some(self.consensus.term())
     }
@@ -201,7 +202,7 @@ impl Replica {
         out.push(Output::Respond { ticket, answer: Answer { result, revision, term } });
     }
 
-    /// To be called once a tick.
+    /// Advances the clock for lease deadlines, and fails the lease requests that have timed out. Call it once per tick.
     pub(super) fn tick_leases(&mut self, now: Millis, out: &mut Vec<Output>) {
         self.lease_leader.deadlines.tick(now);
         let is_late = |waiting: &Waiting| waiting.deadline <= self.ticks;
@@ -280,8 +281,9 @@ impl Replica {
         }
     }
 
-    /// To be called when a quorum has confirmed the leader for a read index round. Later rounds may already have begun,
-    /// because an answer can take longer than the time between two rounds.
+    /// Records that a quorum has confirmed this leader in the read index round `round`, and answers the lease requests
+    /// that were waiting for that. Later rounds may already have begun, because an answer can take longer than the time
+    /// between two rounds.
     pub(super) fn leadership_confirmed(&mut self, round: u64, out: &mut Vec<Output>) {
         let Some(at) = self.lease_leader.rounds.iter().position(|(id, _)| *id == round) else { return };
         self.lease_leader.confirmed = self.lease_leader.rounds.drain(..=at).next_back().map(|(_, began)| began);
@@ -294,7 +296,8 @@ impl Replica {
         }
     }
 
-    /// To be called after each entry that may have granted, revoked or checkpointed the lease.
+    /// Updates the lease's deadline and retries the requests that wait on the lease. Call it after each applied entry
+    /// that may have granted, revoked or checkpointed the lease.
     pub(super) fn lease_applied(&mut self, id: LeaseId, request: RequestId, granted: bool, out: &mut Vec<Output>) {
         self.lease_leader.deadlines.applied(id, request, granted, &self.state_machine.leases);
         if self.lease_leader.in_checkpoint.get(&id) == Some(&request) {
@@ -327,7 +330,7 @@ impl Replica {
     }
 
     fn revoke_expired(&mut self, out: &mut Vec<Output>) {
-        // A corrupt cluster revokes nothing.
+        // Revoke no leases while the alarm CORRUPT is raised.
         let is_allowed = self.consensus.can_propose() && !self.state_machine.alarms.is_raised(AlarmKind::CORRUPT);
         let room = LEASE_REVOCATIONS_MAX.saturating_sub(self.lease_leader.deadlines.being_revoked());
         if !is_allowed || room == 0 || !self.lease_leader.deadlines.has_expired() || self.renewals_wait_for_long() {
@@ -350,7 +353,7 @@ fn about(id: LeaseId) -> RangeInclusive<(LeaseId, Ticket)> {
     (id, Ticket(0))..=(id, Ticket(u64::MAX))
 }
 
-/// An entry with a command of the leader itself.
+/// Builds the log entry for a command that the leader itself issues, as opposed to a client.
 fn own_entry(header: impl Into<Header>, command: Command) -> Entry {
     Entry { data: command.encode().with_header(header.into()), ..Entry::default() }
 }

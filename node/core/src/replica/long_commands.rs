@@ -21,14 +21,14 @@ use crate::{
 
 #[derive(Clone, Default)]
 pub(super) struct Previews {
-    /// The preview of the current long command, while it can take more entries.
+    /// The preview of the current long command, for as long as further entries can be applied to it.
     pub open: Option<Preview>,
     /// The furthest point that any preview has reached.
     pub frontier: Frontier,
 }
 
-// The image is empty. `open` need not be saved, because a flight recording never begins during a long command.
-// `frontier` is saved separately, because recordings of format 1 lack it.
+// Nothing of `Previews` is saved in a replica's image. `open` need not be saved, because a flight recording never
+// begins during a long command. `frontier` is saved separately, because recordings of format 1 lack it.
 image_by!(for Previews, |_, _out| (), |_bytes| Ok(Previews::default()));
 
 impl Replica {
@@ -87,7 +87,7 @@ impl Replica {
         let AppliedLongCommand { state_machine, applied } = done;
         let (index, term) = (state_machine.0.applied(), state_machine.0.applied_term());
         if self.long_command.take_if(|awaited| *awaited == index).is_none() {
-            // A snapshot replaced the state machine meanwhile.
+            // Discard the result, because a snapshot replaced the state machine while the command was being applied.
             return out.push(Output::Discard(state_machine));
         }
         self.previews.open = None;

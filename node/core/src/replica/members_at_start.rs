@@ -49,7 +49,7 @@ pub enum SnapshotFileError {
 /// The reason why the membership cannot be worked out from the files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum MembersError {
-    /// No file has this member's URLs.
+    /// None of the files on disk has the URLs of this member.
     #[error("member {0} takes part in the cluster, but neither the snapshot nor the log describes it")]
     Undescribed(MemberId),
     /// The store has a key of etcd's v2 API. It would be lost, because detcd does not have that API.

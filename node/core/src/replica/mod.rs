@@ -79,7 +79,7 @@ pub struct Replica {
     previews: Previews,
     leader_queue: LeaderQueue,
     shutdown: Shutdown,
-    /// What was applied since the start.
+    /// The counts of the writes that this member has applied since it started.
     written: WriteCounts,
     /// Received snapshots, each with the batch that must be durable before it replaces the state machine.
     received_snapshots: VecDeque<(PersistId, Snapshot)>,
@@ -91,7 +91,7 @@ pub struct Replica {
     leader_since: u64,
     /// The tick at which this member last published its attributes or the cluster version.
     published_at: Option<u64>,
-    /// When progress notifications were last due.
+    /// The time at which periodic progress notifications for watches were last due.
     last_progress: Millis,
     /// Whether the last step reached its limit of raft readies, and left the remaining ones to the next step.
     has_readies: bool,
@@ -326,7 +326,7 @@ impl Replica {
     fn snapshot(&mut self, message: Message, snapshot: Snapshot, out: &mut Vec<Output>) {
         let (from, index) = (message.from(), snapshot.0.applied());
         out.push(Output::Note(NodeEvent::SnapshotReceived { from, index }));
-        // Write what earlier inputs brought first, so that the snapshot's record comes after it in the log on disk.
+        // Start the disk writes for earlier inputs first, so that the snapshot's record comes after them in the WAL.
         self.process_readies(out);
         let matches = message.is_snapshot_of(index, snapshot.0.applied_term(), &snapshot.0.membership.configuration());
         let is_acceptable = matches && !self.state_machine.membership.is_removed(from);
@@ -364,7 +364,8 @@ impl Replica {
         }
     }
 
-    /// Handles everything that the previous inputs have made possible.
+    /// Does the work that the preceding inputs have queued up: proposes, writes and applies entries, and serves reads
+    /// and watches.
     fn inbox_empty(&mut self, out: &mut Vec<Output>) {
         self.transfer_before_stop();
         self.propose_own(out);
@@ -375,13 +376,13 @@ impl Replica {
         }
         self.preview_committed(out);
         self.leader_queue.note_applied(&self.consensus, self.state_machine.applied(), self.ticks);
-        // A conf change may have given raft something to do.
+        // Process readies again, because applying a conf change may have given raft new work.
         self.process_readies(out);
         self.note_leader(out);
         let can_read = self.can_read_index() && self.is_published();
         if let Some(round) = self.reads.next_round(self.ticks, can_read) {
             self.consensus.read_index(round);
-            // A sole voter confirms the round at once.
+            // Process readies again, because a sole voter confirms the read index immediately.
             self.process_readies(out);
         }
         self.reads.serve(self.frontier().index, out);
@@ -398,7 +399,7 @@ impl Replica {
         self.end_if_due(out);
     }
 
-    /// Proposes what this member and its clients want to write.
+    /// Proposes this member's own commands, such as lease revocations, and the queued requests of its clients.
     fn propose_own(&mut self, out: &mut Vec<Output>) {
         self.publish_attributes();
         // Handle leases before the clients' requests, which could leave no room in the log.
@@ -495,8 +496,8 @@ impl Replica {
         }
     }
 
-    /// Whether the membership has this member's current name and client URLs. In etcd that holds from a member's first
-    /// answer to a client on. For a joining member it is false until the member has applied its own addition.
+    /// Whether the membership has this member's current name and client URLs. etcd answers no client before this is
+    /// true. For a joining member it is false until the member has applied the conf change that adds it.
     fn is_published(&self) -> bool {
         let (membership, id) = (&self.state_machine.membership, self.config.id);
         (membership.get(id).is_some() || membership.is_removed(id)) && self.unpublished_attributes().is_none()

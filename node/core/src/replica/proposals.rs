@@ -14,7 +14,7 @@ use crate::{
     types::{MemberId, RequestId, Term, Ticket},
 };
 
-/// How many ticks a stopping member still forwards requests after it has transferred its leadership.
+/// The number of ticks for which a stopping member keeps forwarding requests after it has transferred its leadership.
 pub const FORWARDING_TICKS: u64 = 3;
 /// The low bits of a request's id are a counter. The high bits are the member's id.
 const COUNTER_BITS: u64 = 0x0000_ffff_ffff_ffff;
@@ -33,8 +33,8 @@ pub struct Proposals {
     waiting: BTreeMap<RequestId, Waiting>,
     deadlines: VecDeque<(u64, RequestId)>,
     conf_change_deadlines: VecDeque<(u64, RequestId)>,
-    /// Set after a change of leader, to the new term and a tick. A request that was proposed before this term, and is
-    /// still not applied at this tick, is considered lost.
+    /// The new leader's term and a deadline in ticks, set after a change of leader. A request from an earlier term that
+    /// has not been applied by the deadline is considered lost.
     losses: Option<(Term, u64)>,
 }
 
@@ -125,14 +125,15 @@ impl Proposals {
         self.waiting.contains_key(&request)
     }
 
-    /// The request was applied. Returns the ticket to answer, if a client of this member waits for it.
+    /// Stops tracking a request that was applied. Returns the ticket to answer, if a client of this member waits for
+    /// it.
     pub fn complete(&mut self, request: RequestId) -> Option<Ticket> {
         self.waiting.remove(&request).map(|waiting| waiting.ticket)
     }
 
-    /// To be called when the first entry of `term` was applied. Requests from earlier terms that are still not applied
-    /// were probably lost with their leader. They get a few more ticks before they count as lost, because a leader that
-    /// is shutting down forwards them to its successor.
+    /// Sets the deadline for requests from before `term`. Call it when the first entry of `term` has been applied.
+    /// Requests from earlier terms that are still not applied were probably lost with their leader. They get a few more
+    /// ticks before they count as lost, because a leader that is shutting down forwards them to its successor.
     pub fn expect_losses(&mut self, term: Term, now: u64) {
         self.losses = Some((term, now + FORWARDING_TICKS));
     }

@@ -94,7 +94,8 @@ impl Reads {
         Some(id)
     }
 
-    /// A quorum confirmed the leader for this round. Its reads can be served once `index` is applied.
+    /// Records that a quorum has confirmed the leader for `round`. The reads of this round and of earlier rounds can be
+    /// served once `index` is applied.
     pub fn confirm(&mut self, round: u64, index: Index, term: Term, out: &mut Vec<Output>) {
         if let Some(at) = self.rounds.iter().position(|other| other.id == round) {
             out.push(Output::Note(NodeEvent::ReadConfirmed { index, term }));

@@ -1,4 +1,4 @@
-//! The end of a member's run, on request or after its removal from the cluster.
+//! Shuts a member down, either on request or after its removal from the cluster.
 //!
 //! A leader that is asked to stop first transfers leadership, so that clients need not wait for an election timeout. A
 //! removed member stays for a while, because the others may need its vote until they know of the removal.
@@ -25,7 +25,8 @@ pub(super) struct Shutdown {
 image!(Shutdown { stop_by, is_transferring, forwards_until, removed_at });
 
 impl Shutdown {
-    /// Creates the state. `removed` says whether this member learned of its removal in an earlier run.
+    /// Creates the shutdown state of a starting member. `removed` says whether the member had already learned of its
+    /// removal from the cluster before this start.
     pub fn new(removed: bool) -> Shutdown {
         Shutdown { removed_at: removed.then_some(0), ..Shutdown::default() }
     }
@@ -34,7 +35,8 @@ impl Shutdown {
         self.stop_by.get_or_insert(stop_by);
     }
 
-    /// Whether a requested stop takes place now.
+    /// Whether a stop was requested and the member should stop now, because it has handed over its leadership or has
+    /// run out of time to do so.
     fn is_due(&self, now: u64) -> bool {
         let has_handed_over = !self.is_transferring && self.forwards_until.is_none_or(|until| now >= until);
         self.stop_by.is_some_and(|by| now >= by || has_handed_over)
@@ -73,7 +75,8 @@ impl Replica {
         }
     }
 
-    /// Ends the run if it is time for it.
+    /// Stops the replica if a requested stop is due, or if the member was removed from the cluster and has lingered
+    /// long enough.
     pub(super) fn end_if_due(&mut self, out: &mut Vec<Output>) {
         let stay_ticks = if self.consensus.is_removal_unconfirmed() {
             self.config.removed_ticks()

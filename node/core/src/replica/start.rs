@@ -1,4 +1,4 @@
-//! What a replica starts from: its configuration, and what its files contain.
+//! The inputs for starting a replica: its configuration, and the state that was recovered from its files.
 use raft::eraftpb::{Entry, EntryType};
 
 use super::{Persist, Snapshot, conf_change_entry};
@@ -68,7 +68,8 @@ impl Config {
         lease::ttl_min(self.heartbeat_ms, self.election_ms)
     }
 
-    /// How long a removed member stays if it cannot tell whether the others know of the removal.
+    /// Returns the number of ticks for which a removed member keeps running if it cannot tell whether the others know
+    /// of the removal.
     pub(super) fn removed_ticks(&self) -> u64 {
         self.limits.removed_member_linger_ms / self.heartbeat_ms
     }
@@ -83,7 +84,7 @@ impl Config {
     }
 }
 
-/// What a member's files contain.
+/// The state that was read from a member's files at startup: hard state, log entries and snapshot.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Recovered {
     pub hard_state: HardState,
@@ -91,14 +92,14 @@ pub struct Recovered {
     pub before: (Index, Term),
     /// The entries of the log, without gaps.
     pub entries: Vec<Entry>,
-    /// A snapshot as of one of the entries, or as of `before`.
+    /// A snapshot of the state machine. Its applied index is the index of one of `entries`, or of `before`.
     pub snapshot: Snapshot,
 }
 
 image!(Recovered { hard_state, before, entries, snapshot });
 
 impl Default for Recovered {
-    /// The empty files of a member that joins an existing cluster.
+    /// Returns the empty state with which a member starts when it joins an existing cluster.
     fn default() -> Recovered {
         let (before, snapshot) = ((Index(0), Term(0)), Snapshot::default());
         Recovered { hard_state: HardState::default(), before, entries: Vec::new(), snapshot }
@@ -149,7 +150,7 @@ impl Recovered {
             {
                 if change == ConfChange::Remove(id) && entry.index > commit {
                     // Drop the uncommitted entry that removes this member, and all entries after it. The members that
-                    // wanted the removal are lost.
+                    // wanted the removal no longer exist.
                     self.entries.truncate(at);
                     break;
                 }

@@ -12,7 +12,7 @@ pub struct AlarmKind(pub i32);
 image!(AlarmKind(number));
 
 impl AlarmKind {
-    /// The kind that no alarm has. In a request for a list it means all kinds.
+    /// A placeholder kind that no real alarm has. In a request to list alarms it selects all kinds.
     pub const NONE: AlarmKind = AlarmKind(0);
     pub const NO_SPACE: AlarmKind = AlarmKind(1);
     pub const CORRUPT: AlarmKind = AlarmKind(2);

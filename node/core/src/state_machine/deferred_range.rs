@@ -7,7 +7,7 @@ use crate::mvcc::{RangeResult, Store};
 
 #[derive(Debug, Clone)]
 pub struct DeferredRange {
-    /// The store as it was at the range's place in its transaction.
+    /// A clone of the store, taken at the point in the transaction at which the range request appears.
     store: Store,
     range: Range,
 }

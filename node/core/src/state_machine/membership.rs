@@ -64,7 +64,7 @@ impl Member {
         Member { id, peer_urls, is_learner, name: String::new(), client_urls: Vec::new() }
     }
 
-    /// A member of which only the id is known.
+    /// Creates a member that has only an id, with no name and no URLs.
     pub fn undescribed(id: MemberId) -> Member {
         Member { id, peer_urls: Vec::new(), is_learner: false, name: String::new(), client_urls: Vec::new() }
     }
@@ -188,14 +188,15 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Adds a member without the checks of [`Membership::apply`], unless its id was in use before.
+    /// Adds a member without the checks of [`Membership::apply`]. Does nothing if its id belongs to a current or a
+    /// removed member.
     pub fn add(&mut self, member: Member) {
         if !self.removed.contains(&member.id) {
             self.members.entry(member.id).or_insert(member);
         }
     }
 
-    /// Counts an id as removed, unless it is a member's.
+    /// Marks an id as removed. Does nothing if the id belongs to a current member.
     pub fn mark_removed(&mut self, id: MemberId) {
         if !self.members.contains_key(&id) {
             self.removed.insert(id);
@@ -373,7 +374,8 @@ mod tests {
 
     #[test]
     fn conf_changes_keep_a_quorum_of_started_voters() {
-        /// Takes the numbers of voters that have started and that have not. There is also a learner, which has started.
+        /// Builds a cluster with `started` voters that have started, `unstarted` voters that have not, and one started
+        /// learner. `gain` and `lose_started` say whether adding a voter and removing a started voter must be allowed.
         #[track_caller]
         fn check(started: u64, unstarted: u64, gain: bool, lose_started: bool) {
             let mut membership = Membership::default();

@@ -69,7 +69,7 @@ pub struct OpResponse {
     pub response: Response,
 }
 
-/// A very large transaction with ranges, whose answer is made after it was applied.
+/// A very large transaction with range reads, whose response is computed only after the transaction has been applied.
 ///
 /// Each [`DeferredRange`] keeps a clone of the store, which makes the next write slow. So the member first applies such
 /// a transaction without its reads. It then runs the transaction again on the earlier state to get the answer, which
@@ -98,7 +98,7 @@ impl PartialEq for DeferredTxn {
 
 impl Eq for DeferredTxn {}
 
-/// The store and the leases while one command writes to them.
+/// Executes the writes of one command on the store and the leases.
 pub(super) struct Executor<'a> {
     pub writer: Writer<'a>,
     pub leases: &'a mut Leases,

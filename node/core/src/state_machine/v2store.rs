@@ -56,8 +56,8 @@ struct Node {
     created_index: u64,
     #[serde(default)]
     modified_index: u64,
-    /// When the node expires. The default, "never", is left out of the JSON to save space, because the tree has a node
-    /// for every member ever removed.
+    /// The time at which the node expires. The default, "never", is left out of the JSON to save space, because the
+    /// tree has a node for every member ever removed.
     #[serde(default = "no_expiry", skip_serializing_if = "is_no_expiry")]
     expire_time: String,
     #[serde(default)]
@@ -118,7 +118,8 @@ pub fn write(membership: &Membership, cluster_version: Option<&str>) -> Vec<u8> 
     serde_json::to_vec(&store).expect("a tree of strings is valid JSON")
 }
 
-/// Creates nodes as etcd would: each file has an index of its own, as if it had been written once.
+/// Creates the nodes of the v2 tree as etcd would: each file node gets an index of its own, as if it had been written
+/// once.
 struct TreeBuilder {
     index: u64,
 }
@@ -163,7 +164,7 @@ impl TreeBuilder {
     }
 }
 
-/// A snapshot's tree.
+/// The data that is extracted from the v2 store of a snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Content {
     pub membership: Membership,
@@ -184,7 +185,8 @@ pub fn read(data: &[u8]) -> Result<Content, V2StoreError> {
     for (name, _) in children(cluster.and_then(|node| node.child("removed_members"))) {
         removed.insert(member_id("/0/removed_members", name)?);
     }
-    // etcd 3.5 may list a member in both places. The snapshot's configuration decides.
+    // etcd 3.5 may list a member both as present and as removed. Treat it as present here; the snapshot's configuration
+    // decides later.
     members.iter().for_each(|member| _ = removed.remove(&member.id));
     Ok(Content {
         membership: Membership::restore(members, removed)?,
@@ -256,7 +258,7 @@ mod tests {
         }
     }
 
-    /// The size matters because every snapshot lists all members ever removed.
+    /// The size per removed member matters, because every snapshot lists all members that were ever removed.
     #[test]
     fn a_removed_member_takes_at_most_130_bytes() {
         let bytes = |removed: u64| {

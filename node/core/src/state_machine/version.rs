@@ -1,4 +1,4 @@
-//! Versions of etcd as far as a cluster agrees on them: the major and the minor number.
+//! The major and minor version of etcd, which is the part of the version that the members of a cluster agree on.
 use std::{fmt, str::FromStr};
 
 use crate::image;
@@ -14,7 +14,7 @@ pub struct MinorVersion {
 image!(MinorVersion { major, minor });
 
 impl MinorVersion {
-    /// The version to which a cluster of this one can be lowered.
+    /// Returns the previous minor version, which is the version that a cluster can be downgraded to.
     pub fn previous(self) -> Option<MinorVersion> {
         Some(MinorVersion { minor: self.minor.checked_sub(1)?, ..self })
     }

@@ -4,12 +4,12 @@ use std::{collections::BTreeMap, ops::RangeBounds};
 use super::{GroupId, topics::TopicId};
 use crate::{image, mvcc::Position};
 
-/// What a group needs next: the events of a topic from this position on.
+/// The next events that a group of watches needs: their position in history, and their topic.
 pub type Need = (Position, TopicId);
 
 #[derive(Debug, Default, Clone)]
 struct TopicBehind {
-    /// How many of the topic's groups are behind.
+    /// The number of the topic's groups that are behind.
     groups: usize,
     /// The number of the last slice of history that was read before a group of this topic fell behind. That slice and
     /// earlier ones lack the topic's events.
@@ -22,7 +22,7 @@ image!(TopicBehind { groups, last_slice_without });
 pub struct Behind {
     groups: BTreeMap<Need, GroupId>,
     topics: Vec<TopicBehind>,
-    /// How many slices of history were read.
+    /// The number of slices of history that have been read so far.
     slices: u64,
 }
 
@@ -61,15 +61,15 @@ impl Behind {
         self.topics.get(topic).is_some_and(|topic| topic.groups > 0)
     }
 
-    /// Counts a new slice of history and returns its number. The slice has the events of all topics that have a group
-    /// here.
+    /// Counts a new slice of history and returns its number. The slice must include the events of every topic that
+    /// currently has a group that is behind.
     pub fn begin_slice(&mut self) -> u64 {
         self.slices += 1;
         self.slices
     }
 
-    /// Whether the slice of history with this number contains the topic's events. It does if the topic has had a group
-    /// that is behind ever since the slice was read.
+    /// Whether the slice of history with this number contains the topic's events. That is the case if the topic has
+    /// been behind without interruption since before the slice was read.
     pub fn is_in_slice(&self, topic: TopicId, slice: u64) -> bool {
         self.has_topic(topic) && self.topics[topic].last_slice_without < slice
     }

@@ -66,7 +66,8 @@ pub struct Events {
     /// The number of events at the beginning that are left out.
     skipped: usize,
     bytes: usize,
-    /// Whether the last revision is complete. If not, the next events of the watch continue it.
+    /// Whether the list has all remaining events of its last revision. If not, the watch's next update continues that
+    /// revision.
     pub is_complete: bool,
 }
 

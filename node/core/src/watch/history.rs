@@ -1,4 +1,4 @@
-//! Watches that are behind: they read the store's history, and take turns.
+//! Serves watches that are behind, by reading their events from the store's history. The watches take turns.
 //!
 //! History is read in slices. A slice has the events of all topics that are behind, so watches at similar positions
 //! share it, even if their ranges differ. The hub serves groups in turns, alternating between the groups that are least
@@ -26,7 +26,7 @@ const GROUPS_PER_TURN: usize = 100;
 /// The number of records that can be read for the cost of sending one watch update.
 const RECORDS_PER_UPDATE: usize = 50;
 
-/// A part of history.
+/// The events in one stretch of the store's history, grouped by topic.
 #[derive(Debug, Clone)]
 pub(super) struct Slice {
     first: Position,
@@ -103,7 +103,8 @@ impl WatchHub {
         self.answer_late_progress(store, updates);
     }
 
-    /// Looks for live groups that need changes which [`WatchHub::applied`] did not send. They fall behind.
+    /// Scans the changes that [`WatchHub::applied`] did not send, and marks each live group of watches that needs one
+    /// of them as behind. Returns the work done.
     fn check_live(&mut self, work_max: usize, store: &Store) -> usize {
         let (mut work, work_max) = (0, work_max * RECORDS_PER_UPDATE);
         let Some(first) = self.unchecked else { return 0 };
@@ -166,7 +167,8 @@ impl WatchHub {
         work
     }
 
-    /// Returns waiting watches to groups if their stream has room again.
+    /// Puts the watches that were waiting on a full stream back into groups, if the stream has room again. Returns the
+    /// number of watches moved.
     fn return_waiting(&mut self, work_max: usize) -> usize {
         let (mut work, streams) = (0, std::mem::take(&mut self.with_room));
         for slot in streams {
@@ -191,7 +193,8 @@ impl WatchHub {
         work
     }
 
-    /// The next group to serve. Those whose position is in the last slice come first.
+    /// Chooses the next group of watches to serve. Groups whose position lies in the most recently read slice of
+    /// history come first.
     fn next_group(&mut self, store: &Store) -> Option<Need> {
         if let Some(Slice { first, end, number, .. }) = self.slice
             && let Some(need) = self.behind.range((first, 0)..(end, 0)).next()
@@ -207,7 +210,8 @@ impl WatchHub {
         if self.turn_is_oldest { behind.next() } else { behind.next_back() }
     }
 
-    /// Decides what to deliver to a group. Returns the number of records that were read.
+    /// Prepares the next delivery to a group of watches, reading a slice of history if needed. Returns the number of
+    /// records that were read.
     fn begin(&mut self, need: Need, store: &Store) -> usize {
         let (position, topic) = need;
         let is_compacted = { position.main } < store.compacted().0;
@@ -271,7 +275,7 @@ impl WatchHub {
         records
     }
 
-    /// Serves the next watches of a group. Returns how many.
+    /// Continues a delivery by serving the next watches of its group. Returns the number of watches served.
     fn go_on(&mut self, delivery: Delivery, work_max: usize, store: &Store, updates: &mut Vec<WatchUpdate>) -> usize {
         match delivery {
             Delivery::Cancel { group } => {

@@ -59,7 +59,7 @@ pub enum Request {
     Cancel(WatchId),
     /// Requests a progress notification for the whole stream. See `progress.rs`.
     Progress,
-    /// The stream has taken this many bytes of events from its updates.
+    /// Reports that the stream has consumed this many bytes of events, which makes room for more.
     Delivered(usize),
     /// The stream has ended.
     Close,
@@ -136,7 +136,7 @@ pub enum Payload {
     Canceled(Canceled),
 }
 
-/// Why a watch was canceled.
+/// The reason why a watch was canceled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Canceled {
     /// The client canceled the watch.
@@ -147,7 +147,7 @@ pub enum Canceled {
     Invalid(&'static str),
 }
 
-/// Indexes into the slots of [`WatchHub`].
+/// The index of a watch in the slab of watches in [`WatchHub`].
 type WatchSlot = usize;
 type StreamSlot = usize;
 type GroupId = usize;
@@ -192,7 +192,7 @@ impl Stream {
         self.watches.contains_key(&id) || self.compacted.contains(&id)
     }
 
-    /// The next id that no watch of the stream has. It is not returned again.
+    /// Returns the next watch id that is unused on this stream. No id is returned twice.
     fn free_id(&mut self) -> WatchId {
         while self.has_id(self.next_id) {
             self.next_id.0 += 1;
@@ -241,7 +241,8 @@ pub struct WatchHub {
     served_in_turn: usize,
     /// Streams that asked for progress in this step, and how often.
     progress_asked: BTreeMap<StreamSlot, usize>,
-    /// Streams that had room for their waiting watches when they were added here.
+    /// The streams that have room again and whose waiting watches are to be resumed. A stream may have filled up again
+    /// since it was added to this set.
     with_room: BTreeSet<StreamSlot>,
     /// Streams that have ended and still have watches.
     closed: Vec<StreamSlot>,
@@ -323,7 +324,7 @@ impl WatchHub {
         let id = if id.0 == 0 { stream.free_id() } else { id };
         update(id, Payload::Created);
         let topic = self.topics.join(TopicKey { range, filter, previous });
-        // This value is only a placeholder, until the watch joins its group below.
+        // `place` is only a placeholder. It is replaced when the watch joins its group below.
         let place = Place::Waiting(Position::default());
         let watch = self.watches.insert(Watch { stream: slot, id, topic, place });
         stream.watches.insert(id, watch);
@@ -377,7 +378,7 @@ impl WatchHub {
         is_current.then_some(group)
     }
 
-    /// Progress notifications are due. [`WatchHub::catch_up`] sends them.
+    /// Starts a round of periodic progress notifications, unless one is under way. [`WatchHub::catch_up`] sends them.
     pub fn begin_progress_round(&mut self) {
         self.progress_from.get_or_insert(0);
     }
@@ -419,7 +420,7 @@ impl WatchHub {
         work
     }
 
-    /// To be called when the store has changes that were not passed to [`WatchHub::applied`]: those after `revision`.
+    /// Tells the hub that the store has changes after `revision` that were not passed to [`WatchHub::applied`].
     pub fn changed_since(&mut self, revision: Revision) {
         self.unchecked.get_or_insert(Position::start_of(Revision(revision.0 + 1)));
     }

@@ -34,9 +34,10 @@ impl Unanswered {
         self.told = self.told.max(revision);
     }
 
-    /// The revision to put in the header of an update with these events, while a progress request waits. The answer to
-    /// that request must reach every revision sent before it. So this is not the store's revision, which the watches
-    /// might never reach while clients keep writing.
+    /// Returns the header revision for an update with these events while a progress request is waiting: the newest
+    /// revision that the stream has been sent, including these events. The store's revision is not used, because the
+    /// answer to the progress request must reach every revision sent before it, and the watches might never reach the
+    /// store's revision while clients keep writing.
     pub fn header_of(&mut self, events: &Events) -> Revision {
         self.tell(events.last().map_or(self.told, |event| event.record.modified()));
         self.told

@@ -45,7 +45,7 @@ impl Ranges {
         self.root = Some(insert(self.root.take(), new));
     }
 
-    /// Removes what [`Ranges::insert`] has added.
+    /// Removes a range that was added with [`Ranges::insert`].
     pub fn remove(&mut self, range: &KeyRange, topic: usize) {
         self.root = remove(self.root.take(), (range, topic));
     }
@@ -91,7 +91,7 @@ impl Node {
         self.children[side].as_ref().map_or(0, |child| child.height)
     }
 
-    /// To be called after the children have changed.
+    /// Recomputes this node's height and the largest range end in its subtree. Call it after the children have changed.
     fn update(&mut self) {
         self.height = 1 + self.child_height(SMALLER).max(self.child_height(LARGER));
         let ends = self.children.iter().flatten().map(|child| &child.end);
@@ -153,7 +153,7 @@ fn balance(mut node: Box<Node>) -> Box<Node> {
     node
 }
 
-/// Makes a child the root of the tree.
+/// Rotates the subtree, so that the child on the given side becomes its root.
 fn raise(mut node: Box<Node>, side: usize) -> Box<Node> {
     let mut child = node.children[side].take().expect("a higher subtree is not empty");
     node.children[side] = child.children[1 - side].take();

@@ -88,7 +88,7 @@ impl Client {
 #[derive(Debug, Clone)]
 enum Step {
     Put(Vec<u8>),
-    /// Writes that are not passed to the hub.
+    /// Puts keys into the store without passing the changes to the hub.
     PutAside(Vec<u8>),
     Create(u8, u8),
     Report,
@@ -183,7 +183,8 @@ proptest! {
     }
 }
 
-/// The group is served over several steps, and each step has a write, so the group never catches up completely.
+/// The stream has so many watches that serving them takes several steps. Each step also has a write, so the watches
+/// never catch up completely.
 #[test]
 fn each_request_for_progress_is_answered_while_clients_write() {
     let mut store = Store::default();
@@ -245,7 +246,8 @@ fn no_call_does_more_than_its_share_of_work() {
     assert!(calls < calls_min * 5 / 2, "each watch needs one update, but it took {calls} calls");
 }
 
-/// Watches with ranges of their own are created at one old revision, faster than they are served.
+/// New watches, each with a different range, keep being created at the same old revision, faster than they can be
+/// served. A watch at another revision must still get its events.
 #[test]
 fn new_watches_at_one_revision_do_not_keep_another_waiting() {
     let (mut store, mut hub, mut updates) = (Store::default(), WatchHub::default(), Vec::new());
@@ -305,7 +307,7 @@ fn watches_of_different_ranges_share_the_limit_of_a_step() {
     assert_eq!(catch_up(&mut hub, &store).len(), 3 * WATCH_UPDATES_PER_STEP_MAX);
 }
 
-/// A thousand watches get a thousand events each.
+/// One revision has a thousand changes, and each change matches a thousand watches.
 #[test]
 fn many_changes_for_many_watches_are_read_from_history() {
     let (mut store, mut updates) = (Store::default(), Vec::new());

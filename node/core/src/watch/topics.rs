@@ -14,8 +14,8 @@ pub type TopicId = usize;
 
 /// The number of ranges that a search can visit in the time that it takes to read one record and turn it into an event.
 const RANGES_PER_RECORD: usize = 8;
-/// The number of ranges that a search normally visits to find one range among millions. These visits count as no extra
-/// work, because the work of a record includes them.
+/// The number of ranges that a search normally visits to find one range among millions. Only visits beyond this number
+/// count as extra work, because the work of a record already includes the normal ones.
 const USUAL_RANGES: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -96,7 +96,7 @@ impl Topics {
         self.by_range.for_each_with(record.key(), admitted).saturating_sub(USUAL_RANGES) / RANGES_PER_RECORD
     }
 
-    /// The event of a change that belongs to the topic.
+    /// Builds the event for the change in `record`. It includes the key's previous version if the topic asks for that.
     pub fn event(&self, id: TopicId, record: &Record, store: &Store) -> Event {
         let previous = if self.topics[id].key.previous { store.before(record).cloned() } else { None };
         Event { record: record.clone(), previous }
@@ -105,7 +105,7 @@ impl Topics {
 
 #[cfg(test)]
 impl Topics {
-    /// Checks the number of watches of each topic against a list of the topic of each watch.
+    /// Checks each topic's count of watches. `of_watches` yields the topic of every watch.
     pub fn check(&self, of_watches: impl Iterator<Item = TopicId>) {
         let mut counts = BTreeMap::new();
         of_watches.for_each(|id| *counts.entry(id).or_insert(0) += 1);

@@ -1,4 +1,5 @@
-//! Backends that real etcds wrote: the one of a member, and the one that `snapshot save` read from it.
+//! Tests with backend files that real etcd servers wrote: a member's `db`, and the output of `snapshot save` from the
+//! same member.
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -156,7 +157,7 @@ fn every_truncation_is_detected() {
     for cut in (0..file.len()).step_by(97) {
         assert!(read(&file.slice(..cut)).is_err(), "cut at {cut}");
     }
-    // The file of a member is longer than its content.
+    // A member's `db` has unused space at its end. Cutting that off is harmless, but cutting one more byte is not.
     let (content, _, totals) = read(&FILES[1].db).unwrap();
     assert!((FILES[1].db.len() as u64) > totals.bytes);
     assert_eq!(read(&FILES[1].db.slice(..totals.bytes as usize)).unwrap().0, content);

@@ -1,4 +1,4 @@
-//! The files, and the answers of etcd about their content.
+//! Loads the test files that etcd wrote, together with etcd's own answers about their content.
 use std::{io::Read, sync::LazyLock};
 
 use bytes::Bytes;
@@ -100,7 +100,8 @@ impl Files {
         format!("3.{minor}.0")
     }
 
-    /// The removed members. In the cluster of 3.7.3 the removal was never committed.
+    /// Returns the removed members. The list is empty for the files of etcd 3.7.3, because in that cluster the removal
+    /// was never committed.
     pub fn removed(&self) -> Vec<String> {
         if self.version == "3.7.3" { vec![] } else { vec![self.asked_to_remove.clone()] }
     }

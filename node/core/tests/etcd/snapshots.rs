@@ -57,7 +57,8 @@ fn the_v2_store_has_the_members_as_of_the_snapshot() {
     });
 }
 
-/// Our tree has the same nodes as etcd's. It lacks the counters of reads and writes, and fields with default values.
+/// The v2 store that detcd writes has the same nodes as the one that etcd wrote. It omits only the counters of reads
+/// and writes, and fields with default values.
 #[test]
 fn our_v2_store_has_the_nodes_of_that_of_etcd() {
     fn nodes(node: &serde_json::Value, found: &mut Vec<(String, String, bool)>) {

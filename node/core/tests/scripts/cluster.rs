@@ -31,7 +31,7 @@ struct Member {
     long_command: Option<LongCommand>,
     /// The member's clock, in milliseconds.
     now: u64,
-    /// How often the member was started.
+    /// The number of times that the member has been started.
     starts: u64,
 }
 
@@ -147,8 +147,8 @@ impl Cluster {
         self.crash(id, 0);
     }
 
-    /// Until `release`, the member handles all inputs in one iteration of its driver's loop, and its outputs are held
-    /// back.
+    /// Holds back the member's outputs until `release`. The member handles all inputs in between as one iteration of
+    /// its driver's loop.
     pub fn hold(&mut self, id: u64) {
         self.member(id).held = Some(Vec::new());
     }

@@ -75,8 +75,8 @@ fn the_same_inputs_give_the_same_outputs_byte_for_byte() {
     }
 }
 
-/// The seeds of these members differ in the same bits as their ids. With equal timeouts they would split the vote for
-/// ever.
+/// The two members' seeds differ in the same bits as their ids. The members must still get different election timeouts,
+/// or they would split the vote for ever.
 #[test]
 fn members_with_adjacent_seeds_elect_a_leader() {
     let mut cluster = Cluster::new(2, limits::LOG_TAIL_BYTES);

@@ -30,7 +30,7 @@ pub struct Args {
     pub path: Vec<&'static Command>,
     /// The arguments of the command.
     pub words: Vec<Bytes>,
-    /// How many of the arguments came before `--`.
+    /// The number of arguments that came before `--`, or `None` if there was no `--`.
     pub dashes: Option<usize>,
     pub wants_help: bool,
     /// The flags that were given, with their values. Each value is valid for its flag's kind.
@@ -104,7 +104,7 @@ impl Args {
         self.path.iter().rev().flat_map(|command| command.flags)
     }
 
-    /// The flag that is written as `--name` or `-n`.
+    /// Looks up the flag that `word` names exactly, as `--name` or `-n` with no value attached.
     pub fn flag_without_value(&self, word: &[u8]) -> Option<&'static Flag> {
         self.flags().find(|flag| match word {
             [b'-', b'-', name @ ..] => flag.name.as_bytes() == name,
@@ -140,7 +140,8 @@ impl Args {
         Ok(())
     }
 
-    /// The flag and the value of `--name`, `--name=value`, `-n`, `-n=value` or `-nvalue`.
+    /// Splits a word into its flag and its attached value, if any. The word has the form `--name`, `--name=value`,
+    /// `-n`, `-n=value` or `-nvalue`.
     fn split<'a>(&self, word: &'a [u8]) -> std::result::Result<(&'static Flag, Option<&'a [u8]>), String> {
         let is_long = word.starts_with(b"--");
         let end = if is_long { word.iter().position(|byte| *byte == b'=').unwrap_or(word.len()) } else { 2 };
@@ -239,13 +240,14 @@ impl Args {
         go::parse_list(&all)
     }
 
-    /// The arguments, if there are exactly `N` and all are text. `wrong` is the error for any other number.
+    /// Returns the arguments as strings. Fails if one is not UTF-8, or with the message `wrong` if there are not
+    /// exactly `N`.
     pub fn texts<const N: usize>(&self, wrong: &str) -> Result<[String; N]> {
         let texts = self.words.iter().map(|word| utf8(word)).collect::<Result<Vec<_>>>()?;
         texts.try_into().map_err(|_| Error::bad_arguments(wrong))
     }
 
-    /// The only argument, as a path.
+    /// Returns the single argument as a path. Fails with the message `wrong` unless there is exactly one argument.
     pub fn only_file(&self, wrong: &str) -> Result<PathBuf> {
         match &self.words[..] {
             [word] => Ok(OsStr::from_bytes(word).into()),
@@ -268,7 +270,7 @@ pub fn utf8(word: &[u8]) -> Result<String> {
     Ok(text.to_owned())
 }
 
-/// The command of this name, or the only one that begins with it.
+/// Finds the command whose name is `word`, or else the only command whose name begins with `word`.
 fn named(commands: &'static [Command], word: &[u8]) -> Option<&'static Command> {
     let beginning: Vec<_> = commands.iter().filter(|command| command.name.as_bytes().starts_with(word)).collect();
     match beginning[..] {

@@ -1,4 +1,4 @@
-//! Describes commands and their flags, once for the parser, for `--help` and for completion.
+//! Describes commands and their flags. The same description drives the parser, `--help` and shell completion.
 //!
 //! This module may use `error` and `go`.
 mod arguments;

@@ -12,7 +12,8 @@ pub fn of(printer: Printer, response: &impl Response) -> Answer {
     printer.answer().json(|| to_json(response)).protobuf(response)
 }
 
-/// Like [`of`], and with the `fields` format too: the header, and then what `fields` adds.
+/// Like [`of`], but also supports the `fields` output format, which prints the response header and then whatever the
+/// `fields` closure writes.
 pub fn with_fields(printer: Printer, response: &impl Response, fields: impl FnOnce(&mut Text)) -> Answer {
     of(printer, response).fields(|text| {
         header(text, response.header());

@@ -2,7 +2,7 @@
 use detcd_node::proto::etcdserverpb as pb;
 use prost::Message;
 
-/// What to do if it is unknown whether a member has carried out a request.
+/// The retry policy for a request when it is unknown whether a member has carried it out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
     Repeat,

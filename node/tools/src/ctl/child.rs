@@ -32,7 +32,7 @@ pub async fn run(words: &[Bytes], variables: &[(&str, Bytes)]) -> Result<()> {
         (Some(0), _) => Ok(()),
         (Some(code), _) => Err(Error::new(code as u8, format!("exit status {code}"))),
         (None, signal) => {
-            // SAFETY: the call returns a text for any number, and no other thread calls it.
+            // SAFETY: `strsignal` returns a string for any signal number, and no other thread calls it.
             let name = unsafe { CStr::from_ptr(libc::strsignal(signal.unwrap_or_default())) };
             Err(Error::new(u8::MAX, format!("signal: {}", name.to_string_lossy().to_lowercase())))
         }

@@ -37,31 +37,31 @@ use crate::{
 /// The most attempts at a call that members refuse, as in etcd.
 const ATTEMPTS_MAX: usize = 100;
 pub const PAUSE: Duration = Duration::from_millis(25);
-/// The pause between attempts to connect doubles up to this time.
+/// The longest pause between two attempts to connect. The pause doubles until it reaches this value.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 pub struct Client {
     pub options: Options,
     connection: RefCell<Option<Connection>>,
-    /// The endpoint of the connection, or the one to try first.
+    /// The index of the endpoint that the client is connected to. Without a connection, the endpoint to try first.
     current: Cell<usize>,
-    /// For each endpoint, why the last attempt failed.
+    /// The reason for the last failure at each endpoint, if there was one.
     failures: Mutex<Vec<Option<String>>>,
     token: RefCell<Option<AsciiMetadataValue>>,
 }
 
-/// What is needed to start a call.
+/// The parameters for starting a gRPC call: its method, its first request and its retry policy.
 pub struct Opening {
     pub path: &'static str,
     pub message: Bytes,
     pub retry: Retry,
     /// Whether more requests may follow.
     pub stays_open: bool,
-    /// Whether a member without a leader ends the call.
+    /// Whether the member should fail the call if it has no leader.
     pub needs_leader: bool,
 }
 
-/// A call that has its first answer.
+/// A gRPC call whose first response has arrived, with the channels for further requests and responses.
 pub struct Opened {
     pub first: Bytes,
     pub rest: Streaming<Bytes>,
@@ -130,7 +130,7 @@ impl Client {
         Ok(())
     }
 
-    /// When a call that begins now must be over.
+    /// Returns the deadline for a call that begins now: the current time plus the command timeout.
     pub fn deadline(&self) -> Instant {
         Instant::now() + self.options.command_timeout
     }
@@ -158,7 +158,7 @@ impl Client {
         }
     }
 
-    /// Makes a call up to its first answer.
+    /// Starts a call and waits for its first response, retrying where that is safe.
     pub async fn open(&self, opening: &Opening, deadline: Instant) -> Result<Opened> {
         let bytes = opening.message.len();
         let limit = self.options.request_bytes_max;
@@ -189,7 +189,7 @@ impl Client {
             if attempt < ATTEMPTS_MAX && may_log_in && status::wants_token(status.message()) {
                 self.log_in(deadline).await?;
             } else if attempt < ATTEMPTS_MAX && status.message() == status::USERS_CHANGED {
-                // Just retry, because a user who is authenticated by a certificate needs no new token.
+                // Retry without logging in, because a user who is authenticated by a certificate needs no new token.
                 sleep(PAUSE).await;
             } else if attempt < ATTEMPTS_MAX && is_worth_repeating {
                 self.leave(status.message());

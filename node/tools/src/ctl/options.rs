@@ -1,5 +1,5 @@
-//! The flags of all commands: where the cluster is, and how to talk to it. etcd reads them in
-//! `etcdctl/ctlv3/command/global.go`.
+//! The global flags, which all commands share. They say where the cluster is and how to connect to it. etcd reads them
+//! in `etcdctl/ctlv3/command/global.go`.
 use std::{
     sync::{Arc, OnceLock},
     time::Duration,
@@ -17,7 +17,7 @@ use crate::{
     output::WRITE_OUT,
 };
 
-/// A time that stands for no limit.
+/// A duration so long that it serves as "no timeout".
 pub const FOREVER: Duration = Duration::from_secs(30 * 365 * 86_400);
 const REQUEST_BYTES_DEFAULT: usize = 2 << 20;
 
@@ -71,7 +71,7 @@ pub struct Options {
     pub request_bytes_max: usize,
     pub answer_bytes_max: usize,
     pub tls: Arc<Tls>,
-    /// The name that certificates must have, if it is not that of the endpoint.
+    /// The host name that a server's certificate must have. `None` means the endpoint's own host name.
     pub server_name: Option<String>,
     pub login: Login,
     pub is_debugging: bool,
@@ -86,7 +86,7 @@ pub enum Login {
 
 #[derive(Debug)]
 pub struct Tls {
-    /// Whether an endpoint without a scheme has TLS.
+    /// Whether TLS is used for an endpoint that has no scheme.
     pub is_default: bool,
     flags: ClientFlags,
     connector: OnceLock<std::result::Result<Connector, String>>,
@@ -136,7 +136,7 @@ impl Options {
         }
     }
 
-    /// The options for calls to this endpoint alone.
+    /// Returns a copy of the options that has `endpoint` as its only endpoint.
     pub fn only(&self, endpoint: &str) -> Options {
         Options { endpoints: vec![endpoint.to_owned()], ..self.clone() }
     }

@@ -56,14 +56,14 @@ fn read_line() -> Result<String> {
     utf8(line.strip_suffix(b"\r").unwrap_or(&line)).map_err(|_| Error::bad_arguments("the password is not UTF-8"))
 }
 
-/// The settings of the terminal that are restored at the end.
+/// A guard that keeps the terminal's echo turned off. It holds the original settings, and restores them when dropped.
 struct Hidden(libc::termios);
 
 impl Hidden {
     /// Turns off the terminal's echo (see `termios(3)`). Returns `None` if the input is not a terminal.
     fn begin() -> Option<Hidden> {
         let mut settings = MaybeUninit::uninit();
-        // SAFETY: the call fills the settings if it succeeds.
+        // SAFETY: `tcgetattr` initialises `settings` if it returns 0.
         let before = unsafe { (libc::tcgetattr(0, settings.as_mut_ptr()) == 0).then(|| settings.assume_init()) }?;
         let mut hiding = before;
         // Ctrl-C ends the line and sends no signal, because a signal would leave the terminal without its echo.
@@ -81,6 +81,6 @@ impl Drop for Hidden {
 }
 
 fn set(settings: &libc::termios) {
-    // SAFETY: the call only reads the settings.
+    // SAFETY: `tcsetattr` only reads `settings`.
     unsafe { libc::tcsetattr(0, libc::TCSANOW, settings) };
 }

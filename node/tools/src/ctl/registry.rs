@@ -30,7 +30,7 @@ pub struct Registry {
 enum Look {
     /// All members have registered. The text has the form of `--initial-cluster`.
     Complete(String),
-    /// This member must read the registry again, for this reason.
+    /// Registration is not complete yet, so the registry must be read again. The text gives the reason, for the log.
     Waiting(String),
     /// The registry has not answered.
     Failed(String),

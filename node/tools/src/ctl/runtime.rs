@@ -1,4 +1,4 @@
-//! Runs a command to its end, and tells it about signals.
+//! Runs a command on the async runtime, and lets it react to SIGINT and SIGTERM.
 use futures::future::LocalBoxFuture;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -17,8 +17,8 @@ fn run(command: LocalBoxFuture<'_, Result<()>>) -> Result<()> {
     result
 }
 
-/// From this call on, SIGINT and SIGTERM resolve the returned future instead of ending the process. Its result is the
-/// error of an interrupted command.
+/// Returns a future that resolves on SIGINT or SIGTERM, with the error that an interrupted command reports. From this
+/// call on, these signals no longer end the process.
 pub fn interruption() -> impl Future<Output = Error> {
     let listen = |kind| signal(kind).expect("the runtime drives signals");
     let mut interrupt = listen(SignalKind::interrupt());

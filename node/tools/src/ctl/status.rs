@@ -1,4 +1,4 @@
-//! What the status of a failed call means, for the next attempt and for the user.
+//! Interprets the gRPC status of a failed call: decides whether to retry, and builds the error for the user.
 use std::error::Error as _;
 
 use tonic::{Code, Status};
@@ -49,7 +49,7 @@ unhealthy cluster|voters have been missing in the last five seconds; if a quorum
 request timed out|the request may or may not have taken effect
 the server answers 404|this is no port for clients; 2380 is usually that for peers";
 
-/// Whether the connection has failed. Otherwise the status is the member's answer.
+/// Whether the status comes from a failed connection, as opposed to being an answer from the member.
 pub fn is_broken(status: &Status) -> bool {
     status.source().is_some()
 }
@@ -59,7 +59,7 @@ pub fn is_passing(status: &Status) -> bool {
     is_broken(status) || status.code() == Code::Unavailable
 }
 
-/// Whether a new token may help. The text may have its code in front.
+/// Whether logging in again for a new token may fix the error with this text. The text may begin with the gRPC code.
 pub fn wants_token(text: &str) -> bool {
     let texts = [NO_USER, "etcdserver: invalid auth token", USERS_CHANGED];
     texts.iter().any(|known| text.ends_with(known))

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::error::{Error, Result};
 
-/// How often the watch logs in again if its new token turns out to be out of date.
+/// The most times that the watcher logs in again because its new token turns out to be out of date.
 const LOG_INS_MAX: usize = 3;
 
 pub struct Watcher<'a> {
@@ -31,7 +31,7 @@ pub struct Watcher<'a> {
     requests: Requests,
 }
 
-/// The sender for requests to the member that has the watch now.
+/// A handle for sending requests on the watch stream, to whichever member currently serves the watch.
 #[derive(Clone, Default)]
 pub struct Requests(Rc<RefCell<Option<UnboundedSender<Bytes>>>>);
 
@@ -50,7 +50,7 @@ impl<'a> Watcher<'a> {
         Watcher { client, request, needs_leader, answers: None, requests: Requests::default() }
     }
 
-    /// A watch of a range from a revision on.
+    /// Creates a watcher for a key range, starting at `start_revision`.
     pub fn of(client: &'a Client, (key, range_end): (Bytes, Bytes), start_revision: i64) -> Watcher<'a> {
         Watcher::new(client, WatchCreateRequest { key, range_end, start_revision, ..Default::default() }, false)
     }
@@ -85,7 +85,7 @@ impl<'a> Watcher<'a> {
         }
     }
 
-    /// The next answer. Nothing follows an answer that is `canceled`, or an error.
+    /// Returns the watch's next response. The watch is over after an error, or after a response with `canceled` set.
     pub async fn next(&mut self) -> Result<WatchResponse> {
         loop {
             let Some(answers) = &mut self.answers else {
@@ -121,7 +121,7 @@ impl<'a> Watcher<'a> {
     }
 }
 
-/// Why a member has canceled a watch.
+/// Returns the error that explains why a member canceled the watch.
 pub fn reason(response: &WatchResponse) -> Error {
     status::error(&match response.cancel_reason.as_str() {
         _ if response.compact_revision != 0 => Status::out_of_range(COMPACTED),

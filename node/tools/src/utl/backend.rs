@@ -24,7 +24,8 @@ use crate::{
 };
 
 const HASH_BYTES: u64 = 32;
-/// The size of every bbolt file is a multiple of this, so the size shows whether a hash follows.
+/// The size of every bbolt file is a multiple of this number. The remainder of a file's size therefore shows whether a
+/// hash is appended to it.
 const SECTOR_BYTES: u64 = 512;
 const CHUNK_BYTES: u64 = 1 << 20;
 /// The offset and the magic bytes by which gzip, zstd, xz, zip, bzip2 and tar files are recognised.
@@ -127,7 +128,8 @@ impl Backend {
         Ok(totals)
     }
 
-    /// Whether the file has detcd's checksum. It counts only while etcd has not changed the file.
+    /// Whether the file has a checksum from detcd that still applies. It no longer applies once etcd has modified the
+    /// file.
     pub fn has_checksum(&self, totals: &Totals) -> Result<bool> {
         Ok(totals.transaction == TRANSACTION && self.carried_checksum()? != [0; Checksum::BYTES])
     }

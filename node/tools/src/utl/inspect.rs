@@ -20,7 +20,7 @@ pub const HASH: Command =
     command("hashkv", "FILE", "print the hash of a file's keys, as `endpoint hashkv` does for a member", hash)
         .with(&[number("rev", "0", "up to this revision; 0 is the last")]);
 
-/// One value of an answer.
+/// One value in a command's output, with its name in each output format.
 struct Figure {
     title: &'static str,
     field: &'static str,

@@ -78,7 +78,7 @@ pub const RESTORE_CLUSTER: Command = command(
     MARK,
 ]);
 
-/// What all members of the new cluster get.
+/// The data that is written to the directory of every member of the restored cluster.
 struct Cluster {
     members: Vec<Member>,
     membership: Membership,
@@ -185,7 +185,7 @@ fn for_shell(word: &str) -> String {
 fn bump(args: &Args) -> Result<i64> {
     let bump = args.number("bump-revision");
     if bump < 0 || (bump > 0) != args.switch("mark-compacted") {
-        // This is etcd's text, in which the flag has a wrong name.
+        // The message is copied from etcd, including its wrong name for the flag `--bump-revision`.
         let error = Error::bad_arguments("--mark-compacted required if --revision-bump > 0");
         return Err(error.advise("give both --bump-revision with a positive number and --mark-compacted, or neither"));
     }
@@ -253,7 +253,7 @@ impl Cluster {
         rows.put(META, CONSISTENT_INDEX, &(members.len() as u64).to_be_bytes());
         rows.put(META, TERM, &FIRST_TERM.0.to_be_bytes());
         rows.put(META, CONF_STATE, &conf_state::to_json(&membership.conf_state()));
-        // The digest is a hash of the old log, so it is wrong for the new one.
+        // Remove the digest, because it is a hash over the old cluster's log and would be wrong for the new log.
         rows.bucket(META).remove(DIGEST);
         if bump > 0 {
             bump_revision(&mut rows, bump)?;
@@ -296,7 +296,8 @@ impl Cluster {
 /// Adds a record without a key, which raises the revision. The member compacts at that revision when it starts.
 fn bump_revision(rows: &mut Rows, bump: i64) -> Result<()> {
     let last = rows.bucket(KEY).last_key().and_then(|key| RowKey::parse(key).ok()).map(|(position, _)| position.main);
-    // Older versions of etcd may have removed the last record in a compaction.
+    // Also consider the compacted revision, because in older versions of etcd a compaction may have removed the record
+    // with the highest revision.
     let compacted = rows.get(META, SCHEDULED_COMPACTION).and_then(|value| RowKey::parse_compaction(value).ok());
     let last = last.max(compacted.map(|revision| revision.0)).unwrap_or(0);
     let too_large = || Error::bad_arguments(format!("--bump-revision={bump} leaves no room for later revisions"));

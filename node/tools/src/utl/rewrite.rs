@@ -47,7 +47,7 @@ pub const MIGRATE: Command = command(
     switch("force", "set the target version even if this tool does not know it"),
 ]);
 
-/// The `db` of a stopped member. Locks keep the member from starting meanwhile.
+/// The `db` of a stopped member. This value holds locks that keep the member from starting while it exists.
 struct Stopped {
     backend: Backend,
     rows: Rows,
@@ -136,7 +136,7 @@ fn storage_version(rows: &Rows) -> Result<MinorVersion> {
         let version = str::from_utf8(value).ok().and_then(|text| text.parse().ok());
         return version.ok_or_else(|| Error::failed(format!("the storage version {} is not valid", go::quote(value))));
     }
-    // etcd 3.4 has neither row.
+    // Require the rows for the configuration and the term. A file from etcd 3.4 has neither.
     for (key, name) in [(CONF_STATE, "confstate"), (TERM, "term")] {
         if rows.get(META, key).is_none() {
             return Err(Error::failed(format!("missing {name} information"))

@@ -20,7 +20,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 #[derive(Default)]
 pub struct Bucket(Vec<StoredRow>);
 
-/// The length of the key as two bytes, the key, and the value.
+/// A row in one allocation: two bytes with the key's length, then the key, then the value.
 struct StoredRow(Box<[u8]>);
 
 pub struct Rows(BTreeMap<&'static str, Bucket>);
@@ -61,7 +61,8 @@ impl Bucket {
     /// Searches for the row with this key. Returns `Ok` with its index, or `Err` with the index at which it would be
     /// inserted.
     fn find(&self, key: &[u8]) -> std::result::Result<usize, usize> {
-        // A file has its rows in order, so most of them follow the last one.
+        // Skip the search if the key is above the last one. This is the usual case, because a file's rows come in
+        // order.
         match self.last_key() < Some(key) {
             true => Err(self.0.len()),
             false => self.0.binary_search_by(|stored| stored.row().key.cmp(key)),

@@ -113,7 +113,8 @@ impl Image for eraftpb::Message {
     }
 }
 
-/// `Inflights` exposes neither its indexes nor its limit, so both are found by probing a copy.
+/// raft-rs's `Inflights` has no getters for the indexes that it holds or for its capacity. `save` finds both by
+/// emptying a clone and then filling it up.
 impl Image for Inflights {
     fn save(&self, out: &mut Writer<'_>) {
         let mut copy = self.clone();

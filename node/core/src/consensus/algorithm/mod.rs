@@ -24,8 +24,8 @@ use crate::{
     types::MemberId,
 };
 
-/// The upper bound for the election timeout and for the appends in flight. No flag allows more. The bound limits what a
-/// damaged image can make this process allocate.
+/// The largest election timeout (in ticks) and the largest number of appends in flight that a loaded image may specify.
+/// No flag allows more. The check keeps a damaged image from causing a huge allocation.
 const SETTING_MAX: usize = 1 << 16;
 
 pub struct Algorithm(Raft<Log>);
@@ -58,7 +58,8 @@ impl Settings {
             check_quorum: true,
             max_size_per_msg: self.append_bytes_max,
             max_inflight_msgs: self.appends_in_flight_max,
-            // `proposals.rs` enforces the limit, because raft-rs would drop proposals beyond it.
+            // Turn off raft-rs's limit on uncommitted bytes, because raft-rs would drop the proposals that exceed it.
+            // `proposals.rs` enforces the limit instead.
             max_uncommitted_size: NO_LIMIT,
             ..Config::default()
         };
@@ -89,7 +90,7 @@ impl Algorithm {
         }
     }
 
-    /// Whether there is something to send, to write, or to tell readers.
+    /// Whether raft-rs has output pending: messages to send, state to write to disk, or confirmed reads.
     pub fn has_news(&self) -> bool {
         let (log, written) = (&self.0.raft_log, &self.0.store().hard_state);
         !self.0.msgs.is_empty()
@@ -103,8 +104,8 @@ impl Algorithm {
         by_receiver(take(&mut self.0.msgs))
     }
 
-    /// Takes the snapshot and the entries that the [`Log`] lacks. The caller must add them to it before it calls
-    /// raft-rs again.
+    /// Takes from raft-rs the new snapshot and the new entries that are not in the [`Log`] yet. The caller must add
+    /// them to the log before it calls raft-rs again.
     pub fn take_unstable(&mut self) -> (Option<SnapshotMetadata>, Vec<Entry>) {
         let unstable = &mut self.0.raft_log.unstable;
         unstable.offset += unstable.entries.len() as u64;

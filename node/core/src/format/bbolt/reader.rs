@@ -248,7 +248,8 @@ impl Reader {
         }
     }
 
-    /// Continues with the meta at `offset`.
+    /// Checks the chosen meta page against the file's size, and starts reading the pages that it points to. `offset` is
+    /// the meta's offset in the file.
     fn begin(&mut self, meta: Meta, offset: u64) -> Result<(), Damage> {
         let file_pages = self.file_bytes / meta.page_bytes as u64;
         if meta.high_water > file_pages {

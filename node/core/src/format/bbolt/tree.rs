@@ -58,7 +58,7 @@ pub(super) struct Element {
 
 #[derive(Debug)]
 pub(super) struct Tree {
-    /// The root, until it is requested.
+    /// The pointer to the root page. `None` once that page has been requested.
     root: Option<Pointer>,
     /// The path from the root to the current leaf.
     branches: Vec<Branch>,
@@ -158,7 +158,8 @@ impl Tree {
         if count == 0 && (header.flags == BRANCH || has_parent) {
             return Err(Damage::new(page.offset, "a page inside a tree is empty"));
         }
-        // bbolt writes zeros after the content of a page.
+        // An empty page must have only zeros after its header, because bbolt fills the unused part of a page with
+        // zeros.
         if count == 0 && page.bytes[data..].iter().take(ELEMENT_BYTES).any(|byte| *byte != 0) {
             return Err(Damage::new(page.offset, "a page without elements is not followed by zeros"));
         }
@@ -237,7 +238,8 @@ impl Leaf {
     }
 }
 
-/// The range of the `length` bytes that the element at `at` points to. It must begin at `expected`.
+/// Returns the byte range in `page` of an element's data, which has `length` bytes. `at` is the element's offset, and
+/// `pos` is relative to it. Fails unless the data begins at `expected` and ends within the page.
 fn data_range(page: &[u8], at: usize, pos: u32, expected: usize, length: usize) -> Result<Range<usize>, &'static str> {
     if at + pos as usize != expected {
         return Err("an element does not continue where the one before it ends");

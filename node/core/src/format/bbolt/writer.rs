@@ -22,9 +22,9 @@ use super::page::{
 
 /// The size up to which the only leaf of a bucket is stored in the directory, in bytes (bbolt's value).
 const INLINE_BYTES_MAX: usize = PAGE_BYTES / 4;
-/// How full a leaf should be, in sixteenths of its pages. If the next row does not fit into a leaf that is less full
-/// than this, the leaf grows by an overflow page. Without this rule, rows the size of a third of a page would leave
-/// much of each page empty.
+/// The target fill level of a leaf, in sixteenths of the size of its pages. If the next row does not fit into a leaf
+/// that is less full than this, the leaf grows by an overflow page. Without this rule, rows the size of a third of a
+/// page would leave much of each page empty.
 const FILL_SIXTEENTHS: usize = 15;
 /// Once the pages of a leaf add up to this many bytes, the leaf no longer grows just because it is poorly filled.
 const LEAF_BYTES: usize = 4 * PAGE_BYTES;
@@ -63,7 +63,7 @@ pub struct Writer<S> {
     pages: Pages,
     /// The index of the current bucket among the source's buckets.
     bucket: usize,
-    /// The key of the last row written in that bucket.
+    /// The key of the last row that was written in the current bucket.
     after: Option<Vec<u8>>,
     expected: Extent,
 }
@@ -123,7 +123,7 @@ impl<S: Source> Writer<S> {
 /// Builds the pages of a file one after the other.
 #[derive(Debug)]
 struct Pages {
-    /// The bytes that are written and not returned yet; `None` in the pass that only measures.
+    /// The output that has not been returned to the caller yet. `None` in the first pass, which only measures sizes.
     out: Option<Vec<u8>>,
     next: PageId,
     leaf: Leaf,
@@ -200,7 +200,7 @@ impl Pages {
         self.directory.push(BUCKET, name.as_bytes(), value.len(), put);
     }
 
-    /// Ends the file.
+    /// Writes the directory of buckets, which ends the file. Returns the directory's page and the file's size in pages.
     fn end(&mut self) -> Extent {
         let root = self.next;
         let directory = std::mem::take(&mut self.directory);
@@ -272,7 +272,7 @@ impl Pages {
 }
 
 impl Leaf {
-    /// Whether a row of `more` bytes belongs in the next leaf.
+    /// Whether this leaf should be ended, so that the next row, which has `more` bytes, starts a new leaf.
     fn is_full(&self, more: usize) -> bool {
         let room = self.bytes.next_multiple_of(PAGE_BYTES);
         let fits = self.bytes + ELEMENT_BYTES + more <= room;
@@ -325,8 +325,8 @@ impl Branch {
         HEADER_BYTES + self.children.len() * ELEMENT_BYTES + self.keys.len()
     }
 
-    /// Whether a child with a key of `more` bytes belongs in the next branch. Each branch gets at least two children
-    /// first, because otherwise the levels of the tree would never narrow to a single root.
+    /// Whether this branch should be ended, so that the next child, whose key has `more` bytes, starts a new branch. A
+    /// branch always gets at least two children, because otherwise the levels would never narrow to a single root.
     fn is_full(&self, more: usize) -> bool {
         self.children.len() >= 2 && self.bytes() + ELEMENT_BYTES + more > PAGE_BYTES
     }

@@ -40,7 +40,8 @@ pub struct GrownLeases {
 /// key per lease and interval is enough.
 struct Sample {
     lease: LeaseId,
-    /// The number of the key's interval, which determines the users that may write the key.
+    /// The number of the interval of the key space in which the key lies. The same users may write all keys in an
+    /// interval.
     writers: u32,
     /// The key's index in the list of keys.
     key: u32,
@@ -51,7 +52,8 @@ impl GrownLeases {
         self.samples_of(lease).next().is_some()
     }
 
-    /// Attaches a sample of the lease's new keys to it. The sample is enough to decide which users may use the lease.
+    /// Attaches to `lease` a sample of the keys that the long transaction adds to it. The sample is enough to decide
+    /// which users may use the lease.
     pub fn attach(&self, lease: LeaseId, leases: &mut Leases) {
         self.samples_of(lease).for_each(|sample| leases.attach(self.keys.get(sample.key), lease));
     }

@@ -10,7 +10,7 @@ use crate::mvcc::{Key, KeyList, KeyRange, RangeEnd, SortedKeys, Store};
 #[derive(Debug, Default)]
 pub struct Footprint {
     put: SortedKeys,
-    /// The keys of puts that keep the old value or lease.
+    /// The keys of puts with `ignore_value` or `ignore_lease`, which keep the key's old value or lease.
     kept: SortedKeys,
     deleted: Ranges,
     revoked: OrdSet<Key>,
@@ -54,8 +54,8 @@ pub struct WrittenKeys {
     /// The start keys of the deletions. `ends` has their end keys, with an empty key for an unbounded range.
     starts: KeyList,
     ends: KeyList,
-    /// For each key in `put`: the number of deletions, and the number of puts in `kept`, that came before it in the
-    /// transaction.
+    /// Two counts for each key in `put`: the deletions that precede the put in the transaction, and the puts with
+    /// `ignore_value` or `ignore_lease` (see `kept`) that precede it.
     before_put: Vec<(u32, u32)>,
     /// For each key in `kept`, how many deletions came before it.
     before_kept: Vec<u32>,

@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Preview {
-    /// Only the commands that may change many keys have previews.
+    /// Whether a preview can be made for this kind of command. Only the kinds that may change many keys have previews.
     pub fn exists_for(command: &Command) -> bool {
         matches!(command, Command::Delete(_) | Command::Txn(_) | Command::LeaseRevoke { .. })
     }

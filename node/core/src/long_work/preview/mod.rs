@@ -46,8 +46,8 @@ impl Preview {
         &self.state
     }
 
-    /// A state that is correct in everything that this action reads. `None` if the action must wait for the state
-    /// machine.
+    /// Returns a state machine in which everything that `action` reads is up to date. Returns `None` if the preview
+    /// lacks that data, so that the action must wait until the long command has been applied.
     pub fn view(&self, action: Action<'_>) -> Option<Arc<StateMachine>> {
         let is_right = match action {
             Action::Read(range) => !self.footprint.overlaps(range),
@@ -76,8 +76,9 @@ impl Preview {
             if !self.knows_data_of(command, &mut puts) || !self.knows_rights(&logged.header.caller, command, &puts) {
                 return None;
             }
-            // Attach the keys in the footprint to their leases explicitly. Their records are out of date, and if such a
-            // record already names the put's lease, the put itself would not attach the key.
+            // If a put writes a key in the footprint, attach the key to the put's lease explicitly. The preview's
+            // record of that key is out of date. If it already names the same lease, applying the put would not attach
+            // the key.
             let within = puts.iter().filter(|put| self.footprint.contains(&put.key));
             attached.extend(within.map(|put| (put.key.clone(), put.lease)));
         }

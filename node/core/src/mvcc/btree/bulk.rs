@@ -9,7 +9,7 @@ use crate::mvcc::Record;
 pub struct Builder<O: SortKey> {
     /// The last leaf, which is not full yet.
     leaf: Leaf,
-    /// The leaves before it, each with the separator before it.
+    /// The finished leaves, each with the separator key that precedes it.
     leaves: Vec<(O::Separator, Node<O::Separator>)>,
     len: usize,
 }
@@ -74,7 +74,7 @@ impl<O: SortKey> BTree<O> {
         }
     }
 
-    /// The leaf that may have the key, and the separator after it.
+    /// Returns the leaf in which `key` belongs, and the separator that is the upper bound of that leaf's keys, if any.
     fn leaf_of(&self, key: &O::Key) -> (&Leaf, Option<&O::Key>) {
         let mut node = &self.root;
         let mut end = None;

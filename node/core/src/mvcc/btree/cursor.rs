@@ -15,7 +15,7 @@ pub struct Cursor<'a> {
     place: Option<Place<'a>>,
 }
 
-/// A child of a branch.
+/// The position of a node in its parent branch.
 #[derive(Clone, Copy)]
 struct Place<'a> {
     branch: &'a Branch<Key>,

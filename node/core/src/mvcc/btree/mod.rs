@@ -44,12 +44,12 @@ const SHORT_KEY_BYTES: usize = 16;
 /// The part of a record that a tree is ordered by.
 pub trait SortKey {
     type Key: Ord + ?Sized;
-    /// An owned key. The default is the smallest one.
+    /// An owned copy of a key, which branches store between their children. Its default value is the smallest key.
     type Separator: Borrow<Self::Key> + Ord + Clone + Default + Debug;
 
     fn key(record: &Record) -> &Self::Key;
     fn separator(record: &Record) -> Self::Separator;
-    /// A byte that differs between most keys.
+    /// Returns a one-byte hash of the key, which lets a search skip most records without reading their keys.
     fn tag(key: &Self::Key) -> u8;
 
     /// Compares two keys. The result must be the same as from [`Ord::cmp`].
@@ -236,9 +236,9 @@ impl<O: SortKey> BTree<O> {
     }
 }
 
-/// The node that an insertion has split off, with the separator before it.
+/// The new right sibling if an insertion has split a node, together with the separator between the two nodes.
 type Split<B> = Option<(B, Node<B>)>;
-/// The result of an insertion, with the replaced record.
+/// The result of an insertion: the record that it replaced, if any, and the node that it split off, if any.
 type Inserted<B> = (Option<Record>, Split<B>);
 
 impl<B: Clone> Node<B> {
@@ -490,7 +490,7 @@ impl<'a, B> Leaves<'a, B> {
 }
 
 impl<'a, B: Clone> Leaves<'a, B> {
-    /// Adds the parts of a node that may have records within the bounds.
+    /// Queues the subtrees of `node` that may have records between `low` and `high`, for the iterator to visit.
     fn enter<O: SortKey<Separator = B>>(&mut self, node: &'a Node<B>, low: Bound<&O::Key>, high: Bound<&O::Key>) {
         let Node::Branch(branch) = node else { return self.nodes.push_back(node) };
         let (first, last) = branch.children_within::<O>(low, high);

@@ -79,7 +79,8 @@ impl SortKey for SameTag {
     }
 }
 
-/// A run of writes: whether it inserts, whether keys ascend, the first key, the number of keys, and their distance.
+/// A series of writes, as a tuple: insert (or else remove), ascending (or else descending), the first key, the number
+/// of keys, and the step between keys.
 type Run = (bool, bool, u16, u16, u16);
 
 fn check_map<O: SortKey<Key = [u8], Separator = Key> + Clone>(

@@ -1,4 +1,4 @@
-//! Tests a leader to which a follower forwards more than the log has room for.
+//! Tests a leader that receives more forwarded proposals from a follower than its limit on uncommitted entries allows.
 use super::*;
 
 #[test]

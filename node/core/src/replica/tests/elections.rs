@@ -34,7 +34,8 @@ fn ticks_until_candidate(member: &mut TestMember) -> usize {
     (1..100).find(campaigns).expect("it campaigns")
 }
 
-/// The timeout of one of two members, after the other has refused its vote.
+/// Returns the number of ticks until member `id` of a two-member cluster campaigns again, after the other member has
+/// refused to vote for it.
 fn ticks_after_a_split_vote(id: u64, seed: u64) -> usize {
     let mut member = cluster(2).remove(0);
     let initial_members: Vec<_> = (1..=2).map(initial_member).collect();

@@ -1,7 +1,8 @@
 use super::*;
 use crate::types::Revision;
 
-/// The handover to another thread and back may take longer than the next command takes to arrive.
+/// Queued commands must be handed to the other thread as a batch, because new commands may arrive faster than single
+/// ones can be handed over and back.
 #[test]
 fn commands_that_gather_behind_a_long_one_are_applied_together() {
     let mut members = cluster(1);

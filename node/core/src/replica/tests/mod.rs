@@ -458,7 +458,7 @@ fn a_long_log_is_applied_in_several_steps() {
     assert!(steps >= 3, "{steps} steps");
 }
 
-/// The members after a start from these files.
+/// Starts member `id` from these files, and returns the ids of the members that it then knows.
 fn members_after_start(id: u64, files: &Recovered) -> Vec<u64> {
     let mut replica = Replica::new(config(id), files.clone());
     replica.step(Input::InboxEmpty, &mut Vec::new());
@@ -469,13 +469,13 @@ fn members_after_start(id: u64, files: &Recovered) -> Vec<u64> {
 #[test]
 fn a_member_that_removes_the_others_goes_on_alone_and_keeps_its_log() {
     let mut files = recovered(5);
-    // The last entry was committed while this member did not know it.
+    // Lower the commit index on disk, as if this member had not yet learned that its last entry is committed.
     files.hard_state.commit = Index(files.hard_state.commit.0 - 1);
     let (before, last) = (files.clone(), files.last());
     let batches = files.remove_others(MemberId(1), 1).unwrap();
     assert_eq!((batches.len(), files.last()), (3, Index(last.0 + 2)));
     assert_eq!(members_after_start(1, &files), [1]);
-    // With the flag still set, the next start changes nothing.
+    // A second start with `--force-new-cluster` changes nothing.
     assert_eq!(files.remove_others(MemberId(1), 1), Ok(Vec::new()));
     assert_eq!(files.remove_others(MemberId(2), 1), Err(ConfChangeError::Unknown(MemberId(2))));
 
@@ -546,7 +546,8 @@ fn a_snapshot_that_arrives_while_a_long_log_is_applied_replaces_the_state_machin
     assert!(replica.unfinished().is_none());
 }
 
-/// Disks of other members were replaced by older ones, and these members elected a leader that lacks committed entries.
+/// The scenario: the disks of other members were rolled back, and those members elected a leader that lacks committed
+/// entries.
 #[test]
 fn a_member_halts_if_a_leader_contradicts_a_committed_entry() {
     #[track_caller]

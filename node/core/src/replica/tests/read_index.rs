@@ -25,7 +25,8 @@ fn confirm(members: &mut [TestMember]) {
     members[0].receive(answers);
 }
 
-/// A follower that runs etcd ignores responses with another context, and would retry for ever.
+/// The context must be echoed exactly, because a follower that runs etcd ignores a response with a different context
+/// and would retry for ever.
 #[test]
 fn a_response_has_the_context_of_its_request() {
     let mut members = cluster(3);
@@ -78,7 +79,7 @@ fn a_request_with_too_long_a_context_is_ignored() {
     assert!(members[0].sent.is_empty(), "{:?}", members[0].sent);
 }
 
-/// etcd serves clients only once the cluster knows the member's name and client URLs.
+/// This matches etcd, which serves clients only once the cluster knows the member's name and client URLs.
 #[test]
 fn the_first_read_after_a_start_shows_the_name_with_which_the_member_started() {
     let mut member = cluster(1).remove(0);

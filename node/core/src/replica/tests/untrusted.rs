@@ -8,7 +8,8 @@ use crate::{
     state_machine::command::LoggedCommand,
 };
 
-/// A field of a message: relative to a value that the receiver expects, or an arbitrary value.
+/// A generated value for a numeric field of a message: either an offset from the value that the receiver expects, or an
+/// exact value.
 #[derive(Debug, Clone, Copy)]
 enum Number {
     Near(i64),

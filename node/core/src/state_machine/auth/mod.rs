@@ -27,7 +27,7 @@ use crate::{
 
 /// The name of the role that may do everything, and of a user who has it.
 const ROOT: &str = "root";
-/// The revision before the first change.
+/// The initial auth revision, before any change of users or roles.
 const FIRST_REVISION: u64 = 1;
 
 #[derive(Debug, Clone, Default)]
@@ -49,7 +49,7 @@ image!(Auth { enabled, revision, users, roles, logins_since });
 #[derive(Debug, Clone)]
 struct User {
     row: authpb::User,
-    /// The revision at which the password was set.
+    /// The auth revision at which the password was set.
     password_since: u64,
 }
 

@@ -12,7 +12,7 @@ use crate::{
     types::LeaseId,
 };
 
-/// What a caller wants to do.
+/// An action for which a caller needs permission.
 #[derive(Debug, Clone, Copy)]
 pub enum Action<'a> {
     /// Write a command to the log.
@@ -43,7 +43,7 @@ enum Right {
     Write,
 }
 
-/// The cost of merging one permission into a combined role, measured in searches for a key in a role.
+/// The cost of merging one permission into a combined role, as a multiple of the cost of looking up one key in a role.
 const SEARCHES_PER_PERMISSION: usize = 8;
 
 type Decision = Result<(), RequestError>;

@@ -47,7 +47,7 @@ impl Ranges {
         self.0.iter().map(|(start, _)| start).chain(ends).map(|border| &border[..])
     }
 
-    /// The end of the range that has this key.
+    /// Returns the end of the range that contains `key`, or `None` if no range does.
     pub fn end_around(&self, key: &[u8]) -> Option<&End> {
         let (_, end) = self.0[..self.0.partition_point(|(start, _)| start <= key)].last()?;
         (!matches!(end, End::Before(end) if end <= key)).then_some(end)

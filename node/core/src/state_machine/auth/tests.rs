@@ -124,7 +124,8 @@ proptest! {
         prop_assert_eq!(auth.permit(&leases, &ann, Action::RenewLease(LeaseId(1))).is_ok(), expected);
     }
 
-    /// Each lease is checked only at the first put that names it. With many puts the roles are joined.
+    /// This covers two optimisations: a lease is checked only once however many puts name it, and the user's roles are
+    /// merged into one if there are many puts.
     #[test]
     fn a_transaction_is_permitted_if_each_of_its_puts_is(
         roles in vec(vec(permission(), 0..5), 1..4),

@@ -41,7 +41,7 @@ pub struct Builder {
     unused_rows: UnusedRows,
     index: Option<Index>,
     term: Term,
-    /// The newest compaction that any row names.
+    /// The highest compaction revision found in the rows so far.
     compacted: Option<Revision>,
     digest: Option<(Index, Digest)>,
     running: Option<Revision>,
@@ -171,7 +171,7 @@ impl Builder {
                 self.digest = Some((Index(number(index)?), Digest(number(digest)?)));
             }
             RUNNING => self.running = Some(Revision(number(value)? as i64)),
-            // These rows are ignored, because they can be derived from the others.
+            // Ignore these two rows, because their values can be derived from other rows.
             CONF_STATE | STORAGE_VERSION => {}
             _ => return self.keep_unused(META, key, value),
         }

@@ -83,7 +83,7 @@ pub(super) type UnusedRows = BTreeMap<(&'static str, Bytes), Bytes>;
 pub enum BackendError {
     #[error("row {} of bucket {bucket}: {reason}", hex(key))]
     Row { bucket: String, key: Vec<u8>, reason: String },
-    /// Each row is valid, but together they are not.
+    /// The rows of this bucket are valid one by one, but inconsistent when taken together.
     #[error("bucket {bucket}: {reason}")]
     Bucket { bucket: &'static str, reason: String },
 }

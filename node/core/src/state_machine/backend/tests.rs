@@ -16,7 +16,7 @@ use crate::{
     types::{Digest, Index, LeaseId, MemberId, RequestId, Revision, Term},
 };
 
-/// The next command, derived from numbers.
+/// Random numbers from which the test derives one command.
 type Step = (u8, u8, u8, u16);
 
 fn key(n: u8) -> Bytes {
@@ -68,7 +68,7 @@ fn command(state_machine: &StateMachine, (kind, a, b, c): Step) -> Command {
     }
 }
 
-/// An alarm that forbids nothing.
+/// Returns an alarm of a kind other than NOSPACE and CORRUPT, so that it blocks no command.
 fn alarm(b: u8) -> Alarm {
     Alarm { kind: AlarmKind(i32::from(b % 2) + 3), member: member(b).id }
 }
@@ -147,7 +147,8 @@ fn clean(store: &mut Store) {
 
 /// Everything that can be read from a state machine, except its users and roles.
 fn state(state_machine: &StateMachine) -> impl PartialEq + std::fmt::Debug + use<> {
-    // What a compaction made obsolete is removed later, or when the store is loaded.
+    // Remove obsolete records before comparing, because a running store removes them some time after a compaction,
+    // while a loaded store has already dropped them.
     let mut store = state_machine.store.clone();
     clean(&mut store);
     let everything = KeyRange { start: Bytes::new(), end: RangeEnd::Unbounded };

@@ -95,7 +95,7 @@ impl View {
     pub fn of_running_member(state_machine: StateMachine) -> View {
         let (revision, term) = (state_machine.store.revision(), state_machine.applied_term());
         let mut view = View::new(state_machine);
-        // In term 1 there is no leader, and no client has written anything.
+        // Do not mark the file as incomplete in term 1. That term has no leader, so no client has written anything yet.
         if term > Term(1) {
             let value = Bytes::copy_from_slice(&revision.0.to_be_bytes());
             view.rows.entry(META).or_default().insert(Bytes::from_static(RUNNING), value);

@@ -10,8 +10,7 @@ use crate::{
     types::{LeaseId, MemberId, Revision},
 };
 
-/// The number that is written for a compare's target or relation that this version does not know. etcd does not use
-/// this number.
+/// The enum value that is encoded for an unknown target or relation of a compare. etcd does not use this value.
 const UNKNOWN: i32 = 99;
 
 impl From<pb::PutRequest> for Put {

@@ -1,4 +1,4 @@
-//! Entries of the log that have a command: etcd's `InternalRaftRequest`.
+//! Encodes commands as log entries and decodes them, in the format of etcd's `InternalRaftRequest`.
 //!
 //! The log may have been written by a real etcd from version 3.4 on, so decoding follows etcd's rule
 //! (`applyEntryNormal` in `server/etcdserver/server.go`): an entry that is not an `InternalRaftRequest` is a request of
@@ -34,7 +34,7 @@ pub struct Caller {
 
 image!(Caller { user, auth_revision });
 
-/// What an entry has beside its command.
+/// The metadata of a command in the log: its request id and the user who sent it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Header {
     /// The id of the request, or 0 if the entry belongs to none.
@@ -54,7 +54,7 @@ impl From<pb::RequestHeader> for Header {
     }
 }
 
-/// What an entry of the log contains.
+/// A decoded log entry: a header and a command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoggedCommand {
     pub header: Header,
@@ -105,7 +105,8 @@ impl LoggedCommand {
     }
 }
 
-/// The data of an entry with a transaction that has more operations than a step may decode.
+/// A log entry whose transaction is left encoded, because it has too many operations to decode in one step of the
+/// replica.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LargeTxn {
     pub header: Header,

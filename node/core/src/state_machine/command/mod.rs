@@ -62,7 +62,7 @@ pub struct Delete {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// The range is boxed, because it would otherwise make every operation nearly twice as large.
+    /// A range read. It is boxed, because it would otherwise make every operation nearly twice as large.
     Range(Box<Range>),
     Put(Put),
     Delete(Delete),
@@ -86,7 +86,7 @@ pub enum Target {
     Created(i64),
     Modified(i64),
     Lease(i64),
-    /// This compare fails for a key that does not exist.
+    /// Compares the key's value. The compare fails if the key does not exist.
     Value(Bytes),
     /// A field that this version does not know. It compares as equal to everything, as in etcd.
     Unknown,
@@ -178,7 +178,8 @@ impl Txn {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     Put(Put),
-    /// A range request that was replicated. It only reads, but in the order of the log.
+    /// A range request that went through the log. It changes nothing, and reads the store as of its position in the
+    /// log.
     Range(Range),
     Delete(Delete),
     Txn(Txn),

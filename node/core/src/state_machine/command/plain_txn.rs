@@ -22,7 +22,7 @@ use crate::{
     types::LeaseId,
 };
 
-/// The protobuf field number from which on all fields of a range, put or delete request are numeric.
+/// The number of the first numeric protobuf field in a range, put or delete request. All later fields are numeric too.
 const FIRST_NUMBER: u32 = pb::RangeRequest::LIMIT;
 /// The number of fields in `RangeRequest` after the key and the range end. No other operation has as many.
 const NUMBERS_MAX: usize = 11;
@@ -184,7 +184,8 @@ struct FlatCompare<'a> {
     target: u64,
     key: &'a [u8],
     range_end: &'a [u8],
-    /// The number of the field that held the operand. The operand itself is in `number` or `value`.
+    /// The protobuf field number under which the compare's operand was encoded. The operand itself is in `number` or
+    /// `value`.
     operand_field: u32,
     number: u64,
     value: &'a [u8],

@@ -60,8 +60,9 @@ impl Operand for Value<'_> {
 }
 
 pub struct Column<T> {
-    /// Each batch whose minimum is lower than the minimums of all later batches, paired with its minimum. The last
-    /// batch is always listed. The minimum from any batch on is the first item at or after that batch.
+    /// The suffix minimums, as pairs of a batch and its minimum value. A batch is listed if its minimum is lower than
+    /// those of all later batches, so the last batch is always listed. To get the minimum over all batches from some
+    /// batch on, take the first pair at or after that batch.
     least: Vec<(u32, T)>,
     /// Like `least`, but for the greatest value.
     greatest: Vec<(u32, T)>,
@@ -120,7 +121,8 @@ struct Unwanted<T> {
     operands: Vec<(T, Option<u32>)>,
     /// The index in `operands` where each bucket starts, and where the last one ends.
     starts: Vec<u32>,
-    /// For each bucket, the [`mark`] bits of its operands. They rule out most other values without a search.
+    /// A small filter for each bucket: the [`mark`] bits of the bucket's operands, ORed together. If a value's bit is
+    /// not set, the bucket need not be searched.
     marks: Vec<u32>,
 }
 

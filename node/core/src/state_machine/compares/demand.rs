@@ -1,4 +1,5 @@
-//! What one compare demands of one key. The rules follow etcd's `compareKV` in `server/etcdserver/txn/txn.go`.
+//! The condition that one compare places on one key. The rules follow etcd's `compareKV` in
+//! `server/etcdserver/txn/txn.go`.
 use std::cmp::Ordering;
 
 use crate::{
@@ -29,7 +30,7 @@ impl Field {
 pub enum Demand<V> {
     Number(Field, Relation, i64),
     Value(Relation, V),
-    /// The result is the same for all keys, because this version does not know the field.
+    /// A result that is the same for all keys. It is used for a compare on a field that this version does not know.
     Fixed(bool),
 }
 

@@ -20,8 +20,8 @@ const SINGLY_MAX: usize = 32;
 
 pub(super) struct Compares<'a> {
     store: &'a Store,
-    /// The precomputed results, for the transactions with compares that have not been asked about yet. `None` if
-    /// compares are decided one by one.
+    /// The precomputed result for each transaction that has compares. Each result is consumed when it is asked for.
+    /// `None` if compares are evaluated one by one instead.
     decided: Option<vec::IntoIter<(&'a Txn, bool)>>,
 }
 
@@ -74,7 +74,7 @@ struct CompareList {
     of_keys: Vec<Case>,
     of_ranges: RangeCompares,
     values: KeyList,
-    /// The transactions with a compare that fails whatever the store holds.
+    /// The ids of the transactions that are already known to have a failing compare.
     failed: Vec<u32>,
 }
 

@@ -28,7 +28,7 @@ pub struct RangeCompares {
     cases: Vec<Case>,
 }
 
-/// A compare without its range.
+/// A compare's condition and the transaction that it belongs to. The compare's key range is stored separately.
 #[derive(Clone, Copy)]
 pub struct Case {
     /// The compare's condition. A value operand is given as an index into the list of all values.
@@ -38,7 +38,8 @@ pub struct Case {
 }
 
 impl Case {
-    /// Reads both fields to prefetch them, because they may lie in two cache lines.
+    /// Reads both fields only to load them into the CPU cache. Reading one would not do, because they may lie in
+    /// different cache lines.
     fn touch(&self) -> u32 {
         self.txn | u32::from(matches!(self.demand, Demand::Fixed(_)))
     }
@@ -104,7 +105,7 @@ struct Pass<'a> {
     values: Option<Column<Value<'a>>>,
     /// The length of the longest operand, plus one. The rest of a value cannot change any result.
     value_bytes: usize,
-    /// The number of records so far.
+    /// The number of records read so far.
     read: u32,
     /// The fields of the most recently read records.
     recent: Vec<([i64; Field::COUNT], &'a [u8])>,

@@ -88,7 +88,7 @@ struct Load {
     puts: u64,
     key_bytes: usize,
     value_bytes: usize,
-    /// The puts are spread over this time. Any that are left when it ends are skipped.
+    /// The duration over which the puts are spread evenly. Puts that have not been sent by its end are skipped.
     time: Option<Duration>,
 }
 
@@ -201,7 +201,7 @@ impl Check<'_> {
                 if let Some(time) = load.time {
                     sleep_until(start + time.mul_f64(number as f64 / load.puts as f64)).await;
                 }
-                // The low byte comes first, so that the keys are spread.
+                // Encode the number in little-endian order, so that consecutive puts go to keys that are far apart.
                 let key = [&self.prefix[..], &number.to_le_bytes(), &vec![0; load.key_bytes - 8]].concat().into();
                 let sent = Instant::now();
                 match client.call(&PutRequest { key, value: value.clone(), ..PutRequest::default() }).await {
@@ -262,7 +262,7 @@ impl Results {
     }
 }
 
-/// The memory of the first endpoint, from its metrics.
+/// Returns the resident memory of the member at the first endpoint, read from its `/metrics` page.
 async fn resident_bytes(options: &Options) -> Result<f64> {
     let endpoint = &options.endpoints[0];
     let place = Place::new(endpoint, options.tls.is_default);

@@ -76,7 +76,8 @@ struct Health<'a> {
     advice: Option<String>,
 }
 
-/// The options with the endpoints to go to. With `--cluster` these are the endpoints of all members.
+/// Returns the printer, and the client options with the endpoints to query. With `--cluster` these are the endpoints of
+/// all members.
 async fn chosen(args: &Args) -> Result<(Options, Printer)> {
     let printer = Printer::new(args)?;
     let options = discover(args).await?;

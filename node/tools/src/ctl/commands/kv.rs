@@ -79,7 +79,7 @@ pub const DEL: Command =
 /// An answer that can be printed by itself, or as part of a transaction's answer.
 pub trait Printed: Response {
     fn simple(&self, text: &mut Text);
-    /// Writes the fields that follow the header.
+    /// Writes the response in the `fields` output format, without the response header.
     fn fields(&self, text: &mut Text);
 
     fn print(&self, printer: Printer) -> Result<()> {

@@ -1,5 +1,5 @@
-//! `lock` and `elect`, with the keys of etcd's Go library (`client/v3/concurrency`). Each contender has a key with a
-//! lease, and the oldest key wins.
+//! The commands `lock` and `elect`, which use the same keys as etcd's Go library (`client/v3/concurrency`). Each
+//! contender has a key with a lease, and the oldest key wins.
 use std::{collections::BTreeMap, pin::pin};
 
 use bytes::Bytes;
@@ -58,7 +58,7 @@ struct Contender<'a> {
     command: &'a [Bytes],
     /// The names of the environment variables in which the command gets the key and the revision.
     variables: [&'static str; 2],
-    /// The error if the lease ends.
+    /// The error message to report if the lease expires or is revoked.
     expired: &'static str,
 }
 
@@ -93,7 +93,7 @@ async fn elect(args: &Args) -> Result<()> {
     }
 }
 
-/// The range of the contenders' keys.
+/// Returns the key range in which all contenders for this lock or election have their keys: the prefix `NAME/`.
 fn key_range(name: &[u8]) -> (Bytes, Bytes) {
     kv::with_prefix(&[name, b"/"].concat().into())
 }
@@ -157,7 +157,8 @@ impl Contender<'_> {
             let found = client.call_until(&just_before, deadline).await?;
             let Some(older) = found.kvs.first() else { break };
             let mut watcher = Watcher::of(client, (older.key.clone(), Bytes::new()), found.header().revision + 1);
-            // Wait for any change, or for a compaction. The next range then shows which keys are left.
+            // Wait until the older key changes or a compaction cancels the watch. The next iteration then reads which
+            // keys are left.
             while matches!(watcher.next().await?, response if response.events.is_empty() && !response.canceled) {}
         }
         let own = client.call_until(&RangeRequest { key: key.clone(), ..RangeRequest::default() }, deadline).await?;
@@ -165,7 +166,7 @@ impl Contender<'_> {
     }
 }
 
-/// Prints each leader, and each new value of a leader.
+/// Watches an election, and prints the leader's key and value whenever the leader or its value changes.
 async fn observe(client: &Client, printer: Printer, name: &Bytes) -> Result<()> {
     let (key, range_end) = key_range(name);
     let found = client.call(&RangeRequest { key, range_end, ..RangeRequest::default() }).await?;

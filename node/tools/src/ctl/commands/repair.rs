@@ -40,7 +40,7 @@ pub const REPAIR: Command = command(
 /// The shortest timeout for a comparison. It is long because members read all their data, and wait for those that are
 /// down.
 const COMPARISON_TIME: Duration = Duration::from_secs(60);
-/// The pause between two comparisons doubles up to this time.
+/// The longest pause between two comparisons of the members' data. The pause doubles until it reaches this value.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 async fn call(client: &Client, path: &'static str, request: &impl Message, retry: Retry) -> Result<Comparison> {

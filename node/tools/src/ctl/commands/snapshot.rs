@@ -91,11 +91,11 @@ async fn receive(client: &Client, Part { file, path }: &mut Part) -> Result<Stri
     Ok(version)
 }
 
-/// Checks bytes that end with their own hash.
+/// Verifies a stream of bytes that ends with the SHA-256 hash of everything before it.
 #[derive(Default)]
 struct TrailingHash {
     hash: Sha256,
-    /// The last bytes, which are not in the hash yet.
+    /// The most recent bytes. They are not hashed yet, because they may turn out to be the trailing hash.
     tail: Vec<u8>,
     bytes: u64,
 }

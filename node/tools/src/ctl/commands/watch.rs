@@ -46,7 +46,7 @@ pub const WATCH: Command = command(
 )
 .with(FLAGS);
 
-/// The command that parses what follows `watch` in a line of standard input.
+/// The command definition that is used to parse a `watch ...` line from standard input.
 static LINE: Command = command("watch", "", "", |_| Ok(())).with(FLAGS);
 
 /// A watch and what to do with its events.

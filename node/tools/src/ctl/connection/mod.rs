@@ -69,7 +69,7 @@ impl<'a> Place<'a> {
         }
     }
 
-    /// What requests have as their `Host` or `:authority`.
+    /// Returns the value for the `Host` header or the `:authority` of requests to this endpoint.
     pub fn authority(&self) -> Cow<'_, str> {
         if self.socket.is_some() || self.address.starts_with(':') {
             return "localhost".into();
@@ -143,7 +143,8 @@ impl Connection {
     }
 }
 
-/// Whether the first bytes of a server may be HTTP/2.
+/// Checks the result of the first read from a server. Returns an error with advice for the user if the server is
+/// clearly not answering with HTTP/2.
 fn judge(first: Result<&[u8], &io::Error>) -> Result<(), String> {
     const TLS_ALERT: u8 = 21;
     match first {
@@ -159,7 +160,7 @@ fn judge(first: Result<&[u8], &io::Error>) -> Result<(), String> {
     }
 }
 
-/// A stream that reports the result of its first read.
+/// Wraps a connection, and reports through a channel whether the server's first bytes look like HTTP/2.
 struct Greeting {
     io: Io,
     greeting: Option<oneshot::Sender<Result<(), String>>>,

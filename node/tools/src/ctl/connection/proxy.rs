@@ -53,7 +53,8 @@ fn choose(proxy: &str, exceptions: &str, host: &str, port: u16) -> Option<Interc
     Matcher::builder().https(proxy.to_owned()).no(networks.join(",")).build().intercept(&target)
 }
 
-/// `a.test` stands for that name and the names below it. `.a.test` and `*.a.test` stand only for those below it.
+/// Whether one entry of the proxy's exception list matches this host and port. `a.test` matches that domain and its
+/// subdomains. `.a.test` and `*.a.test` match only the subdomains.
 fn exempts(exception: &str, host: &str, ip: Option<IpAddr>, port: u16) -> bool {
     if exception == "*" {
         return true;
